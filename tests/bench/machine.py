@@ -6,19 +6,21 @@ Must not know: what is measured with it.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import platform
 import shlex
-import shutil
 import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from support.servers import ServerProcess, program_of
+from support.servers import ServerAbsent, ServerProcess, program_of
 
 REFERENCE = "redis-server"
 SUBJECT = "gossamer"
-PEERS = (REFERENCE, "valkey-server")
+VALKEY = "valkey-server"
+# Each peer's kinds of program; the first one that is installed takes part. Valkey 9 is the quickest of all.
+PEERS = {REFERENCE: ("redis-server",), VALKEY: ("valkey-server-9", "valkey-server")}
 
 
 def cpu_ns(pid: int) -> int:
@@ -71,9 +73,16 @@ class BenchmarkServer(ServerProcess):
             os.sched_setaffinity(int(thread.name), {core})
 
 
+def first_installed(kinds: Sequence[str]) -> list[str] | None:
+    for kind in kinds:
+        with contextlib.suppress(ServerAbsent):
+            return program_of(kind)
+    return None
+
+
 def chosen_commands(overrides: Sequence[str]) -> dict[str, list[str]]:
     """Name -> command for Gossamer and every peer that is installed; NAME=COMMAND adds one or replaces it."""
-    commands = {name: [path] for name in PEERS if (path := shutil.which(name))}
+    commands = {name: command for name, kinds in PEERS.items() if (command := first_installed(kinds))}
     chosen = dict(override.partition("=")[::2] for override in overrides)
     if SUBJECT not in chosen:
         chosen = {SUBJECT: shlex.join(program_of(SUBJECT)), **chosen}
