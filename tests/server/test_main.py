@@ -4,9 +4,12 @@ import os
 import signal
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
+from gossamer.server.log import Log
+from gossamer.server.main import warn_of_overcommit
 from support.servers import PACKAGE_ROOT, ServerProcess, wait_until
 
 SERVE = [sys.executable, "-m", "gossamer", "serve"]
@@ -163,3 +166,19 @@ def test_why_nothing_was_loaded_is_the_last_line_of_the_log(tmp_path):
     assert result.returncode == 1
     assert "Fatal error loading the DB" in result.stdout.splitlines()[-1]
     assert not pid_file.exists()
+
+
+@pytest.mark.parametrize(("mode", "warned"), [("0", True), ("1", False), ("2", True), (None, False)])
+def test_the_log_warns_unless_the_system_overcommits_memory(mode, warned, tmp_path, capfd):
+    setting = tmp_path / "overcommit_memory"
+    if mode is not None:
+        setting.write_text(f"{mode}\n")
+    warn_of_overcommit(Log(), str(setting))
+    assert ("Memory overcommit is off" in capfd.readouterr().out) == warned
+
+
+def test_a_start_looks_whether_the_system_overcommits_memory():
+    setting = Path("/proc/sys/vm/overcommit_memory")
+    with ServerProcess("gossamer") as server:
+        warned = "Memory overcommit is off" in server.log.read_text()
+    assert warned == (setting.exists() and setting.read_text() != "1\n")

@@ -134,7 +134,7 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
     server.shutdown.when_called_off.append(life.signals.stop_failed)
     server.tell_supervisor = functools.partial(tell_supervisor, supervisor)
     tell_of_start(log, config)
-    warn_of_overcommit(log)
+    warn_of_overcommit(log, "/proc/sys/vm/overcommit_memory")
     log.notice("Server initialized")
 
     def load_and_serve() -> None:
@@ -193,14 +193,14 @@ def tell_of_start(log: Log, config: Config) -> None:
     log.notice(f"PID: {os.getpid()}")
 
 
-def warn_of_overcommit(log: Log) -> None:
+def warn_of_overcommit(log: Log, setting_path: str) -> None:
     """A background save is a fork, which Linux may refuse for want of memory that it would never need."""
     try:
-        with open("/proc/sys/vm/overcommit_memory", encoding="ascii") as file:
+        with open(setting_path, encoding="ascii") as file:
             mode = file.read().strip()
     except OSError:
         return
-    if mode == "0":
+    if mode != "1":
         log.warning(
             "WARNING Memory overcommit is off: with a large data set a background save or replication may fail for "
             "want of memory, although there is enough. Put 'vm.overcommit_memory = 1' into /etc/sysctl.conf and "
