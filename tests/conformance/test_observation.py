@@ -64,6 +64,14 @@ SCENES = {
         a CONFIG
         b CLIENT LIST | cmd=\\S+
     """,
+    "a command that a pause holds back is the last of its client": """
+        a CLIENT PAUSE 60000 WRITE
+        b> SET k 1
+        blocked 1
+        a CLIENT LIST | cmd=\\S+
+        a CLIENT UNPAUSE
+        b<
+    """,
     "a client watches nothing more once a watched key has changed": """
         a WATCH k l m
         a INFO clients | "(?:watching_clients|total_watched_keys).*"
@@ -120,6 +128,16 @@ SCENES = {
         b GET k
         a INFO commandstats | "cmdstat_(get|lpush|exec):calls=(\\d+).*(rejected_calls.*)"
         a INFO errorstats | errorstat.*
+    """,
+    "a script that catches the want of memory does not hide it": """
+        a CONFIG SET maxmemory 1
+        a EVAL "redis.pcall('SET','k',1) return 1" 0
+        a INFO errorstats | errorstat.*
+        a EVAL "pcall(redis.call,'SET','k',1) return 1" 0
+        a INFO errorstats | errorstat.*
+        a EVAL "return redis.call('SET','k',1)" 0
+        a INFO errorstats | errorstat.*
+        a INFO stats | total_error_replies.*
     """,
     "the slow log has what waited in vain, and keeps its entries until the next": """
         a CONFIG SET slowlog-log-slower-than 0

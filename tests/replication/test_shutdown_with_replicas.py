@@ -127,3 +127,21 @@ def test_after_an_abort_a_signal_is_polite_again(primary: ServerProcess) -> None
     os.kill(primary.pid, signal.SIGINT)
     wait_until(lambda: has_ended(primary), 10, "the primary to end")
     assert primary.process is not None and primary.process.returncode == 0
+
+
+@pytest.mark.parametrize("request_words", [("SHUTDOWN",), ("FAILOVER",), ("FAILOVER", "TIMEOUT", "1000")])
+def test_a_blocking_command_that_was_held_back_waits_on_when_nothing_comes_of_it(
+    primary: ServerProcess, request_words: tuple[str, ...]
+) -> None:
+    with primary.client() as asking, primary.client() as waiting, primary.client() as other:
+        asking.send(*request_words)
+        if request_words == ("SHUTDOWN",):
+            wait_for_log(primary, "Waiting for replicas before shutting down")
+        else:
+            assert asking.read().raw == b"+OK\r\n"
+        waiting.send("BLPOP", "q", "0")
+        wait_until(lambda: b"cmd=blpop" in other.call("CLIENT", "LIST").raw, 10, "the command to arrive")
+        if "TIMEOUT" not in request_words:
+            assert other.call(request_words[0], "ABORT").raw == b"+OK\r\n"
+        assert other.call("RPUSH", "q", "x").plain() == 1
+        assert waiting.read().plain() == [b"q", b"x"]

@@ -88,6 +88,7 @@ class Pausing:
         """Keep a request until the pause is over."""
         client.blocked_argv = argv
         client.blocked_command = command
+        client.last_command = command
         client.paused = True
         self.clients[client] = None
 
