@@ -94,3 +94,8 @@ def test_a_link_that_the_user_makes_for_redis_trib_manages_clusters(links: Path,
         [links / name, "check", f"127.0.0.1:{free_port()}"], capture_output=True, text=True, check=False
     )
     assert (done.returncode, done.stderr[:30]) == (1, "Could not connect to Redis at ")
+
+
+def test_gossamer_server_tells_its_version_as_redis_server_does(links: Path) -> None:
+    (links / "gossamer-server").symlink_to(links.parent / "gossamer")
+    assert said(links / "gossamer-server", "--version") == said(links / "redis-server", "--version")

@@ -148,3 +148,8 @@ def test_a_share_of_maxmemory(bench: Bench) -> None:
     hold(bench.client("over"), 3 * MEGABYTE)
     wait_until(gone(bench, "over"))
     assert "share" in bench.lines()
+
+
+def test_a_large_argument_counts_as_soon_as_it_is_announced(bench: Bench) -> None:
+    bench.client("sending").send_raw(b"*2\r\n$%d\r\nabc" % MEGABYTE)
+    wait_until(lambda: int(bench.lines()["sending"]["tot-mem"]) >= MEGABYTE)

@@ -3,6 +3,7 @@
 import pytest
 
 from gossamer.base.limits import Limits
+from gossamer.resp.parser import RequestParser
 from support.parser_fuzz import parse
 from support.wire import encode
 
@@ -34,3 +35,13 @@ def test_a_key_that_comes_again_is_the_same_object() -> None:
     assert requests[0][1] is requests[1][1]
     other = parse(Limits(), True, [encode(["GET", "a-key"]) + encode(["GET", "b-key"]) * 2]).requests
     assert [request[1] for request in other] == [b"a-key", b"b-key", b"b-key"]
+
+
+def test_an_unfinished_line_is_not_read_again_for_each_byte_that_comes() -> None:
+    parser = RequestParser(Limits())
+    parser.feed(b"x" * 60_000)
+    assert parser.next() is None
+    parser.buffer = b"x\n" + parser.buffer[2:]  # an end that only a second reading would find
+    for _ in range(3):
+        parser.feed(b"x")
+        assert parser.next() is None

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from support.servers import ServerProcess, program_of, start_gossamer, wait_until
+from support.wire import encode
 
 
 def pid_of(server: ServerProcess) -> int:
@@ -131,3 +132,32 @@ def is_loading(server: ServerProcess) -> bool:
             return client.call("PING").raw.startswith(b"-LOADING")
     except OSError:
         return False
+
+
+def test_a_slow_script_in_the_append_only_file_is_loading_and_not_busy(tmp_path: Path) -> None:
+    options = ["--appendonly", "yes", "--busy-reply-threshold", "1"]
+    with ServerProcess("gossamer", options, directory=tmp_path) as server:
+        server.crash()
+        (increment,) = tmp_path.glob("appendonlydir/*.incr.aof")
+        increment.write_bytes(encode(["EVAL", "while true do end", "0"]))
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(server, "answers", lambda: "Slow script detected" in server.log_tail())
+            server.start()
+        try:
+            with server.client() as client:
+                assert client.call("GET", "k").raw.startswith(b"-LOADING")
+        finally:
+            server.crash()
+
+
+@pytest.mark.parametrize(
+    ("compat", "digest"),
+    [
+        ("redis:7.0", b"de3128dc462457e6ded7a96c1c22f14c4ca91118"),
+        ("valkey:8.0", b"67bebc5057c769add9fb53892a76eaa7785c7e84"),
+    ],
+)
+def test_the_digest_of_fractional_scores_is_that_of_the_real_server(compat: str, digest: bytes) -> None:
+    with start_gossamer(compat) as server, server.client() as client:
+        client.call("ZADD", "z", "0.1", "a", "3.3", "b", "1e-7", "c", "1e22", "d")
+        assert client.call("DEBUG", "DIGEST").plain() == digest

@@ -16,7 +16,7 @@ from gossamer.commands.table import Command
 from gossamer.engine.engine import Engine
 from gossamer.server.command_table import all_commands
 from gossamer.server.host import Host
-from gossamer.server.loop import AFTER_BUG_MS, Loop, LoopHooks
+from gossamer.server.loop import AFTER_BUG_MS, EARLY_FLUSH_BYTES, Loop, LoopHooks
 from gossamer.server.network.connection import Transport, adopt
 from gossamer.server.network.listener import Listener
 from support.engines import BugsKept
@@ -152,3 +152,15 @@ def test_an_exception_of_a_reply_that_cannot_be_sent_leaves_no_descriptor_behind
     peer.close()
     if before:
         assert len(os.listdir("/proc/self/fd")) == before - 2
+
+
+def test_nothing_more_runs_for_a_connection_that_closed_while_its_replies_left() -> None:
+    world = World()
+    healthy, _ = world.connect()
+    world.ask(healthy, b"SETRANGE large %d x\r\n" % (2 * EARLY_FLUSH_BYTES))
+    peer, loop = world.connect()
+    peer.sendall(b"GET large\r\nSET behind 1\r\n")
+    peer.shutdown(socket.SHUT_RD)
+    loop.turn()
+    assert world.connection.closed and world.bugs() == []
+    assert world.ask(healthy, b"EXISTS behind\r\n") == b":0\r\n"

@@ -61,3 +61,16 @@ def test_one_turn_gives_a_bounded_part_to_a_reader_that_takes_everything(
         while queue.size:
             queue.write(file.write)
         assert file.seek(0, 2) == size
+
+
+def test_the_rest_of_a_long_piece_is_not_copied_for_a_slow_reader() -> None:
+    piece = b"x" * 1_000_000
+
+    def take_little(data: bytes | memoryview) -> int:
+        assert memoryview(data).obj is piece
+        return min(len(data), 30_000)
+
+    queue = SendQueue()
+    queue.put(piece, 1)
+    while queue.size:
+        queue.write(take_little)
