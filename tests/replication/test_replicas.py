@@ -277,3 +277,16 @@ def test_what_lagging_replicas_hold_is_told_and_statistics_begin_anew(house: Hou
     house.engine.statistics.reset()
     house.replicas.add_facts(facts)
     assert facts[b"sync_full"] == 0
+
+
+@pytest.mark.parametrize("is_quick", [True, False])
+def test_an_acknowledgement_before_the_end_of_the_child_starts_the_stream(
+    house: House, is_quick: bool
+) -> None:
+    client = house.client()
+    house.replicas.synchronize(client, b"?", -1, True)
+    if is_quick:
+        house.replicas.acknowledge(client, 0, -1)
+    replica = house.replicas.replica_of(client)
+    house.replicas.transferred(replica, True)
+    assert replica.awaits_acknowledgement != is_quick

@@ -278,7 +278,10 @@ class Replicas(ReplicationDoor):
         if replica.rdb_only:
             replica.state = TRANSMITTED
             return
-        replica.awaits_acknowledgement = awaits_acknowledgement and replica.acknowledges
+        # A quick replica has loaded the snapshot, and said so, before this server sees that its child has ended.
+        replica.awaits_acknowledgement = (
+            awaits_acknowledgement and replica.acknowledges and not replica.is_heard
+        )
         self.put_online(replica)
         self.log.notice(f"Synchronization with replica {replica.label()} succeeded")
 
