@@ -251,12 +251,12 @@ def never_suspects(original: Original) -> Original:
 def any_replica(original: Original) -> Original:
     """The replica with the least data goes first."""
 
-    def my_rank(core: Core) -> int:
+    def replicas_before_me(core: Core) -> list[Node]:
         primary = core.state.myself.primary
         assert primary is not None
-        return sum(replica.offset < core.door.offset() for replica in primary.replicas)
+        return [replica for replica in primary.replicas if replica.offset < core.door.offset()]
 
-    return my_rank
+    return replicas_before_me
 
 
 def does_not_pause(original: Original) -> Original:
@@ -338,7 +338,7 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "sends the last replica to another shard": [(replica_migration, "look", last_one_moves)],
     "takes a slot without a new epoch": [(epochs, "bump", answers(False))],
     "goes on in a minority": [(failure, "update_state", goes_on_in_minority)],
-    "lets the least complete replica go first": [(election, "my_rank", any_replica)],
+    "lets the least complete replica go first": [(election, "replicas_before_me", any_replica)],
     "does not pause writes for a manual failover": [
         (cluster_world.WorldDoor, "pause_writes", does_not_pause),
     ],

@@ -36,7 +36,7 @@ class Election:
     def __init__(self) -> None:
         self.start_ms: i64 = 0  # when votes are asked for
         self.epoch: i64 = 0
-        self.rank: i64 = 0  # how many replicas of the same primary should go first
+        self.head_start_ms: i64 = 0  # the part of the wait that is for better replicas of the same primary
         self.asked: bool = False
         self.tries: i64 = 0  # attempts before this one that got too few votes
         self.voters: dict[bytes, None] = {}

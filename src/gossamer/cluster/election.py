@@ -25,6 +25,7 @@ VOTE_TIMEOUTS: Final = (
     2  # after a vote, so many node-timeouts pass before another replica of the primary gets one
 )
 FIXED_DELAY_MAX_MS: Final = 500
+SLOWEST_MAKE_MS: Final = 1200  # Redis 7 and Valkey 8 wait up to a second, and a tick before and after it
 RELOG_MS: Final = 10_000
 
 TOO_OLD: Final = (
@@ -70,19 +71,31 @@ def has_recent_data(core: Core) -> bool:
     return age_ms <= settings.repl_ping_period_ms + settings.node_timeout_ms * factor
 
 
-def my_rank(core: Core) -> i64:
-    """How many replicas of the same primary go first: they have more data, or as much and a smaller id."""
+def replicas_before_me(core: Core) -> list[Node]:
+    """The replicas of the same primary that go first: they have more data, or as much and a smaller id."""
     myself = core.state.myself
     primary = myself.primary
     assert primary is not None
     offset: i64 = core.door.offset()
-    rank: i64 = 0
+    found: list[Node] = []
     for replica in primary.replicas:
         if replica is myself or replica.flags & NO_FAILOVER or replica.is_failed():
             continue
         if replica.offset > offset or (replica.offset == offset and replica.node_id < myself.node_id):
-            rank += 1
-    return rank
+            found.append(replica)
+    return found
+
+
+def head_start_ms(core: Core) -> i64:
+    """How long the replicas get that go first.
+
+    One with more data may be of another make, which waits longer before it asks. To overtake it would lose writes.
+    """
+    offset: i64 = core.door.offset()
+    wait_ms: i64 = 0
+    for replica in replicas_before_me(core):
+        wait_ms += SLOWEST_MAKE_MS if replica.offset > offset else delay_ms(core) * 2
+    return wait_ms
 
 
 def rank_of_shard(core: Core) -> i64:
@@ -110,13 +123,12 @@ def advance(core: Core) -> None:
         begin(core, 0)
         return
     if not election.asked and not core.manual.end_ms:
-        rank: i64 = my_rank(core)
-        if rank > election.rank:
-            added_ms: i64 = (rank - election.rank) * delay_ms(core) * 2
+        added_ms: i64 = head_start_ms(core) - election.head_start_ms
+        if added_ms > 0:
             election.start_ms += added_ms
-            election.rank = rank
+            election.head_start_ms += added_ms
             text = b"Replica rank updated to #%d, added %d milliseconds of delay."
-            core.log(LOG_WARNING, text % (rank, added_ms))
+            core.log(LOG_WARNING, text % (len(replicas_before_me(core)), added_ms))
     if core.now_ms < election.start_ms:
         explain(core, WAITS)
     elif core.now_ms - election.start_ms > attempt_ms(core):
@@ -159,14 +171,16 @@ def begin(core: Core, tries: i64) -> None:
     election.tries = tries
     core.election = election
     election.start_ms = core.now_ms
+    rank: i64 = 0
     if not core.manual.end_ms:
         unit_ms: i64 = delay_ms(core)
-        election.rank = my_rank(core)
-        election.start_ms += core.door.random_below(unit_ms) + election.rank * unit_ms * 2
+        rank = len(replicas_before_me(core))
+        election.head_start_ms = head_start_ms(core)
+        election.start_ms += core.door.random_below(unit_ms) + election.head_start_ms
         if tries == 0:
             election.start_ms += unit_ms + rank_of_shard(core) * min(unit_ms, core.pace.shard_delay_ms)
     text = b"Start of election delayed for %d milliseconds (rank #%d, offset %d)."
-    core.log(LOG_WARNING, text % (election.start_ms - core.now_ms, election.rank, core.door.offset()))
+    core.log(LOG_WARNING, text % (election.start_ms - core.now_ms, rank, core.door.offset()))
     core.look_at_failover = True
     tell_shard(core)
 
