@@ -6,6 +6,7 @@ from support.clusters import ClusterOfProcesses
 from support.servers import wait_until
 
 KEY = "{06S}a"  # in slot 0
+NO_FAILOVER = ("--cluster-replica-no-failover", "yes")
 
 
 def test_a_replica_that_was_started_again_keeps_the_data_that_its_primary_lost() -> None:
@@ -22,3 +23,15 @@ def test_a_replica_that_was_started_again_keeps_the_data_that_its_primary_lost()
         replica.start()
         primary.start()
         wait_until(lambda: cluster.call(3, "GET", KEY) == b"$1\r\n1\r\n", 30.0, "the data at its new primary")
+
+
+def test_a_primary_that_is_reset_no_longer_waits_for_its_former_replica() -> None:
+    with ClusterOfProcesses(["gossamer"], shards=1, replicas=1, arguments=NO_FAILOVER) as cluster:
+        with cluster.nodes[0].client() as client:
+            assert client.call("SET", KEY, "1").raw == b"+OK\r\n"
+            assert client.call("WAIT", 1, 5000).raw == b":1\r\n"
+        cluster.nodes[0].crash()
+        cluster.nodes[0].start()
+        wait_until(lambda: cluster.call(0, "PING") != b"+PONG\r\n", 30.0, "a primary that waits")
+        assert cluster.call(0, "CLUSTER", "RESET", "HARD") == b"+OK\r\n"
+        assert cluster.call(0, "PING") == b"+PONG\r\n"

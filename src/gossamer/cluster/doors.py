@@ -91,6 +91,9 @@ class ClusterDoor:
         """Whether this server has started with less data than a replica, which should then take over."""
         return False
 
+    def forget_replicas(self) -> None:
+        """This node leaves its cluster: what its former replicas have no longer counts for lacks_data()."""
+
     def offset_asked_by(self, replica: Node) -> i64:
         """Where the data ends that a replica has and this server lacks: it said so when it asked for more."""
         return 0

@@ -15,6 +15,7 @@ def reset(core: Core, hard: bool) -> None:
     if myself.is_replica():
         roles.promote(core)
         core.door.empty_data()
+    core.door.forget_replicas()
     state.close_slots()
     roles.end_manual_failover(core)
     core.election = Election()

@@ -6,7 +6,7 @@ Owns when a full synchronisation would destroy what only a replica has, and how 
 writes and PING, so that Sentinels take it for down and promote a replica, and tells replicas to ask again later.
 
 Invariants: without such a replica nothing is refused. The guard ends with the first change of the role, with REPLICAOF
-NO ONE, and with the first replica that goes on from our own history.
+NO ONE or CLUSTER RESET, and with the first replica that goes on from our own history.
 """
 
 from __future__ import annotations

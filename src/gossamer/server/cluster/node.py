@@ -130,6 +130,9 @@ class SystemClusterDoor(ClusterDoor):
             return len(self.node.state.myself.replicas) > 0
         return node.replication.replicas.safe_start.holds_for_cluster()
 
+    def forget_replicas(self) -> None:
+        self.node.replication.replicas.safe_start.decide()
+
     def offset_asked_by(self, replica: Node) -> i64:
         return self.node.replication.replicas.safe_start.asked.get(endpoint_of(replica), 0)
 
