@@ -12,7 +12,7 @@ from gossamer.datatypes.zsets import ZSet
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.events import KeyspaceListener
 from gossamer.keyspace.keyspace import Keyspace
-from gossamer.keyspace.lazyfree import ENTRIES_PER_STEP, SLICE_US
+from gossamer.keyspace.lazyfree import ENTRIES_PER_STEP, FEW_VALUES, LARGE_BYTES, SLICE_US
 from gossamer.keyspace.state import KeyspaceState
 
 COUNT = 30_000
@@ -89,3 +89,17 @@ def test_a_small_value_is_freed_at_once(database: Database) -> None:
     database.store(b"k", Set.from_members([b"%d" % n for n in range(100)], database.state.limits))
     database.delete(b"k")
     assert database.state.lazyfree.pending() == 0
+
+
+def test_large_values_that_replace_one_another_do_not_pile_up(database: Database) -> None:
+    for _ in range(FEW_VALUES + 3):
+        database.store(b"k", large_value("set", database.state.limits))
+    assert database.state.lazyfree.pending() == FEW_VALUES
+
+
+def test_a_new_value_does_not_pay_for_much_larger_ones(database: Database) -> None:
+    lazyfree = database.state.lazyfree
+    for _ in range(FEW_VALUES + 1):
+        lazyfree.bury_value(large_value("set", database.state.limits))
+    lazyfree.make_room(LARGE_BYTES)
+    assert lazyfree.pending() == FEW_VALUES + 1

@@ -15,6 +15,7 @@ from gossamer.datatypes.value import Value
 
 LARGE_BYTES: Final = 64 * 1024  # a value with less is freed at once
 COUNTED_EFFORT: Final = 64  # and counts as freed lazily all the same if it has more pieces: there it would be
+FEW_VALUES: Final = 2  # so many may wait while new ones are made
 ENTRIES_PER_STEP: Final = 1024
 LAST_ENTRIES_PER_STEP: Final = 8  # with the last of its entries, the allocator gives whole arenas back
 SLICE_US: Final = 500
@@ -34,6 +35,19 @@ class LazyFree:
     def bury_value(self, value: Value) -> None:
         """Take over a value that is no longer in the keyspace."""
         self.values.append(value)
+
+    def make_room(self, new_bytes: i64) -> None:
+        """A large value was made: free waiting ones of about its size at once, which costs less than making it did.
+
+        Else clients that replace large values all the time would be quicker than the slices, without any bound.
+        """
+        left: i64 = 2 * new_bytes
+        while len(self.values) > FEW_VALUES:
+            left -= self.values[-1].memory_bytes()
+            if left < 0:
+                return
+            self.values.pop()  # only the reference goes: a command may still be at work on the value
+            self.freed_objects += 1
 
     def bury_table(self, table: PackedTable) -> None:
         """Take over all that a database held."""

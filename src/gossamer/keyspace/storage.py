@@ -124,6 +124,8 @@ class Storage:
         value.ref = slot
         value.accounted = value.memory_bytes()
         self.values_bytes += value.accounted
+        if value.accounted >= LARGE_BYTES:
+            self.state.lazyfree.make_room(value.accounted)
         if isinstance(value, Hash):
             self.timed_hashes.schedule(key, value)
 
