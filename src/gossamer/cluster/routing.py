@@ -143,7 +143,8 @@ class Router(ClusterDoor):
             self.keyspace.routed_key = key
             self.keyspace.routed_slot = slot
             state = self.core.state
-            if state.is_ok and state.owners[slot] is state.myself and not state.migrating:
+            # The bits of its own slots stay in the cache of the processor; the list of all owners does not.
+            if state.is_ok and state.myself.owns(slot) and not state.migrating:
                 return None
         self.queued_bytes = 0
         keys = self.keys_of(client, command, argv)

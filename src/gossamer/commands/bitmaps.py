@@ -32,7 +32,7 @@ from gossamer.datatypes.bitmaps import (
     invert,
     piece_with_field,
 )
-from gossamer.datatypes.value import Value
+from gossamer.datatypes.value import KIND_STRING_RAW, Value
 from gossamer.keyspace.database import NO_EXPIRE, Database
 from gossamer.keyspace.events import NOTIFY_GENERIC, NOTIFY_STRING
 from gossamer.resp.errors import SYNTAX, WRONGTYPE
@@ -48,6 +48,7 @@ _NO_OVERFLOW_TYPE: Final = b"ERR Invalid OVERFLOW type specified"
 _ONLY_GET: Final = b"ERR BITFIELD_RO only supports the GET subcommand"
 _SURE_FIELDS: Final = 1 << 56  # up to here a field's number times its width surely fits an i64
 _CHUNK_BYTES: Final = 1 << 16  # a long string is searched in pieces of this size
+_ZEROS: Final = bytes(256)  # a new string up to this length is made in one step
 _BYTE: Final = [bytes([byte]) for byte in range(256)]
 
 
@@ -91,9 +92,12 @@ def setbit(session: Session, argv: list[bytes]) -> None:
     at: i64 = offset >> 3
     shift: i64 = 7 - (offset & 7)
     if not db.find_write(key):
-        db.set_string(key, b"", NO_EXPIRE, True)
-        db.find(key)
-        db.overwrite_found(key, at, _BYTE[bit << shift])
+        if at < i64(len(_ZEROS)):
+            db.insert_string(key, KIND_STRING_RAW, _ZEROS[:at] + _BYTE[bit << shift], 0)
+        else:
+            db.set_string(key, b"", NO_EXPIRE, True)
+            db.find(key)
+            db.overwrite_found(key, at, _BYTE[bit << shift])
         session.changed(key, NOTIFY_STRING, b"setbit")
         session.reply.integer(0)
         return

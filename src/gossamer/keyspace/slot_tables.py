@@ -35,6 +35,8 @@ class SlotTables:
     def __init__(self) -> None:
         self.nothing: PackedTable = PackedTable(EXTRA_BYTES)
         self.tables: list[PackedTable] = [self.nothing] * SLOT_COUNT
+        # The table that a group shares, else `nothing`: this short list stays in the cache of the processor.
+        self.shared: list[PackedTable] = [self.nothing] * GROUP_COUNT
         self.all: list[PackedTable] = []  # each once
         self.entered: PackedTable = self.nothing
         self.count: i64 = 0
@@ -71,15 +73,18 @@ class SlotTables:
 
     def table_of(self, slot: i64) -> PackedTable:
         """The table of a slot, entered; made where there was none."""
+        table = self.shared[slot >> GROUP_BITS]
+        if table is not self.nothing:
+            if table.count <= GROUP_KEYS_MAX:
+                return self.enter(table)
+            self.divide(slot)
         table = self.tables[slot]
         if table is self.nothing:
             table = self.new_table()
+            self.shared[slot >> GROUP_BITS] = table
             first: i64 = slot & ~(GROUP_SLOTS - 1)
             for index in range(first, first + GROUP_SLOTS):
                 self.tables[index] = table
-        elif table.count > GROUP_KEYS_MAX and self.tables[slot ^ 1] is table:
-            self.divide(slot)
-            table = self.tables[slot]
         return self.enter(table)
 
     def new_table(self) -> PackedTable:
@@ -94,6 +99,7 @@ class SlotTables:
         """Give each slot of a group its own table."""
         old = self.tables[slot]
         self.enter(self.nothing)
+        self.shared[slot >> GROUP_BITS] = self.nothing
         first: i64 = slot & ~(GROUP_SLOTS - 1)
         for index in range(first, first + GROUP_SLOTS):
             self.tables[index] = self.new_table()
