@@ -15,10 +15,12 @@ import time
 from concurrent.futures import ProcessPoolExecutor
 
 from support.cluster_run import Run
+from support.cluster_world import START_MS
 
 REPLAY = "replay: PYTHONPATH=src:tests python -m support.cluster_campaign --seed"
 PIECE = 50  # seeds that a process takes at a time; the first of them is run again, to the same history
 PROGRESS = 1000
+GRACE_MS = 5000  # all should agree two node timeouts and so much after the last fault
 
 
 class Figures:
@@ -30,6 +32,9 @@ class Figures:
         self.elections = 0
         self.writes = 0
         self.confirmed = 0
+        self.lost = 0
+        self.longest_loss = 0.0  # in node timeouts
+        self.late: list[int] = []  # seeds
         self.virtual_ms = 0
         self.healing: list[float] = []  # in node timeouts
         self.problems: list[str] = []
@@ -39,15 +44,21 @@ class Figures:
         self.faults += sum(process is None for _, process, _ in run.world.history)
         self.elections += run.rules.elections
         self.confirmed += len(run.rules.confirmed)
-        self.virtual_ms += run.world.now
+        self.virtual_ms += run.world.now - START_MS
+        self.writes += len(run.rules.taken)
+        self.lost += run.rules.lost
+        self.longest_loss = max(self.longest_loss, run.rules.lost_span_ms / run.world.node_timeout_ms)
         if run.settled_ms:
             self.healing.append((run.settled_ms - run.healed_ms) / run.world.node_timeout_ms)
+        if run.settled_ms - run.healed_ms > 2 * run.world.node_timeout_ms + GRACE_MS:
+            self.late.append(run.seed)
         if run.violations:
             self.problems.append(f"seed {run.seed}: {run.violations[0]}\n    {REPLAY} {run.seed}")
 
     def merge(self, other: Figures) -> None:
-        for name in ("worlds", "faults", "elections", "writes", "confirmed", "virtual_ms"):
+        for name in ("worlds", "faults", "elections", "writes", "confirmed", "lost", "late", "virtual_ms"):
             setattr(self, name, getattr(self, name) + getattr(other, name))
+        self.longest_loss = max(self.longest_loss, other.longest_loss)
         self.healing += other.healing
         self.problems += other.problems
 
@@ -58,6 +69,9 @@ class Figures:
             f"{self.worlds:,} worlds in {elapsed_s:.0f} s, {self.virtual_ms / 3_600_000:.1f} hours of their time",
             f"{self.faults:,} faults, {self.elections:,} elections won, {self.confirmed:,} writes confirmed by WAIT",
             f"agreement after the last fault, in node timeouts: p50 {p50:.1f}, p99 {p99:.1f}, most {healing[-1]:.1f}",
+            f"{len(self.late)} worlds agreed later than two node timeouts and 5 s: {self.late[:10]}",
+            f"without WAIT {self.lost:,} of {self.writes:,} writes were lost; "
+            f"one node's in a row for {self.longest_loss:.1f} node timeouts at most",
             f"{len(self.problems)} of {self.worlds:,} worlds broke a rule",
         ]
 

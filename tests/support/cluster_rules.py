@@ -37,6 +37,9 @@ class Rules(Observer):
         self.by_hand = False  # epochs without votes
         self.doubles: dict[tuple[int, int], tuple[int, int]] = {}  # processes -> since when, and until when
         self.confirmed: list[tuple[int, int]] = []
+        self.taken: list[tuple[int, int, tuple[int, int]]] = []  # every write: when, by which process
+        self.lost = 0  # of them
+        self.lost_span_ms = 0  # the longest time of which a node lost every write
         self.elections = 0
         self.trace = 0  # tells one history from another
 
@@ -136,12 +139,22 @@ class Rules(Observer):
         return ""
 
     def check_writes(self, world: World) -> None:
-        """Every write that was confirmed is at the node that serves its slot."""
-        sets: dict[int, set[tuple[int, int]]] = {}
+        """Every write that was confirmed is at the node that serves its slot; of the others, count the lost ones."""
+        kept: set[tuple[int, int]] = set()
+        for process in world.processes:
+            myself = process.state.myself
+            if process.alive and myself.slot_count:
+                kept.update([write for write in process.version.writes() if myself.owns(write[0])])
         for write in self.confirmed:
-            owner = next(p for p in world.processes if p.alive and p.state.owners[write[0]] is p.state.myself)
-            if owner.index not in sets:
-                sets[owner.index] = owner.version.writes()
-            if write not in sets[owner.index]:
-                self.broken("writes", f"write {write[1]} to slot {write[0]} is not at n{owner.index}")
+            if write not in kept:
+                self.broken("writes", f"write {write[1]} to slot {write[0]} is not at the slot's owner")
                 return
+        losing: dict[int, tuple[int, int]] = {}  # process -> since when, and until when
+        for when_ms, index, write in self.taken:
+            first_ms, last_ms = losing.pop(index, (when_ms, when_ms))
+            if write not in kept:
+                if when_ms - last_ms > world.node_timeout_ms:
+                    first_ms = when_ms
+                losing[index] = (first_ms, when_ms)
+                self.lost += 1
+                self.lost_span_ms = max(self.lost_span_ms, when_ms - first_ms)

@@ -45,6 +45,7 @@ class Client:
         for process in takers:
             self.number += 1
             self.rules.on_write(world, process, self.alone_since(process))
+            self.rules.taken.append((world.now, process.index, (slot, self.number)))
             version = process.write(slot, self.number)
             world.after(CONFIRM_MS, self.confirm, process, version, (slot, self.number), world.now + WAIT_MS)
 

@@ -60,6 +60,7 @@ def build(program: str) -> Path:
     key_file = target / "key"
     key = digest([Path(__file__), *files])
     if key_file.exists() and key_file.read_text() == key:
+        shutil.copy(source_of(program), target / "support")  # it is not compiled, and may have changed
         return target
     print(f"compiling {len(modules)} modules of {program}", flush=True)
     shutil.rmtree(target, ignore_errors=True)
