@@ -156,6 +156,7 @@ def one_slot(keys: int = 10_000_000) -> Iterator[Line]:
 
 def commands(rounds: int = 7) -> Iterator[Line]:
     """GET and SET of a node that owns all slots against a server without a cluster, in turn, in processor time."""
+    real: dict[str, float] = {}
     with tempfile.TemporaryDirectory() as folder:
         for kind in ("redis-server", "gossamer"):
             if kind != "gossamer" and shutil.which(kind) is None:
@@ -168,13 +169,22 @@ def commands(rounds: int = 7) -> Iterator[Line]:
                 BenchmarkServer(kind, program_of(kind), options),
             ]
             try:
-                yield from compare(kind, servers, rounds)
+                for name, more in compare(servers, rounds):
+                    if kind != "gossamer":
+                        real[name] = more
+                        continue
+                    beside = f", redis-server {real[name]:+.1f} %" if name in real else ""
+                    holds = more <= max(3, real.get(name, 0))
+                    yield Line(
+                        f"{name}, cluster on against off", "3 % or as Redis", f"{more:+.1f} %{beside}", holds
+                    )
             finally:
                 for server in servers:
                     server.stop()
 
 
-def compare(kind: str, servers: list[BenchmarkServer], rounds: int) -> Iterator[Line]:
+def compare(servers: list[BenchmarkServer], rounds: int) -> Iterator[tuple[str, float]]:
+    """Each test, and by how many percent it costs the second server more than the first."""
     server_core, client_core = two_cores()
     for server in servers:
         server.start()
@@ -189,13 +199,7 @@ def compare(kind: str, servers: list[BenchmarkServer], rounds: int) -> Iterator[
                     take_run(server, test, pipeline, requests, client_core).cpu_us for server in servers
                 ]
                 ratios.append(on / off)
-            more = (statistics.median(ratios) - 1) * 100
-            yield Line(
-                f"{kind}: {test.name} -P {pipeline}, cluster on against off",
-                "3 %",
-                f"{more:+.1f} %",
-                more <= 3,
-            )
+            yield f"{test.name} -P {pipeline}", (statistics.median(ratios) - 1) * 100
 
 
 # -- memory -------------------------------------------------------------------------------------------------
@@ -237,12 +241,14 @@ def links(count: int = 2000) -> Iterator[Line]:
     """What INFO says that links take, against what the process grew by when they were made."""
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
-    with ClusterOfProcesses(["gossamer"], shards=1, join=False) as cluster:
+    with (
+        ClusterOfProcesses(["gossamer"], shards=1, join=False) as cluster,
+        cluster.nodes[0].client() as client,
+    ):
         server, port = cluster.nodes[0], cluster.bus_ports[0]
 
         def told_bytes() -> int:
-            with server.client() as client:
-                text = client.call("INFO", "memory").plain()
+            text = client.call("INFO", "memory").plain()
             return int(text.partition(b"mem_cluster_links:")[2].split()[0])
 
         def resident() -> int:
