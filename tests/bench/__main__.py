@@ -5,10 +5,12 @@ from __future__ import annotations
 import argparse
 from pathlib import Path
 
-from bench import durability, memory, replication, report, speed, stalls
+from bench import durability, memory, replication, report, singles, speed, stalls
 from bench.machine import chosen_commands
 
-PARTS = ("speed", "memory", "stalls", "durability", "replication")
+PARTS = ("speed", "scripts", "singles", "memory", "stalls", "durability", "replication")
+SCRIPTS = [test.name.lower() for test in speed.TESTS if test.name.startswith("EVAL")]
+SCRIPTS_PIPELINE = "50"
 OUTPUT = Path(__file__).resolve().parents[2] / "docs" / "benchmarks.md"
 
 
@@ -51,7 +53,11 @@ def main() -> None:
     narrowed = chosen.quick or chosen.tests or chosen.requests or chosen.server or keys < 1_000_000
     output = OUTPUT if chosen.write or not narrowed else None
     if "speed" in chosen.only:
-        run_speed(chosen, commands, output)
+        run_speed("speed", chosen.tests, chosen.pipeline, chosen, commands, output)
+    if "scripts" in chosen.only:
+        run_speed("scripts", SCRIPTS, [SCRIPTS_PIPELINE], chosen, commands, output)
+    if "singles" in chosen.only:
+        run_singles(commands, keys, 1 if chosen.quick else chosen.pairs, output)
     if "memory" in chosen.only:
         run_memory(commands, keys, output)
     if "stalls" in chosen.only:
@@ -64,15 +70,22 @@ def main() -> None:
         print(f"written to {output}")
 
 
-def run_speed(chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path | None) -> None:
+def run_speed(
+    part: str,
+    tests: list[str],
+    depths: list[str],
+    chosen: argparse.Namespace,
+    commands: dict[str, list[str]],
+    output: Path | None,
+) -> None:
     pairs = 1 if chosen.quick else chosen.pairs
-    print(f"speed: {', '.join(commands)}, in turn, {pairs} times", flush=True)
+    print(f"{part}: {', '.join(commands)}, in turn, {pairs} times", flush=True)
     requests = chosen.requests or (20_000 if chosen.quick else None)
     print(" ".join(f"{cell:>14}" for cell in speed.header(list(commands))), flush=True)
     rows, servers = speed.measure(
         commands,
-        chosen.tests,
-        [int(depth) for depth in chosen.pipeline],
+        tests,
+        [int(depth) for depth in depths],
         pairs,
         requests,
         lambda row: print(" ".join(f"{cell:>14}" for cell in speed.cells(row)), flush=True),
@@ -80,14 +93,24 @@ def run_speed(chosen: argparse.Namespace, commands: dict[str, list[str]], output
     for line in speed.means(rows):
         print(line)
     if output is not None:
-        usual = "/".join(map(str, speed.REQUESTS.values()))
+        usual = "/".join(str(speed.usual_requests(int(depth))) for depth in depths)
         options = (
             f"redis-benchmark -c {speed.CLIENTS} -r {speed.KEYSPACE} -d 3, medians of {pairs} runs "
-            f"of {requests or usual} requests (fewer for LRANGE and MSET)"
+            f"of {requests or usual} requests (fewer of those that take long)"
         )
         lines = report.table(speed.header(list(commands)), [speed.cells(row) for row in rows])
         text = [report.provenance(servers, options), "", *lines, "", *speed.means(rows)]
-        report.replace_section(output, "speed", text)
+        report.replace_section(output, part, text)
+
+
+def run_singles(commands: dict[str, list[str]], count: int, turns: int, output: Path | None) -> None:
+    print("singles: the start, and single commands over much data", flush=True)
+    rows, servers = singles.measure(commands, count, turns)
+    lines = report.table(["what", *commands], rows)
+    print("\n".join(lines))
+    if output is not None:
+        text = [report.provenance(servers, f"medians of {turns} runs"), "", *lines]
+        report.replace_section(output, "singles", text)
 
 
 def run_memory(commands: dict[str, list[str]], keys: int, output: Path | None) -> None:

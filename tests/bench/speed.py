@@ -171,6 +171,10 @@ class Row:
         return statistics.median(other.cpu_us / ours.cpu_us for ours, other in pairs)
 
 
+def usual_requests(pipeline: int) -> int:
+    return REQUESTS.get(pipeline, REQUESTS[16])
+
+
 def geometric_mean(values: Sequence[float]) -> float:
     return math.exp(statistics.fmean(math.log(value) for value in values))
 
@@ -264,7 +268,7 @@ def measure(
         for pipeline in pipelines:
             for test in tests:
                 row = Row(test.name, pipeline)
-                usual = requests or REQUESTS.get(pipeline, REQUESTS[16])
+                usual = requests or usual_requests(pipeline)
                 count = max(1000, int(usual * test.share))
                 for _ in range(pairs):
                     for server in servers:
