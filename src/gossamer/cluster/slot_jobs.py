@@ -22,7 +22,7 @@ from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.base.event_log import LOG_NOTICE, LOG_WARNING
-from gossamer.cluster import epochs, failure, gossip
+from gossamer.cluster import arriving_writes, epochs, failure, gossip
 from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node
 from gossamer.engine.client import REPLY_OFF, Client
@@ -280,15 +280,12 @@ class SlotJobs:
 
     def run(self, client: Client, argv: list[bytes]) -> None:
         """A request on the source's connection: a write, or a word about the migration. It gets no reply."""
-        state = self.engine.state
         out = client.reply.out
         mark: i64 = len(out)
-        expires_now, hides_expired = state.expires_now, state.hides_expired
-        state.expires_now = state.hides_expired = False  # the source says which keys have expired
-        try:
+        if argv[0].lower() == b"cluster":
             self.engine.process(client, argv)
-        finally:
-            state.expires_now, state.hides_expired = expires_now, hides_expired
+        else:
+            arriving_writes.run(self.engine, client, argv)
         refusal = out.getvalue()[mark : mark + 200]
         out.truncate(mark)
         client.send_kept_pushes()

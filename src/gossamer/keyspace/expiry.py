@@ -43,6 +43,8 @@ class ExpireCycle:
         self.more: bool = False  # the last slice ended before its sweep did
         self.last_fast_us: i64 = 0
         self.due: list[bytes] = []
+        self.spared: set[tuple[int, bytes]] = set()  # database and key: due, but another node's still
+        self.spared_slots: frozenset[int] = frozenset()  # the hidden slots at the last sweep
 
     def configure(self, effort: i64, hz: i64) -> None:
         """Take `active-expire-effort` (1 to 10) and `hz`."""
@@ -73,6 +75,8 @@ class ExpireCycle:
         self.more = False
         if not state.expires_now or state.expiry_paused:
             return
+        if state.hidden_slots is not self.spared_slots:
+            self.recall_spared()
         databases = self.keyspace.databases
         until_us: i64 = self.clock.now_us() + budget_us
         remaining: i64 = len(databases)
@@ -84,6 +88,25 @@ class ExpireCycle:
                 return
             self.db_index += 1
             remaining -= 1
+
+    def recall_spared(self) -> None:
+        """Slots may have arrived: let the sweep find again what it passed by. A table tells of a key once."""
+        self.spared_slots = self.keyspace.state.hidden_slots
+        for index, key in self.spared:
+            database = self.keyspace.databases[index]
+            if database.locate(key) and database.table.at_expire != 0:
+                database.table.set_found_expire(database.table.at_expire)
+            hashes = database.timed_hashes.hashes
+            if hashes is not None and hashes.find(key):
+                hashes.set_found_expire(hashes.at_expire)
+        self.spared.clear()
+
+    def spares(self, database: Database, key: bytes) -> bool:
+        """Whether a key is still arriving, so that its source says what expires. It is remembered then."""
+        if not database.is_hidden(key):
+            return False
+        self.spared.add((int(database.index), key))
+        return True
 
     def sweep_database(self, database: Database, until_us: i64) -> bool:
         """Sweep one database; False when the time is up before its end."""
@@ -130,7 +153,8 @@ class ExpireCycle:
             if due:
                 unfinished = True  # a large hash may have to be looked at again
             for key in due:
-                database.field_expiry.expire_at(key, HASH_BUCKETS_PER_STEP)
+                if not self.spares(database, key):
+                    database.field_expiry.expire_at(key, HASH_BUCKETS_PER_STEP)
             due.clear()
             if self.clock.now_us() >= until_us:
                 return not unfinished
@@ -140,7 +164,8 @@ class ExpireCycle:
         """Remove the keys that a step of the sweep found due."""
         if self.due:
             for key in self.due:
-                database.find(key)
+                if not self.spares(database, key):
+                    database.find(key)
             self.due.clear()
 
     def note_stale(self, removed: i64, expiring: i64) -> None:

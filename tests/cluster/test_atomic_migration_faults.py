@@ -1,0 +1,129 @@
+"""Atomic migration together with everything else. The test plays one end, so it chooses the moment."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import time
+from collections.abc import Iterator
+
+import pytest
+
+from support.cluster_load import tag_of
+from support.clusters import ClusterOfProcesses
+from support.servers import wait_until
+from support.wire import Argument, WireClient
+
+pytestmark = pytest.mark.peers
+LONG_S = 10.0
+OK = b"+OK\r\n"
+SLOT = 200
+TAG = f"{{{tag_of(SLOT)}}}"
+KEY = TAG + "key"
+SYNC = ("CLUSTER", "SYNCSLOTS")
+SPIN = "local ends = os.clock() + 0.5 while os.clock() < ends do end "
+
+
+@pytest.fixture
+def cluster() -> Iterator[ClusterOfProcesses]:
+    """SLOT is the first node's, and the key `foo` the second's."""
+    options = ["--busy-reply-threshold", "10"]
+    with ClusterOfProcesses(["gossamer"], shards=2, arguments=options, compat="valkey:8.0") as cluster:
+        yield cluster
+
+
+def states(cluster: ClusterOfProcesses, index: int) -> list[bytes]:
+    with cluster.nodes[index].client() as client:
+        jobs = client.call("CLUSTER", "GETSLOTMIGRATIONS").plain()
+    return [job[job.index(b"state") + 1] for job in jobs]
+
+
+def wait_for(cluster: ClusterOfProcesses, index: int, *wanted: bytes) -> None:
+    wait_until(lambda: states(cluster, index) == list(wanted), LONG_S, f"the states {wanted}")
+
+
+def read_until(peer: WireClient, word: bytes) -> list[list[bytes]]:
+    """The requests before CLUSTER SYNCSLOTS word."""
+    requests: list[list[bytes]] = []
+    ends = time.monotonic() + LONG_S
+    while (request := peer.read().plain())[1:3] != [b"SYNCSLOTS", word]:
+        assert time.monotonic() < ends, word
+        if request[0] != b"CLUSTER":
+            requests.append(request)
+    return requests
+
+
+def establish(cluster: ClusterOfProcesses, name: str = "f" * 40) -> tuple[Argument, ...]:
+    return (*SYNC, "ESTABLISH", "SOURCE", cluster.node_id(0), "NAME", name, "SLOTSRANGE", SLOT, SLOT)
+
+
+@contextlib.contextmanager
+def as_source(cluster: ClusterOfProcesses) -> Iterator[WireClient]:
+    with cluster.nodes[1].client() as source:
+        assert source.call(*establish(cluster)).raw == OK
+        source.send(*SYNC, "ACK")
+        yield source
+
+
+def hand_over(cluster: ClusterOfProcesses, source: WireClient) -> None:
+    source.send(*SYNC, "SNAPSHOT-EOF")
+    source.send(*SYNC, "PAUSED")
+    read_until(source, b"REQUEST-FAILOVER")
+    source.send(*SYNC, "FAILOVER-GRANTED")
+    wait_for(cluster, 1, b"success")
+
+
+def migrate(cluster: ClusterOfProcesses, slot: int, target: int) -> tuple[Argument, ...]:
+    return ("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", cluster.node_id(target))
+
+
+@contextlib.contextmanager
+def as_target(cluster: ClusterOfProcesses) -> Iterator[WireClient]:
+    """The second node announces a port of the test, and so the first one sends SLOT there."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(LONG_S)
+        port = listener.getsockname()[1]
+        assert cluster.call(1, "CONFIG", "SET", "cluster-announce-port", port) == OK
+        wait_until(lambda: b":%d@" % port in cluster.call(0, "CLUSTER", "NODES"), LONG_S, "the new port")
+        assert cluster.call(0, *migrate(cluster, SLOT, 1)) == OK
+        target = WireClient.__new__(WireClient)
+        target.start(listener.accept()[0], LONG_S)
+    with target:
+        read_until(target, b"ESTABLISH")
+        target.send_raw(OK)
+        read_until(target, b"ACK")
+        yield target
+
+
+def wait_for_keys(cluster: ClusterOfProcesses, count: int) -> None:
+    words = ("CLUSTER", "COUNTKEYSINSLOT", SLOT)
+    wait_until(lambda: cluster.call(1, *words) == b":%d\r\n" % count, LONG_S, "the keys")
+
+
+def test_fields_that_arrive_do_not_expire(cluster: ClusterOfProcesses) -> None:
+    with as_source(cluster) as source:
+        source.send("HSET", KEY, "kept", "1", "due", "2")
+        source.send("HPEXPIREAT", KEY, 1000, "FIELDS", 2, "kept", "due")
+        time.sleep(0.4)  # the source was in time, but its word is late
+        source.send("HPERSIST", KEY, "FIELDS", 1, "kept")
+        hand_over(cluster, source)
+    assert cluster.call(1, "HKEYS", KEY) == b"*1\r\n$4\r\nkept\r\n"
+
+
+def test_keys_that_arrive_in_a_pause_do_not_expire(cluster: ClusterOfProcesses) -> None:
+    with as_source(cluster) as source:
+        assert cluster.call(1, "CLIENT", "PAUSE", 60_000, "WRITE") == OK
+        source.send("SET", KEY, "1", "PXAT", 1000)
+        source.send("PERSIST", KEY)
+        hand_over(cluster, source)
+    assert cluster.call(1, "GET", KEY) == b"$1\r\n1\r\n"
+
+
+def test_what_became_due_on_its_way_is_swept_afterwards(cluster: ClusterOfProcesses) -> None:
+    with as_source(cluster) as source:
+        source.send("SET", KEY, "1", "PXAT", 1000)
+        source.send("HSET", TAG + "hash", "f", "1")
+        source.send("HPEXPIREAT", TAG + "hash", 1000, "FIELDS", 1, "f")
+        time.sleep(0.4)
+        hand_over(cluster, source)
+    wait_for_keys(cluster, 0)
