@@ -127,3 +127,26 @@ def test_what_became_due_on_its_way_is_swept_afterwards(cluster: ClusterOfProces
         time.sleep(0.4)
         hand_over(cluster, source)
     wait_for_keys(cluster, 0)
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-random", "volatile-random"])
+def test_keys_that_arrive_are_not_evicted(cluster: ClusterOfProcesses, policy: str) -> None:
+    assert cluster.call(1, "SET", "foo", "its own", "EX", 1000) == OK
+    with as_source(cluster) as source:
+        source.send("SET", KEY, "a", "EX", 1000)
+        wait_for_keys(cluster, 1)
+        assert cluster.call(1, "CONFIG", "SET", "maxmemory-policy", policy, "maxmemory", 1) == OK
+        assert cluster.call(1, "EXISTS", "foo") == b":0\r\n"
+        assert cluster.call(1, "CONFIG", "SET", "maxmemory", 0) == OK
+        source.send("APPEND", KEY, "b")
+        hand_over(cluster, source)
+    assert cluster.call(1, "GET", KEY) == b"$2\r\nab\r\n"
+
+
+def test_a_target_without_memory_gives_up(cluster: ClusterOfProcesses) -> None:
+    assert cluster.call(1, "CONFIG", "SET", "maxmemory", "2mb") == OK
+    for number in range(20):
+        assert cluster.call(0, "SET", f"{KEY}{number}", "x" * 200_000) == OK
+    assert cluster.call(0, *migrate(cluster, SLOT, 1)) == OK
+    wait_for(cluster, 0, b"failed")
+    assert cluster.call(1, "SET", "foo", "1") == OK

@@ -7,10 +7,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from gossamer.commands.table import DENYOOM, Command
 from gossamer.engine.client import Client
+from gossamer.engine.gates import GATE_MEMORY
 
 if TYPE_CHECKING:
     from gossamer.engine.engine import Engine
+
+
+def has_memory(engine: Engine, command: Command) -> bool:
+    """Evict before a command that adds to the memory; False if that stays above `maxmemory`."""
+    if engine.gates.closed & GATE_MEMORY and command.flags & DENYOOM:
+        return engine.doors.hooks.free_memory()
+    return True
 
 
 def run(engine: Engine, client: Client, argv: list[bytes]) -> None:

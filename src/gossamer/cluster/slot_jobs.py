@@ -60,6 +60,7 @@ SMALL_BYTES: Final = 64 * 1024
 TOO_MUCH_BYTES: Final = 32 << 20  # if more waits to be sent, writers have to wait
 KEPT_JOBS: Final = 1000
 VERSION_WITH_JOBS: Final = 9
+NOT_PROCESSED: Final = b"Failed to process command during slot migration: "
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -280,6 +281,13 @@ class SlotJobs:
 
     def run(self, client: Client, argv: list[bytes]) -> None:
         """A request on the source's connection: a write, or a word about the migration. It gets no reply."""
+        job = self.job_of(client)
+        if job is None:
+            return
+        command = self.engine.commands.find(argv)
+        if command is not None and not arriving_writes.has_memory(self.engine, command):
+            self.fail(job, b"Ran out of memory (OOM) during slot import")
+            return
         out = client.reply.out
         mark: i64 = len(out)
         if argv[0].lower() == b"cluster":
@@ -290,17 +298,19 @@ class SlotJobs:
         out.truncate(mark)
         client.send_kept_pushes()
         if refusal.startswith(b"-"):
-            for job in self.active():
-                if job.client is client:
-                    text = b"Failed to process command during slot migration: "
-                    self.fail(job, text + refusal[1:].split(b"\r")[0])
+            self.fail(job, NOT_PROCESSED + refusal[1:].split(b"\r")[0])
+
+    def job_of(self, client: Client) -> Job | None:
+        """The import under way whose source this is."""
+        for job in self.jobs:
+            if job.client is client:
+                return job
+        return None
 
     def on_source_word(self, client: Client, word: bytes) -> bool:
         """The source has said CLUSTER SYNCSLOTS word; False if the client is no source."""
-        for job in self.active():
-            if job.client is client:
-                break
-        else:
+        job = self.job_of(client)
+        if job is None:
             return False
         job.heard_ms = self.core.now_ms
         if word == b"ack":

@@ -30,6 +30,7 @@ from gossamer.keyspace.keyspace import Keyspace
 
 POOL_SIZE: Final = 16
 KEYS_PER_LOOK: Final = 16  # evicted between two looks at the clock
+SAMPLES_MAX: Final = 100  # in a row that bring only keys of slots that are still arriving
 _TENACITY_STEP: Final = 1.15
 
 
@@ -84,12 +85,14 @@ class Evictor:
     def evict_one(self) -> bool:
         """Evict the key that the policy names; False where there is none."""
         policy: i64 = self.limits.maxmemory_policy
-        if policy & POLICY_RANDOM:
+        if policy & POLICY_RANDOM and not self.keyspace.state.hidden_slots:
             return self.evict_random(policy)
         if policy != self.pool_policy:
             self.pool = []
             self.pool_policy = policy
-        while True:
+        samples: i64 = 0
+        while samples < SAMPLES_MAX:
+            samples += 1
             if self.fill_pool(policy) == 0:
                 return False
             while self.pool:
@@ -98,6 +101,7 @@ class Evictor:
                 if self.is_eligible(database, candidate.key, policy):
                     self.evict(database, candidate.key)
                     return True
+        return False
 
     def evict_random(self, policy: i64) -> bool:
         """Evict a random key of the next database that has one."""
@@ -136,6 +140,8 @@ class Evictor:
 
     def is_eligible(self, database: Database, key: bytes, policy: i64) -> bool:
         """Whether a candidate of the pool is still there and still one."""
+        if database.is_hidden(key):
+            return False
         return database.locate(key) and (policy & POLICY_VOLATILE == 0 or database.table.at_expire != 0)
 
     # -- the pool -----------------------------------------------------------------------------------------
@@ -157,6 +163,8 @@ class Evictor:
         if n >= POOL_SIZE and score <= pool[0].score:
             return
         key = database.table.found_key()
+        if database.is_hidden(key):  # its source goes on sending changes of it
+            return
         at: i64 = 0
         i: i64 = 0
         while i < n:
