@@ -150,3 +150,30 @@ def test_a_target_without_memory_gives_up(cluster: ClusterOfProcesses) -> None:
     assert cluster.call(0, *migrate(cluster, SLOT, 1)) == OK
     wait_for(cluster, 0, b"failed")
     assert cluster.call(1, "SET", "foo", "1") == OK
+
+
+def test_old_keys_of_the_target_do_not_mix_with_new_ones(cluster: ClusterOfProcesses) -> None:
+    with cluster.nodes[1].client() as client:
+        client.call("CLUSTER", "SETSLOT", SLOT, "IMPORTING", cluster.node_id(0))
+        client.pipeline([("ASKING",), ("RPUSH", KEY, "old"), ("CLUSTER", "SETSLOT", SLOT, "STABLE")])
+        cluster.call(0, "RPUSH", KEY, "new")
+        assert cluster.call(0, *migrate(cluster, SLOT, 1)) == OK
+        wait_for(cluster, 0, b"success")
+        assert client.call("LRANGE", KEY, 0, -1).plain() == [b"new"]
+
+
+def test_a_slot_does_not_move_in_both_ways_at_once(cluster: ClusterOfProcesses) -> None:
+    with as_source(cluster), as_target(cluster):
+        reply = cluster.call(1, "CLUSTER", "SETSLOT", SLOT, "IMPORTING", cluster.node_id(0))
+        assert reply == b"-ERR Slot import in progress.\r\n"
+        reply = cluster.call(0, "CLUSTER", "SETSLOT", SLOT, "MIGRATING", cluster.node_id(1))
+        assert reply == b"-ERR Slot export in progress.\r\n"
+
+
+def test_a_source_that_sends_only_keys_is_alive(cluster: ClusterOfProcesses) -> None:
+    assert cluster.call(1, "CONFIG", "SET", "repl-timeout", 1) == OK
+    with as_source(cluster) as source:
+        for _ in range(15):
+            source.send("INCR", KEY)
+            time.sleep(0.1)
+        hand_over(cluster, source)

@@ -188,6 +188,8 @@ def setslot(client: Caller, argv: list[bytes]) -> None:
     takes_options: bool = client.limits.compat.is_valkey or obeys
     if len(argv) < words or (len(argv) > words and not takes_options):
         raise CommandError(BAD_SETSLOT)
+    if not obeys:
+        check_no_job(client, slot)
     if action == b"migrating":
         if state.owners[slot] is not state.myself and not obeys:
             raise CommandError(b"ERR I'm not the owner of hash slot %d" % slot)
@@ -212,6 +214,15 @@ def setslot(client: Caller, argv: list[bytes]) -> None:
             client.engine.effects.add_message(client.db.index, argv)  # no replicas, or no way to wait
     set_slot(core, slot, action, target)
     client.reply.ok()
+
+
+def check_no_job(client: Caller, slot: i64) -> None:
+    """Check that no atomic migration moves the slot: it would delete what MIGRATE sent. Raises CommandError."""
+    jobs = router_of(client).slot_jobs
+    if jobs.is_moving(int(slot), True):
+        raise CommandError(b"ERR Slot import in progress.")
+    if jobs.is_moving(int(slot), False):
+        raise CommandError(b"ERR Slot export in progress.")
 
 
 def timeout_option(client: Caller, argv: list[bytes], words: i64) -> i64:

@@ -259,6 +259,7 @@ class SlotJobs:
             job.target = self.core.state.myself.node_id
             client.brings_own_data = True
             client.set_reply_mode(REPLY_OFF)
+            self.core.door.delete_keys(sorted(job.slots))  # left by an earlier move: they would mix
             self.tell_replicas(job.establish_words())
         if not self.hide():
             self.fail(job, b"Cannot remember the import")
@@ -284,6 +285,7 @@ class SlotJobs:
         job = self.job_of(client)
         if job is None:
             return
+        job.heard_ms = self.core.now_ms
         command = self.engine.commands.find(argv)
         if command is not None and not arriving_writes.has_memory(self.engine, command):
             self.fail(job, b"Ran out of memory (OOM) during slot import")
