@@ -177,3 +177,24 @@ def test_a_source_that_sends_only_keys_is_alive(cluster: ClusterOfProcesses) -> 
             source.send("INCR", KEY)
             time.sleep(0.1)
         hand_over(cluster, source)
+
+
+def test_a_source_may_only_write_to_its_slots(cluster: ClusterOfProcesses) -> None:
+    requests = [("ACL", "SETUSER", "thief"), ("SET", "foo", "1"), ("RESET",), establish(cluster)]
+    for count, request in enumerate(requests, 1):
+        with as_source(cluster) as source:
+            source.send(*request)
+            wait_for(cluster, 1, *[b"failed"] * count)
+    assert b"thief" not in cluster.call(1, "ACL", "USERS")
+    assert cluster.call(1, "EXISTS", "foo") == b":0\r\n"
+
+
+def test_scripts_and_transactions_are_no_sources(cluster: ClusterOfProcesses) -> None:
+    with cluster.nodes[1].client() as client:
+        client.call("EVAL", "return redis.call(unpack(ARGV))", 0, *establish(cluster))
+        client.pipeline([("MULTI",), establish(cluster), ("EXEC",)])
+    assert states(cluster, 1) == []
+
+
+def test_a_name_cannot_break_the_snapshots_of_replicas(cluster: ClusterOfProcesses) -> None:
+    assert cluster.call(1, *establish(cluster, "," * 40)) == b"-ERR syntax error\r\n"

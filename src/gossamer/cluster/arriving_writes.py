@@ -5,14 +5,35 @@ They pass none of the gates of engine/admission.py. Must not know the steps of a
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
-from gossamer.commands.table import DENYOOM, Command
+from gossamer.base.crc16 import key_slot
+from gossamer.commands.key_positions import find_keys
+from gossamer.commands.table import DENYOOM, WRITE, Command
 from gossamer.engine.client import Client
 from gossamer.engine.gates import GATE_MEMORY
 
 if TYPE_CHECKING:
     from gossamer.engine.engine import Engine
+
+WITHOUT_KEYS: Final = frozenset((b"select", b"multi", b"exec", b"ping"))
+SENT_AS_WRITES: Final = frozenset((b"pfcount", b"spublish"))
+
+
+def is_allowed(client: Client, command: Command, argv: list[bytes], slots: frozenset[int]) -> bool:
+    """Whether a request belongs to the migration of these slots."""
+    name = command.full_name
+    if len(argv) < abs(int(command.arity)) or name == b"migrate":
+        return False
+    if name == b"cluster|syncslots":
+        return client.queued is None and argv[2].lower() != b"establish"
+    if not command.flags & WRITE and name not in SENT_AS_WRITES:
+        return name in WITHOUT_KEYS
+    references = find_keys(command, argv, True)
+    for reference in references:
+        if int(key_slot(argv[reference.position])) not in slots:
+            return False
+    return len(references) > 0
 
 
 def has_memory(engine: Engine, command: Command) -> bool:

@@ -170,6 +170,8 @@ def establish(client: Caller, argv: list[bytes]) -> None:
     is_told: bool = client.brings_own_data  # this is a replica, and its primary tells of an import
     if not is_told:
         check_ready(client)
+        if client.engine.turn.depth > 0:
+            raise CommandError(b"ERR A slot migration cannot be established by a script or a transaction")
     state = core_of(client).state
     jobs = router_of(client).slot_jobs
     source = name = b""
@@ -190,7 +192,7 @@ def establish(client: Caller, argv: list[bytes]) -> None:
         else:
             raise CommandError(SYNTAX)
         index += 2
-    if not ranges or not name or not source:
+    if not ranges or not name.isalnum() or not source:
         raise CommandError(SYNTAX)
     job = Job(name, True, ranges, client.engine.turn.unix_us() // 1_000_000)
     job.source = source

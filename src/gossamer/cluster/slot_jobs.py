@@ -26,6 +26,7 @@ from gossamer.cluster import arriving_writes, epochs, failure, gossip
 from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node
 from gossamer.engine.client import REPLY_OFF, Client
+from gossamer.resp.errors import quoted
 from gossamer.resp.writer import ReplyWriter
 
 if TYPE_CHECKING:
@@ -287,7 +288,10 @@ class SlotJobs:
             return
         job.heard_ms = self.core.now_ms
         command = self.engine.commands.find(argv)
-        if command is not None and not arriving_writes.has_memory(self.engine, command):
+        if command is None or not arriving_writes.is_allowed(client, command, argv, job.slots):
+            self.fail(job, NOT_PROCESSED + quoted(argv[0][:64]) + b" is no known write to these slots")
+            return
+        if not arriving_writes.has_memory(self.engine, command):
             self.fail(job, b"Ran out of memory (OOM) during slot import")
             return
         out = client.reply.out
