@@ -198,3 +198,28 @@ def test_scripts_and_transactions_are_no_sources(cluster: ClusterOfProcesses) ->
 
 def test_a_name_cannot_break_the_snapshots_of_replicas(cluster: ClusterOfProcesses) -> None:
     assert cluster.call(1, *establish(cluster, "," * 40)) == b"-ERR syntax error\r\n"
+
+
+def test_sort_reads_keys_that_were_not_sent_yet(cluster: ClusterOfProcesses) -> None:
+    with cluster.nodes[0].client() as client:
+        for number in range(100):  # more than the connection holds
+            client.call("SETRANGE", f"{TAG}filler{number}", 200_000, "x")
+            client.call("HSET", f"{TAG}h{number}", "f", number)
+        with as_target(cluster) as target:
+            assert target.read().plain()
+            client.call("RPUSH", TAG + "ids", *range(100))
+            assert client.call("SORT", TAG + "ids", "GET", TAG + "h*->f", "STORE", KEY).plain() == 100
+            requests = read_until(target, b"SNAPSHOT-EOF")
+    with as_source(cluster) as source, cluster.nodes[1].client() as client:
+        for request in requests:
+            source.send(*request)
+        hand_over(cluster, source)
+        assert client.call("LRANGE", KEY, 0, -1).plain() == [b"%d" % number for number in range(100)]
+
+
+def test_what_a_script_writes_for_replicas_only_is_sent(cluster: ClusterOfProcesses) -> None:
+    with as_target(cluster) as target:
+        read_until(target, b"SNAPSHOT-EOF")
+        cluster.call(0, "EVAL", "redis.set_repl(redis.REPL_REPLICA) redis.call('INCR', KEYS[1])", 1, KEY)
+        target.send(*SYNC, "REQUEST-PAUSE")
+        assert read_until(target, b"PAUSED") == [[b"INCR", KEY.encode()]]

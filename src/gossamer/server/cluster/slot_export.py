@@ -25,7 +25,7 @@ from gossamer.cluster.routing import Router
 from gossamer.cluster.slot_jobs import GRANTED, ExportLink, ExportLinks, Job
 from gossamer.commands.key_positions import find_keys
 from gossamer.config.config import Config
-from gossamer.engine.doors import WriteFeed
+from gossamer.engine.doors import HEARS_AOF, HEARS_REPLICAS, WriteFeed
 from gossamer.engine.engine import Engine
 from gossamer.persistence.aof_content import write_value_commands
 from gossamer.resp.parser import RequestParser
@@ -90,6 +90,9 @@ class ExportFeed(WriteFeed):
 
     def __init__(self, export: SlotExport) -> None:
         self.export: SlotExport = export
+
+    def hears(self) -> i64:
+        return HEARS_AOF | HEARS_REPLICAS
 
     def feed(self, db_index: i64, argv: list[bytes]) -> None:
         self.export.on_write(int(db_index), argv)
@@ -221,8 +224,7 @@ class SlotExport(OutgoingHandler):
         until_us: i64 = clock.now_us() + TURN_US
         while clock.now_us() < until_us:
             if self.pending:
-                place = next(iter(self.pending))
-                del self.pending[place]
+                place = self.pending.popitem()[0]  # to find the first one takes longer each time
                 self.send_key(place, False)
             elif self.coming:
                 self.begin_slot(self.coming.pop())
@@ -275,6 +277,9 @@ class SlotExport(OutgoingHandler):
         indices = range(len(engine.keyspace.databases)) if name in BETWEEN_DATABASES else [index]
         places = [(i, key) for i in indices for key in keys]
         is_mixed: bool = name in BETWEEN_DATABASES
+        if name == b"sort":  # BY and GET read keys that it does not name: send what it stored
+            places = places[-1:]
+            is_mixed = True
         for place in places:
             if place in self.pending or place in self.changed:
                 is_mixed = True
