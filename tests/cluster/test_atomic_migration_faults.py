@@ -223,3 +223,23 @@ def test_what_a_script_writes_for_replicas_only_is_sent(cluster: ClusterOfProces
         cluster.call(0, "EVAL", "redis.set_repl(redis.REPL_REPLICA) redis.call('INCR', KEYS[1])", 1, KEY)
         target.send(*SYNC, "REQUEST-PAUSE")
         assert read_until(target, b"PAUSED") == [[b"INCR", KEY.encode()]]
+
+
+def test_the_source_does_not_pause_within_a_script(cluster: ClusterOfProcesses) -> None:
+    with as_target(cluster) as target, cluster.nodes[0].client() as client:
+        read_until(target, b"SNAPSHOT-EOF")
+        client.send("EVAL", SPIN + "redis.call('INCR', KEYS[1])", 1, KEY)
+        wait_until(lambda: cluster.call(0, "PING").startswith(b"-BUSY"), LONG_S, "the script")
+        target.send(*SYNC, "REQUEST-PAUSE")
+        assert read_until(target, b"PAUSED") == [[b"INCR", KEY.encode()]]
+
+
+def test_the_target_runs_nothing_within_a_script(cluster: ClusterOfProcesses) -> None:
+    count = "return redis.call('CLUSTER', 'COUNTKEYSINSLOT', ARGV[1])"
+    with as_source(cluster) as source, cluster.nodes[1].client() as client:
+        client.send("EVAL", SPIN + count, 0, SLOT)
+        wait_until(lambda: cluster.call(1, "PING").startswith(b"-BUSY"), LONG_S, "the script")
+        source.send("INCR", KEY)
+        assert client.read().plain() == 0
+        hand_over(cluster, source)
+    assert cluster.call(1, "GET", KEY) == b"$1\r\n1\r\n"

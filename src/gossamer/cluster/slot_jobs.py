@@ -210,6 +210,8 @@ class SlotJobs:
         now_ms: i64 = self.core.now_ms
         if link is None or self.core.manual.end_ms:
             return
+        if self.engine.turn.running is not None:  # a slow script: its writes are still to come
+            return
         if link.unsent_bytes() <= SMALL_BYTES or now_ms - job.asked_ms > DRAIN_MS:
             job.pause_ends_ms = now_ms + PAUSE_MS
             self.judge_pause()
@@ -290,6 +292,9 @@ class SlotJobs:
         command = self.engine.commands.find(argv)
         if command is None or not arriving_writes.is_allowed(client, command, argv, job.slots):
             self.fail(job, NOT_PROCESSED + quoted(argv[0][:64]) + b" is no known write to these slots")
+            return
+        if self.engine.turn.runs_command():  # a slow script
+            self.engine.pausing.postpone(client, command, argv)
             return
         if not arriving_writes.has_memory(self.engine, command):
             self.fail(job, b"Ran out of memory (OOM) during slot import")

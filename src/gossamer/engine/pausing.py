@@ -92,6 +92,12 @@ class Pausing:
         client.paused = True
         self.clients[client] = None
 
+    def postpone(self, client: Client, command: Command, argv: list[bytes]) -> None:
+        """Keep a request only until no command is under way."""
+        self.hold(client, command, argv)
+        del self.clients[client]
+        self.released.append(client)
+
     def take_released(self) -> Client:
         """Take out the first client that waits no longer; its request is in blocked_argv."""
         client = self.released.popleft()
