@@ -243,3 +243,27 @@ def test_the_target_runs_nothing_within_a_script(cluster: ClusterOfProcesses) ->
         assert client.read().plain() == 0
         hand_over(cluster, source)
     assert cluster.call(1, "GET", KEY) == b"$1\r\n1\r\n"
+
+
+def test_what_was_granted_cannot_be_cancelled(cluster: ClusterOfProcesses) -> None:
+    with as_target(cluster) as target, cluster.nodes[0].client() as client:
+        read_until(target, b"SNAPSHOT-EOF")
+        target.send(*SYNC, "REQUEST-PAUSE")
+        read_until(target, b"PAUSED")
+        target.send(*SYNC, "REQUEST-FAILOVER")
+        read_until(target, b"FAILOVER-GRANTED")
+        client.send("SET", KEY, "would be lost")
+        cluster.call(0, "CLUSTER", "CANCELSLOTMIGRATIONS")
+        with as_source(cluster) as source:
+            hand_over(cluster, source)
+        assert client.read().raw.startswith(b"-MOVED")
+
+
+def test_a_grant_that_comes_after_the_pause_is_void(cluster: ClusterOfProcesses) -> None:
+    with as_source(cluster) as source:
+        source.send(*SYNC, "SNAPSHOT-EOF")
+        source.send(*SYNC, "PAUSED")
+        read_until(source, b"REQUEST-FAILOVER")
+        time.sleep(10)  # a source takes writes again by now
+        source.send(*SYNC, "FAILOVER-GRANTED")
+        wait_for(cluster, 1, b"failed")

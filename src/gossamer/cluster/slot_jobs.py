@@ -115,6 +115,7 @@ class Job:
         self.asked_ms: i64 = 0  # when the target asked for the pause
         self.pause_ends_ms: i64 = 0
         self.paused_ms: i64 = 0  # of an import: when the source said that it holds writes
+        self.take_by_ms: i64 = 0  # of an import: until then the source surely holds writes
         self.last_offset: i64 = 0  # the offset that this node's replicas must reach then
 
     def is_over(self) -> bool:
@@ -244,8 +245,8 @@ class SlotJobs:
                 self.core.door.resume_writes()
 
     def cancel(self) -> bool:
-        """End every export; False if there is none."""
-        exports = [job for job in self.active() if not job.is_import]
+        """End every export but those that were granted, for which it is too late; False if there is none."""
+        exports = [job for job in self.active() if not job.is_import and job.state != GRANTED]
         for job in exports:
             self.finish(job, CANCELLED, b"")
         return bool(exports)
@@ -329,6 +330,7 @@ class SlotJobs:
             if job.state == WAITING_FOR_ACK:
                 self.enter(job, RECEIVING)
         elif word == b"snapshot-eof" and job.state == RECEIVING:
+            job.take_by_ms = self.core.now_ms + PAUSE_MS - GRANTED_MS
             self.answer(client, b"REQUEST-PAUSE")
             self.enter(job, WAITING_FOR_PAUSED)
         elif word == b"paused" and job.state == WAITING_FOR_PAUSED and job.paused_ms == 0:
@@ -350,6 +352,7 @@ class SlotJobs:
             has_time and replication.count_at(job.last_offset) < replication.count_at(0)
         ):
             return
+        job.take_by_ms = max(job.take_by_ms, self.core.now_ms + GRANTED_MS)
         self.answer(job.client, b"REQUEST-FAILOVER")
         self.enter(job, REQUESTED)
 
@@ -363,6 +366,9 @@ class SlotJobs:
     def take_over(self, job: Job) -> None:
         """Every write is here and the source holds new ones: take the slots."""
         core = self.core
+        if core.now_ms >= job.take_by_ms:
+            self.fail(job, b"The grant came too late: the source may take writes again")
+            return
         state = core.state
         source = state.nodes.get(job.source)
         if not epochs.bump(core):
