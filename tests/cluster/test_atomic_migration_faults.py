@@ -267,3 +267,14 @@ def test_a_grant_that_comes_after_the_pause_is_void(cluster: ClusterOfProcesses)
         time.sleep(10)  # a source takes writes again by now
         source.send(*SYNC, "FAILOVER-GRANTED")
         wait_for(cluster, 1, b"failed")
+
+
+def test_two_nodes_exchange_slots_at_the_same_time(cluster: ClusterOfProcesses) -> None:
+    with cluster.nodes[0].client() as first, cluster.nodes[1].client() as second:
+        for count in range(1, 11):
+            there, back = migrate(cluster, count, 1), migrate(cluster, 10_000 + count, 0)
+            first.send(*there)
+            second.send(*back)
+            assert first.read().raw == second.read().raw == OK
+            for index in range(2):
+                wait_for(cluster, index, *[b"success"] * 2 * count)

@@ -12,6 +12,9 @@ target's port for clients. ExportLink sends the keys and writes.
 Invariants: the target takes slots only while the source's writes are held, and has every write then; keys
 that a failed job has brought are deleted, also after a crash (`ClusterDoor.keep_arriving`); each side gives
 up when it hears nothing for `repl-timeout`.
+
+A node never has one job REQUESTED and another GRANTED: its new epoch would win back the slots that it has just
+given. Of two jobs that are both paused the smaller name goes first, so no ring of nodes waits for itself.
 """
 
 from __future__ import annotations
@@ -114,6 +117,7 @@ class Job:
         self.link: ExportLink | None = None  # of an export
         self.asked_ms: i64 = 0  # when the target asked for the pause
         self.pause_ends_ms: i64 = 0
+        self.grant_is_due: bool = False  # the target has asked for the slots
         self.paused_ms: i64 = 0  # of an import: when the source said that it holds writes
         self.take_by_ms: i64 = 0  # of an import: until then the source surely holds writes
         self.last_offset: i64 = 0  # the offset that this node's replicas must reach then
@@ -152,6 +156,10 @@ class SlotJobs:
 
     def is_moving(self, slot: int, is_import: bool) -> bool:
         return any([job.is_import == is_import and slot in job.slots for job in self.active()])
+
+    def is_taking(self) -> bool:
+        """Whether this node is about to take slots, and a new epoch with them."""
+        return any([job.state == REQUESTED for job in self.jobs])
 
     def enter(self, job: Job, state: bytes) -> None:
         text = b"Slot migration %b (%b) state transition: %b -> %b"
@@ -209,7 +217,7 @@ class SlotJobs:
         """Hold the writes once little waits to be sent, or after DRAIN_MS, so that the rest gets sent."""
         link = job.link
         now_ms: i64 = self.core.now_ms
-        if link is None or self.core.manual.end_ms:
+        if link is None or self.core.manual.end_ms or self.is_taking():
             return
         if self.engine.turn.running is not None:  # a slow script: its writes are still to come
             return
@@ -222,6 +230,9 @@ class SlotJobs:
     def grant(self, job: Job) -> None:
         link = job.link
         assert link is not None
+        job.grant_is_due = True
+        if self.is_taking():
+            return
         if not self.engine.pausing.writes_held or job.pause_ends_ms <= self.core.now_ms:
             self.fail(job, b"Unpaused before failover completed")
             return
@@ -352,6 +363,9 @@ class SlotJobs:
             has_time and replication.count_at(job.last_offset) < replication.count_at(0)
         ):
             return
+        for other in self.jobs:
+            if other.state == GRANTED or (other.state == PAUSED and other.name < job.name):
+                return
         job.take_by_ms = max(job.take_by_ms, self.core.now_ms + GRANTED_MS)
         self.answer(job.client, b"REQUEST-FAILOVER")
         self.enter(job, REQUESTED)
@@ -498,6 +512,8 @@ class SlotJobs:
             self.fail(job, b"Timed out after too long with no interaction")
         elif job.state == WAITING_TO_PAUSE:
             self.try_pause(job)
+        elif job.state == PAUSED and job.grant_is_due:
+            self.grant(job)
         elif client is not None and client.closed:
             text = b"Connection lost to source. Check CLUSTER GETSLOTMIGRATIONS on the source node for "
             self.fail(job, text + b"more information.")
