@@ -95,10 +95,10 @@ class ExpireCycle:
         for index, key in self.spared:
             database = self.keyspace.databases[index]
             if database.locate(key) and database.table.at_expire != 0:
-                database.table.set_found_expire(database.table.at_expire)
+                database.table.note_expire(database.table.at_bucket, database.table.at_expire)
             hashes = database.timed_hashes.hashes
             if hashes is not None and hashes.find(key):
-                hashes.set_found_expire(hashes.at_expire)
+                hashes.note_expire(hashes.at_bucket, hashes.at_expire)
         self.spared.clear()
 
     def spares(self, database: Database, key: bytes) -> bool:
