@@ -278,3 +278,17 @@ def test_two_nodes_exchange_slots_at_the_same_time(cluster: ClusterOfProcesses) 
             assert first.read().raw == second.read().raw == OK
             for index in range(2):
                 wait_for(cluster, index, *[b"success"] * 2 * count)
+
+
+def test_writes_behind_the_snapshot_begin_in_database_0() -> None:
+    """Valkey 9.1 sends them without SELECT, in whichever database its snapshot ended."""
+    with ClusterOfProcesses(["gossamer"], shards=2, arguments=["--cluster-databases", "2"]) as cluster:
+        with cluster.nodes[0].client() as client:
+            client.pipeline([("SELECT", 1), ("SET", KEY, "1")])
+        with as_target(cluster) as target:
+            assert read_until(target, b"SNAPSHOT-EOF")[-1] == [b"SELECT", b"0"]
+        with as_source(cluster) as source:
+            for request in [("SELECT", 1), (*SYNC, "SNAPSHOT-EOF"), ("SET", KEY, "0")]:
+                source.send(*request)
+            wait_until(lambda: b"db" in cluster.call(1, "INFO", "keyspace"), LONG_S, "the key")
+            assert b"db0" in cluster.call(1, "INFO", "keyspace")

@@ -163,6 +163,8 @@ def syncslots(client: Caller, argv: list[bytes]) -> None:
     elif not jobs.on_source_word(client, word):
         text = b"ERR CLUSTER SYNCSLOTS %b should only be used by slot migration clients"
         raise CommandError(text % argv[2].upper())
+    elif word == b"snapshot-eof":  # Valkey goes on in database 0 without a SELECT
+        client.db = client.engine.keyspace.databases[0]
 
 
 def establish(client: Caller, argv: list[bytes]) -> None:

@@ -229,6 +229,8 @@ class SlotExport(OutgoingHandler):
             elif self.coming:
                 self.begin_slot(self.coming.pop())
             else:
+                self.settle()
+                self.select(0)  # where a Gossamer target goes at SNAPSHOT-EOF
                 self.links.router.slot_jobs.on_keys_sent(self.job)
                 return -1
         self.flush()
