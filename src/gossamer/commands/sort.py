@@ -14,13 +14,14 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import key_slot
 from gossamer.base.errors import CommandError
-from gossamer.base.numbers import INT64_MAX, NotANumber, format_int, is_int64, parse_double, parse_int64
+from gossamer.base.numbers import INT64_MAX, NotANumber, format_int, parse_double, parse_int64
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.key_positions import sort_keys, sort_ro_keys
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.lists import List
+from gossamer.datatypes.radix_order import positions_in_order
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.value import Value
 from gossamer.datatypes.zsets import ZSet
@@ -34,7 +35,7 @@ _GET_DENIED: Final = b"ERR GET option of SORT denied due to insufficient ACL per
 _BLANKS: Final = b" \t\n\v\f\r"
 _ELEMENT: Final = b"#"
 _EXACT_DIGITS: Final = 15
-_FEW: Final = 1000  # elements that are fetched one by one from a list
+_FEW: Final = 1000  # elements that are fetched one by one from a list, or sorted by comparisons
 
 
 @final
@@ -163,9 +164,10 @@ def sorted_elements(db: Database, elements: list[bytes], request: SortRequest) -
             elements.sort(reverse=request.descending)
             return elements
         return sorted_by_words(db, elements, by, request.descending)
-    if by is None and are_integers(elements):
-        elements.sort(key=float, reverse=request.descending)  # equal numbers are equal texts
-        return elements
+    if by is None:
+        integers = sorted_integers(elements, request.descending)
+        if integers is not None:
+            return integers
     weighted: list[tuple[float, bytes]] = []
     for element in elements:
         weight = element if by is None else lookup_by_pattern(db, by, element)
@@ -175,7 +177,7 @@ def sorted_elements(db: Database, elements: list[bytes], request: SortRequest) -
 
 
 def least_integers(elements: list[bytes], wanted: i64, descending: bool) -> list[bytes] | None:
-    """The first `wanted` elements in the order of their numbers; None where are_integers() is False.
+    """The first `wanted` elements in the order of their numbers; None as from sorted_integers().
 
     Equal numbers are equal texts, so it is enough to keep the numbers. More than `wanted` are kept, so that
     they are seldom sorted.
@@ -199,12 +201,18 @@ def least_integers(elements: list[bytes], wanted: i64, descending: bool) -> list
     return [format_int(-number if descending else number) for number in kept[:wanted]]
 
 
-def are_integers(elements: list[bytes]) -> bool:
-    """Whether every element is the canonical text of an integer that a double holds exactly."""
+def sorted_integers(elements: list[bytes], descending: bool) -> list[bytes] | None:
+    """The elements by their numbers; None unless each is the canonical text of an integer that a double holds."""
+    numbers: list[float] = []
     for element in elements:
-        if len(element) > _EXACT_DIGITS or not is_int64(element):
-            return False
-    return True
+        found, value = parse_int64(element)
+        if not found or len(element) > _EXACT_DIGITS:
+            return None
+        numbers.append(float(-value if descending else value))
+    if len(elements) < _FEW:
+        elements.sort(key=float, reverse=descending)  # equal numbers are equal texts
+        return elements
+    return [elements[position] for position in positions_in_order(numbers)]
 
 
 def sorted_by_words(db: Database, elements: list[bytes], by: bytes, descending: bool) -> list[bytes]:
