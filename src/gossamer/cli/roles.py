@@ -6,7 +6,6 @@ Owns: which name stands for which subcommand, the version line, `gossamer link`.
 
 import os
 import sys
-from pathlib import Path
 from typing import Final
 
 from gossamer import __version__
@@ -63,6 +62,8 @@ def version_line(program: str, words: list[str], compat: Compat) -> str:
 
 def link(words: list[str]) -> int:
     """Run `gossamer link`. Returns the exit status."""
+    from pathlib import Path  # every server imports this module, and would pay 5 ms for it
+
     if "--help" in words or "-h" in words or len([word for word in words if word != "--valkey"]) != 1:
         print(LINK_HELP)
         return 0 if "--help" in words or "-h" in words else 2
