@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from typing import Final, final
 
+from librt.strings import read_i64_le
 from mypy_extensions import i64
 
 from gossamer.base.compat import REDIS_72, Compat
@@ -165,14 +166,15 @@ def slots_of(bitmap: bytes) -> list[int]:
     """The numbers of the slots whose bits are set."""
     found: list[int] = []
     index: i64 = 0
-    for octet in bitmap:
-        if octet:
+    while index < i64(len(bitmap)):
+        word: i64 = read_i64_le(bitmap, index)
+        if word:
             bit: i64 = 0
-            while bit < 8:
-                if octet >> bit & 1:
+            while bit < 64:
+                if word >> bit & 1:
                     found.append(int(index * 8 + bit))
                 bit += 1
-        index += 1
+        index += 8
     return found
 
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from librt.strings import read_i64_le
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_VERBOSE, LOG_WARNING
@@ -30,7 +31,8 @@ def read_claim(core: Core, message: Message, sender: Node) -> None:
         return
     if sender.is_primary():
         take_claim(core, sender, message.config_epoch, message.slots)
-    answer_old_claim(core, message, sender)
+    if primary.slots != message.slots:
+        answer_old_claim(core, message, sender)
 
 
 def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> None:
@@ -47,15 +49,15 @@ def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> Non
     lost: list[int] = []  # slots that this node loses although it has keys of them
     index: i64 = 0
     while index < OCTETS:
-        octet: i64 = claimed[index]
-        held: i64 = node.slots[index]
-        if octet == held and not state.not_claimed:
-            index += 1
+        word: i64 = read_i64_le(claimed, index)
+        held: i64 = read_i64_le(node.slots, index)
+        if word == held and not state.not_claimed:
+            index += 8
             continue
         bit: i64 = 0
-        while bit < 8:
+        while bit < 64:
             slot: i64 = index * 8 + bit
-            if octet >> bit & 1:
+            if word >> bit & 1:
                 owner = owners[slot]
                 if owner is node:
                     state.not_claimed.discard(slot)
@@ -70,7 +72,7 @@ def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> Non
             elif held >> bit & 1:
                 state.not_claimed.add(slot)
             bit += 1
-        index += 1
+        index += 8
     if taken:
         state.take_over(node, taken, claimed)
         for slot in taken:
