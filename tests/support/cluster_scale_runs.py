@@ -28,6 +28,7 @@ NODE_TIMEOUT_MS: Final = 15_000
 IDLE_MS: Final = 1000
 LOOK_MS: Final = 100
 PATIENCE_MS: Final = 120_000  # after the first suspicion
+COMPARED_SHARDS_MAX: Final = 300  # of 2,000 nodes a second takes half a minute, and slow rules take hours
 VALKEY_S: Final = {0.1: 9, 10: 11, 25: 14, 33: 24, 50: 52}  # 1,000 + 1,000 nodes, as Valkey 9.0 was announced
 
 
@@ -186,7 +187,9 @@ def main() -> int:
     )
     arguments.add_argument("--shards", default="100,1000", help="primaries, with a replica each")
     arguments.add_argument("--killed", default="0.1,10,25,33,50", help="percent of the primaries")
-    arguments.add_argument("--rules", default=",".join(RULES), help="whose: " + ", ".join(RULES))
+    arguments.add_argument(
+        "--rules", help=f"whose: {', '.join(RULES)}; by default all, above {COMPARED_SHARDS_MAX} shards ours"
+    )
     options = arguments.parse_args()
     print(f"Gossamer {build.mode()}, node timeout {NODE_TIMEOUT_MS // 1000} s", flush=True)
     for nodes in numbers(options.nodes):
@@ -195,8 +198,9 @@ def main() -> int:
     print("shards  killed         rules     half of it  90 %     all  known  Valkey    left")
     lost = 0
     for shards in numbers(options.shards):
+        usual = list(RULES) if shards <= COMPARED_SHARDS_MAX else ["ours"]
         for percent in numbers(options.killed):
-            for rules in options.rules.split(","):
+            for rules in options.rules.split(",") if options.rules else usual:
                 line, left = apart(recover, shards, percent, rules)
                 print(line, flush=True)
                 lost += left if rules == "ours" else 0
