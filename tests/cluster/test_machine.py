@@ -144,3 +144,10 @@ def test_a_replica_with_less_data_waits_for_one_that_is_as_slow_as_redis(world: 
     world.run_until(world.now + 4000)
     assert better.state.myself.owns(0)
     assert worse.version.writes() == {(0, 1)}
+
+
+def test_the_time_between_two_ticks_is_no_standstill_with_any_node_timeout(world: World) -> None:
+    for process in world.processes:
+        process.state.settings.node_timeout_ms = 1
+    world.run_until(world.now + 1000)
+    assert not [text for _, _, text in world.history if "stood still" in text]

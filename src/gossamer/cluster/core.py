@@ -9,7 +9,7 @@ waits.
 
 from __future__ import annotations
 
-from typing import final
+from typing import Final, final
 
 from mypy_extensions import i64
 
@@ -27,6 +27,8 @@ from gossamer.cluster.wire import (
     TYPE_COUNT,
     Message,
 )
+
+STANDSTILL_MIN_MS: Final = 500  # node-timeout may be shorter than the time between two ticks
 
 
 @final
@@ -106,7 +108,7 @@ class Core:
         """
         stood_ms: i64 = now_ms - self.now_ms
         self.now_ms = now_ms
-        if stood_ms <= self.state.settings.node_timeout_ms:
+        if stood_ms <= max(self.state.settings.node_timeout_ms, STANDSTILL_MIN_MS):
             return True
         self.log(LOG_WARNING, b"This node stood still for %d milliseconds." % stood_ms)
         self.started_ms = now_ms
