@@ -114,13 +114,14 @@ conformance: setup $(STAMPS)/test-tools ## compare every command group with the 
 
 campaign: setup $(STAMPS)/test-tools ## long random comparison with the real servers, every cut of an AOF; EXAMPLES=... ARGS="-k zsets"
 	@GOSSAMER_EXAMPLES=$(EXAMPLES) $(BIN)/python -m pytest -q -s tests/conformance \
-		tests/persistence/test_aof_damage.py $(ARGS)
+		tests/persistence/test_aof_damage.py tests/cluster/test_commands.py tests/cluster/test_captured_packets.py $(ARGS)
 
 crash: setup $(STAMPS)/test-tools ## load what a loss of power can leave, fail every file operation; STATES=... ARGS="--seed 1"
 	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m support.crash_campaign --states $(STATES) $(ARGS)
 
 replication: setup $(STAMPS)/test-tools ## simulate replication while things go wrong, convict broken variants; SEEDS=... ARGS="--seed 17"
-	@PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m support.replication_campaign --seeds $(SEEDS) $(ARGS)
+	@PYTHONHASHSEED=0 PYTHONPATH=$(if $(ARGS),src:)tests $(BIN)/python -m support.replication_campaign --seeds $(SEEDS) $(or $(ARGS),--sound-only)
+	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m support.replication_campaign --broken)
 
 hostile: setup $(STAMPS)/test-tools ## be a hostile primary to real replicas, in every repl-diskless-load mode; INPUTS=... ARGS="--seed 1"
 	@PYTHONPATH=tests $(BIN)/python -m support.hostile_campaign --inputs $(if $(filter file,$(origin INPUTS)),100000,$(INPUTS)) $(ARGS)

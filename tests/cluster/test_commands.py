@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 import re
 from collections.abc import Iterable
@@ -15,7 +16,7 @@ from support.still_cluster import Twins, without_times
 from support.wire import Reply
 
 pytestmark = pytest.mark.peers
-RANDOM_COMMANDS = 1500
+RANDOM_COMMANDS = int(os.environ.get("GOSSAMER_EXAMPLES", "0")) * 10 or 1500
 SEED = 8
 
 
