@@ -105,7 +105,17 @@ class ClusterOfProcesses:
                 JOIN_TIMEOUT_S,
                 "a replica's primary",
             )
-        wait_until(self.agrees, JOIN_TIMEOUT_S, "a cluster that is ok everywhere")
+        try:
+            wait_until(self.agrees, JOIN_TIMEOUT_S, "a cluster that is ok everywhere")
+        except AssertionError as error:
+            raise AssertionError(f"{self.views()}\n{error}") from None
+
+    def views(self) -> str:
+        """What each node sees and has logged last, for the message of a failure."""
+        return "\n".join(
+            f"{node.kind}: {self.call(index, 'CLUSTER', 'NODES').decode()}{node.log_tail(1000)}"
+            for index, node in enumerate(self.nodes)
+        )
 
     def meet(self) -> None:
         """Introduce everybody to the first node, and again whose handshake took too long on a busy machine."""

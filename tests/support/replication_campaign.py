@@ -23,7 +23,8 @@ from support.replication_run import Run
 from support.simulation import patched, print_convictions
 
 # The commands of a seed differ between the build modes, so a replay needs the same mode.
-REPLAY = f"replay: PYTHONPATH={'tests' if build.compiled() else 'src:tests'} python -m support.replication_campaign --seed"
+PATH = "tests" if build.compiled() else "src:tests"
+REPLAY = f"replay: PYTHONPATH={PATH} python -m support.replication_campaign --seed"
 LIMIT_OF_BROKEN = 500  # seeds within which each variant has to be convicted
 BATCH = 25
 
