@@ -99,6 +99,20 @@ def test_link_sendbuf_limit(monkeypatch: pytest.MonkeyPatch) -> None:
         assert node.machine.core.links_over_limit == closed
 
 
+def test_a_link_to_a_stopped_node_never_keeps_more_than_its_limit() -> None:
+    limit = 1 << 20
+    options = ["--cluster-link-sendbuf-limit", str(limit), "--cluster-node-timeout", "60000"]
+    with ClusterOfProcesses(["gossamer"], shards=2, arguments=options) as cluster:
+        cluster.nodes[1].suspend()
+        with cluster.nodes[0].client() as client:
+            flood = [("PUBLISH", "news", "x" * 100_000)] * 300
+            replies = client.pipeline([("MULTI",), *flood, ("CLUSTER", "LINKS"), ("EXEC",)])
+        links = [dict(zip(link[::2], link[1::2], strict=True)) for link in replies[-1].plain()[-1]]
+        assert limit // 2 < max(link[b"send-buffer-used"] for link in links) <= limit
+        wait_until(lambda: b"buffer_limit_exceeded:1" in cluster.call(0, "CLUSTER", "INFO"))
+        cluster.nodes[1].resume()
+
+
 def is_told(cluster: ClusterOfProcesses, index: int, line: bytes) -> bool:
     return line in cluster.call(index, "CLUSTER", "NODES")
 

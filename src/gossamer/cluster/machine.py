@@ -222,8 +222,9 @@ class Cluster:
 
     def free_full_links(self, node: Node) -> None:
         """Close links whose other side does not read what is sent."""
+        limit: i64 = self.state.settings.link_limit_bytes
         for link in (node.link, node.inbound):
-            if link is not None and self.door.unsent_bytes(link) > self.state.settings.link_limit_bytes:
+            if link is not None and (link.is_full or self.door.unsent_bytes(link) > limit):
                 self.core.links_over_limit += 1
                 text = b"Freeing cluster link(%b node %b) due to exceeding send buffer memory limit."
                 self.core.log(LOG_WARNING, text % (b"from" if link.is_inbound else b"to", node.node_id))

@@ -72,6 +72,7 @@ class Link:
         self.created_ms: i64 = created_ms
         self.is_open: bool = is_inbound  # the other side has accepted it
         self.sent: i64 = 0  # messages
+        self.is_full: bool = False  # a packet did not fit under the limit: the next tick closes it
         self.peer_ip: bytes = b""
         self.own_ip: bytes = b""  # this side's address, as the other side sees it
         self.handle: object | None = None  # for the server's or the simulator's own use

@@ -197,7 +197,14 @@ class BusConnection(OutgoingHandler):
         return self.connection.unsent.size + self.reader.held + LINK_BYTES
 
     def send(self, message: Message) -> None:
-        self.connection.send(encode(message))
+        """Send a packet, unless it would have to wait beyond `cluster-link-sendbuf-limit`."""
+        packet = encode(message)
+        limit: i64 = self.bus.machine.state.settings.link_limit_bytes
+        unsent: i64 = self.connection.unsent.size
+        if limit > 0 and unsent > 0 and unsent + i64(len(packet)) > limit:
+            self.link.is_full = True
+        else:
+            self.connection.send(packet)
 
     def close(self) -> None:
         self.bus.connections.pop(self.link, None)
