@@ -15,7 +15,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_WARNING
-from gossamer.cluster import failure, gossip, roles, voters
+from gossamer.cluster import failure, gossip, left_keys, roles, voters
 from gossamer.cluster.core import Core, Election
 from gossamer.cluster.nodes import Node, ranges_in, slots_of
 from gossamer.cluster.wire import AUTH_ACK, AUTH_REQUEST, FORCE_ACK, NO_FAILOVER, PONG, Message
@@ -262,6 +262,7 @@ def replace_primary(core: Core) -> None:
     failure.update_state(core)
     core.save_now()
     gossip.announce(core)
+    left_keys.delete(core)
     roles.end_manual_failover(core)
 
 

@@ -19,6 +19,7 @@ from gossamer.cluster import (
     failure,
     gossip,
     handing_over,
+    left_keys,
     manual_failover,
     membership,
     ownership,
@@ -82,6 +83,7 @@ class Cluster:
         core = self.core
         core.go_on(now_ms)
         self.ticks += 1
+        left_keys.forget_emptied(self.core)
         handing_over.look_at_data(core)
         if self.ticks % TICKS_A_SECOND == 0:
             core.told_suspects = b""

@@ -16,7 +16,7 @@ from librt.strings import read_i64_le
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_VERBOSE, LOG_WARNING
-from gossamer.cluster import roles
+from gossamer.cluster import left_keys, roles
 from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node, slots_of, without
 from gossamer.cluster.wire import UPDATE, Message
@@ -26,6 +26,8 @@ OCTETS: Final = 2048
 
 def read_claim(core: Core, message: Message, sender: Node) -> None:
     """A heartbeat says what the sender's shard serves."""
+    if sender is core.state.myself.primary:
+        left_keys.keep_claimed(core, message.slots)
     primary = sender if sender.is_primary() else sender.primary
     if primary is None or primary.slots is message.slots or primary.slots == message.slots:
         return
@@ -46,7 +48,7 @@ def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> Non
     taken: list[int] = []
     losers: list[Node] = []
     from_us: i64 = 0
-    lost: list[int] = []  # slots that this node loses although it has keys of them
+    lost: list[int] = []  # slots that this shard loses although this node has keys of them
     index: i64 = 0
     while index < OCTETS:
         word: i64 = read_i64_le(claimed, index)
@@ -67,8 +69,8 @@ def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> Non
                     taken.append(int(slot))
                     if owner is my_primary:
                         from_us += 1
-                    if owner is myself and core.door.holds_keys(slot):
-                        lost.append(int(slot))
+                        if (owner is myself or slot not in state.not_claimed) and core.door.holds_keys(slot):
+                            lost.append(int(slot))
             elif held >> bit & 1:
                 state.not_claimed.add(slot)
             bit += 1
@@ -98,6 +100,8 @@ def follow_the_slots(core: Core, node: Node, my_primary: Node, from_us: i64, los
         text = b"Configuration change detected. Reconfiguring myself as a replica of %b"
         core.log(LOG_WARNING, text % node.node_id)
         roles.follow(core, node)
+    elif my_primary is not state.myself:
+        core.left_slots.update(lost)
     elif lost:
         core.door.delete_keys(lost)
 

@@ -69,6 +69,7 @@ def follow(core: Core, primary: Node) -> None:
     if primary.shard_id:
         myself.shard_id = primary.shard_id
     core.door.follow(primary.ip, primary.port)
+    core.left_slots.clear()
     core.election = Election()  # votes for replacing another primary do not count for this one
     end_manual_failover(core)
     core.changed()

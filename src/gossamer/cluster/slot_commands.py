@@ -247,6 +247,7 @@ def set_slot(core: Core, slot: i64, action: bytes, target: Node | None) -> None:
         core.door.leaves(slot)
     elif action == b"importing":
         state.importing[slot] = target
+        core.left_slots.discard(slot)
     else:
         give(core, slot, target)
     core.changed()

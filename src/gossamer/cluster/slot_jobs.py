@@ -170,6 +170,7 @@ class SlotJobs:
     def add(self, job: Job) -> None:
         job.heard_ms = job.said_ms = self.core.now_ms
         self.jobs.insert(0, job)
+        self.core.left_slots.difference_update(job.slots)
         over = [old for old in self.jobs if old.is_over()]
         for old in over[KEPT_JOBS:]:
             self.jobs.remove(old)

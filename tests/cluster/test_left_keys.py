@@ -1,0 +1,34 @@
+"""A promoted replica deletes the keys that its primary gave away, and never those that came back."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossamer.base import build
+from gossamer.cluster import manual_failover
+from support.cluster_moves import Moves, holds
+from support.cluster_world import Observer, World
+
+pytestmark = pytest.mark.skipif(build.compiled(), reason="the simulator runs interpreted")
+SLOT = 7
+
+
+@pytest.mark.parametrize("comes_back", [False, True])
+def test_keys_of_a_lost_slot_go_unless_they_came_back(comes_back: bool) -> None:
+    world = World(1, Observer(), shards=3, replicas=1)
+    world.start_whole()
+    source, target, _, replica = world.processes[:4]
+    source.write(SLOT, 1)
+    world.run_until(world.now + 5000)
+    assert holds(replica, SLOT)
+    moves = Moves(world)
+    assert moves.order(target, SLOT, b"importing", source) and moves.order(target, SLOT, b"node", target)
+    if comes_back:
+        world.run_until(world.now + world.node_timeout_ms)
+        assert moves.order(source, SLOT, b"importing", target)  # the replica is not told
+        source.write(SLOT, 2)
+        world.run_until(world.now + 200)
+    source.crash()
+    world.run_until(world.now + 200)
+    manual_failover.take_over(replica.machine.core)
+    assert holds(replica, SLOT) == comes_back
