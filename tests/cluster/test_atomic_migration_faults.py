@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import signal
 import socket
 import time
 from collections.abc import Iterator
@@ -292,3 +293,28 @@ def test_writes_behind_the_snapshot_begin_in_database_0() -> None:
                 source.send(*request)
             wait_until(lambda: b"db" in cluster.call(1, "INFO", "keyspace"), LONG_S, "the key")
             assert b"db0" in cluster.call(1, "INFO", "keyspace")
+
+
+@pytest.fixture
+def replicated() -> Iterator[ClusterOfProcesses]:
+    """The third node replicates the first one, the fourth the second."""
+    with ClusterOfProcesses(["gossamer"], shards=2, replicas=1, compat="valkey:8.0") as cluster:
+        wait_until(lambda: all(b"status:up" in cluster.call(i, "INFO") for i in (2, 3)), LONG_S, "replicas")
+        yield cluster
+
+
+def test_a_shutdown_that_is_called_off_leaves_the_pause(replicated: ClusterOfProcesses) -> None:
+    replicated.nodes[3].process.kill()  # it would follow its primary to the port of the test
+    with as_target(replicated) as target, replicated.nodes[0].client() as client:
+        read_until(target, b"SNAPSHOT-EOF")
+        replicated.nodes[2].process.send_signal(signal.SIGSTOP)  # the shutdown waits for it
+        try:
+            assert client.call("SET", KEY, "1").raw == OK
+            target.send(*SYNC, "REQUEST-PAUSE")
+            read_until(target, b"PAUSED")
+            client.send("SHUTDOWN", "NOSAVE")
+            wait_until(lambda: replicated.call(0, "SHUTDOWN", "ABORT") == OK, LONG_S, "the shutdown")
+            target.send(*SYNC, "REQUEST-FAILOVER")
+            read_until(target, b"FAILOVER-GRANTED")
+        finally:
+            replicated.nodes[2].process.send_signal(signal.SIGCONT)

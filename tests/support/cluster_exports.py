@@ -36,6 +36,12 @@ class Pausing:
     def writes_held(self) -> bool:
         return self.process.world.now < self.process.held_until_ms
 
+    def hold_writes(self, holder: int) -> None:
+        self.process.held_until_ms = self.process.world.now + slot_jobs.PAUSE_MS
+
+    def release_writes(self, holder: int) -> None:
+        self.process.held_until_ms = 0
+
 
 class Replicas(ReplicationDoor):
     def __init__(self, process: Process) -> None:

@@ -29,6 +29,7 @@ from gossamer.cluster import arriving_writes, epochs, failure, gossip
 from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node
 from gossamer.engine.client import REPLY_OFF, Client
+from gossamer.engine.pausing import BY_MIGRATION
 from gossamer.resp.errors import quoted
 from gossamer.resp.writer import ReplyWriter
 
@@ -249,12 +250,12 @@ class SlotJobs:
             limit: i64 = SMALL_BYTES if self.holds_writes else i64(TOO_MUCH_BYTES)
             if job.pause_ends_ms or waiting > limit:
                 wanted = True
-        if wanted != self.holds_writes and self.core.manual.end_ms == 0:
+        if wanted != self.holds_writes:
             self.holds_writes = wanted
             if wanted:
-                self.core.door.pause_writes(self.core.now_ms + PAUSE_MS)
+                self.engine.pausing.hold_writes(BY_MIGRATION)
             else:
-                self.core.door.resume_writes()
+                self.engine.pausing.release_writes(BY_MIGRATION)
 
     def cancel(self) -> bool:
         """End every export but those that were granted, for which it is too late; False if there is none."""

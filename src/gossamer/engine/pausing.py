@@ -8,7 +8,7 @@ has `paused` set, and its request in `blocked_argv`.
 """
 
 from collections import deque
-from typing import final
+from typing import Final, final
 
 from mypy_extensions import i64
 
@@ -16,6 +16,11 @@ from gossamer.commands.table import Command
 from gossamer.engine.client import Client, Turn
 from gossamer.engine.gates import GATE_PAUSED, Gates
 from gossamer.keyspace.state import KeyspaceState
+
+# Who holds writes: a bit for each, so that the end of one leaves the others' hold.
+BY_FAILOVER: Final = 1
+BY_SHUTDOWN: Final = 2
+BY_MIGRATION: Final = 4
 
 
 @final
@@ -28,7 +33,8 @@ class Pausing:
         self.state: KeyspaceState = state
         self.until_ms: i64 = 0  # of the engine's clock; 0: no CLIENT PAUSE
         self.writes_only: bool = False
-        self.writes_held: bool = False  # while this server hands its role over
+        self.writes_held: bool = False  # while this server hands its role or slots over
+        self.holders: i64 = 0
         self.clients: dict[Client, None] = {}  # that wait, in order of their requests
         self.released: deque[Client] = deque()  # they wait no longer, and their requests have still to run
 
@@ -56,14 +62,16 @@ class Pausing:
         if self.until_ms != 0 and not self.is_on():
             self.end()
 
-    def hold_writes(self) -> None:
+    def hold_writes(self, holder: i64) -> None:
         """Let writes wait until release_writes(), whatever CLIENT PAUSE says."""
+        self.holders |= holder
         self.writes_held = True
         self.close()
 
-    def release_writes(self) -> None:
-        """Let writes run again, unless CLIENT PAUSE still holds them."""
-        if self.writes_held:
+    def release_writes(self, holder: i64) -> None:
+        """Let writes run again, unless another holder or CLIENT PAUSE still holds them."""
+        self.holders &= ~holder
+        if self.writes_held and self.holders == 0:
             self.writes_held = False
             if not self.is_on():
                 self.end()

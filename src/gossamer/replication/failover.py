@@ -16,6 +16,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.engine.pausing import BY_FAILOVER
 from gossamer.replication.primary_link import PrimaryLink
 from gossamer.replication.replica import Replica
 from gossamer.replication.replicas import Replicas
@@ -72,7 +73,7 @@ class Failover:
         self.forced = forced
         self.until_us = engine.turn.now_us + timeout_ms * 1000 if timeout_ms else 0
         self.state = WAITS_FOR_SYNC
-        engine.pausing.hold_writes()
+        engine.pausing.hold_writes(BY_FAILOVER)
         replicas.log.notice(f"FAILOVER requested to {self.label()}." if host else "FAILOVER requested.")
 
     def label(self) -> str:
@@ -100,7 +101,7 @@ class Failover:
     def clear(self) -> None:
         self.state = NOTHING
         self.link.asks_to_take_over = False
-        self.replicas.engine.pausing.release_writes()
+        self.replicas.engine.pausing.release_writes(BY_FAILOVER)
 
     def advance(self) -> None:
         """Hand over once a replica has everything. It says so once a second; a request would lengthen the stream."""

@@ -17,8 +17,8 @@ from gossamer.config.config import Config
 from gossamer.engine.client import Client
 from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Engine
+from gossamer.engine.pausing import BY_SHUTDOWN
 from gossamer.persistence.persistence import SHUTDOWN_REFUSED, Persistence
-from gossamer.replication.failover import NOTHING
 from gossamer.replication.replica import ONLINE, STATE_NAMES, Replica
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.role import Role
@@ -62,7 +62,7 @@ class Shutdown:
                 self.log.notice("Waiting for replicas before shutting down.")
                 self.waits = True
                 self.until_ms = now_ms + timeout_ms
-                self.engine.pausing.hold_writes()
+                self.engine.pausing.hold_writes(BY_SHUTDOWN)
                 return None
         elif not now:
             return None
@@ -84,9 +84,10 @@ class Shutdown:
                 return  # the failover holds writes back as long as it must
             self.hands_over_until_ms = 0
             if self.has_handed_over():
-                self.engine.pausing.release_writes()  # those that waited learn where to go, before this server ends
+                # those that waited learn where to go, before this server ends
+                self.engine.pausing.release_writes(BY_SHUTDOWN)
                 return
-        self.engine.pausing.hold_writes()  # a failover that ended meanwhile has let them go
+        self.engine.pausing.hold_writes(BY_SHUTDOWN)  # again, if they were let go above
         if now_ms >= self.until_ms or not self.lagging():
             self.finish()
 
@@ -102,11 +103,9 @@ class Shutdown:
 
     def call_off(self) -> None:
         """End a shutdown that waits: the server goes on."""
-        waited: bool = self.waits
         self.hands_over_until_ms = 0
         self.waits = False
-        if waited and self.role.failover.state == NOTHING:
-            self.engine.pausing.release_writes()
+        self.engine.pausing.release_writes(BY_SHUTDOWN)
         for client in list(self.engine.clients.values()):
             if asked_for_it(client):
                 self.engine.waiting.end(client, SHUTDOWN_REFUSED)

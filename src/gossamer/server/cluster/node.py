@@ -27,6 +27,7 @@ from gossamer.config.config import Config
 from gossamer.engine.doors import Facts, WriteFeed
 from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_METERED
+from gossamer.engine.pausing import BY_FAILOVER
 from gossamer.replication.primary_link import NO_PRIMARY, PrimaryLink
 from gossamer.server.cluster.bus import Bus, BusConnection
 from gossamer.server.cluster.file import FileOfNodes
@@ -137,10 +138,10 @@ class SystemClusterDoor(ClusterDoor):
         return self.node.replication.replicas.safe_start.asked.get(endpoint_of(replica), 0)
 
     def pause_writes(self, until_ms: i64) -> None:
-        self.node.engine.pausing.hold_writes()
+        self.node.engine.pausing.hold_writes(BY_FAILOVER)
 
     def resume_writes(self) -> None:
-        self.node.engine.pausing.release_writes()
+        self.node.engine.pausing.release_writes(BY_FAILOVER)
 
     # -- the data set -------------------------------------------------------------------------------------
 
