@@ -318,3 +318,15 @@ def test_a_shutdown_that_is_called_off_leaves_the_pause(replicated: ClusterOfPro
             read_until(target, b"FAILOVER-GRANTED")
         finally:
             replicated.nodes[2].process.send_signal(signal.SIGCONT)
+
+
+@pytest.mark.parametrize("compat", ["valkey:8.0", ""])
+def test_deleted_messages_stay_pending(compat: str) -> None:
+    with ClusterOfProcesses(["gossamer"], shards=2, compat=compat) as cluster:
+        cluster.call(0, "XADD", KEY, "1-1", "f", "v")
+        cluster.call(0, "XGROUP", "CREATE", KEY, "group", 0)
+        cluster.call(0, "XREADGROUP", "GROUP", "group", "reader", "STREAMS", KEY, ">")
+        cluster.call(0, "XDEL", KEY, "1-1")
+        assert cluster.call(0, *migrate(cluster, SLOT, 1)) == OK
+        wait_for(cluster, 0, b"success")
+        assert b"1-1" in cluster.call(1, "XPENDING", KEY, "group")

@@ -25,9 +25,12 @@ from gossamer.cluster.routing import Router
 from gossamer.cluster.slot_jobs import GRANTED, ExportLink, ExportLinks, Job
 from gossamer.commands.key_positions import find_keys
 from gossamer.config.config import Config
+from gossamer.datatypes.streams import Stream
+from gossamer.datatypes.value import Value
 from gossamer.engine.doors import HEARS_AOF, HEARS_REPLICAS, WriteFeed
 from gossamer.engine.engine import Engine
 from gossamer.persistence.aof_content import write_value_commands
+from gossamer.rdb.payload import dump
 from gossamer.resp.parser import RequestParser
 from gossamer.resp.requests import write_request
 from gossamer.server.loop import Loop
@@ -38,6 +41,7 @@ TURN_US: Final = 1000  # of the loop, for sending keys
 AHEAD_BYTES: Final = 1 << 20  # no more is prepared until the other side has read some
 WAIT_MS: Final = 2
 LINE_MAX_BYTES: Final = 64 * 1024
+DUMP_VERSION: Final = 11  # the last one that both Redis and Valkey read
 BETWEEN_DATABASES: Final = frozenset((b"move", b"copy"))
 FLUSHING: Final = frozenset((b"flushall", b"flushdb", b"swapdb"))
 
@@ -251,9 +255,18 @@ class SlotExport(OutgoingHandler):
             write_request(self.out, [b"DEL", key])
         if database.locate(key):
             expire_ms: i64 = database.found_expire()
-            write_value_commands(self.out, key, database.found_value())
+            self.send_value(key, database.found_value())
             if expire_ms:
                 write_request(self.out, [b"PEXPIREAT", key, b"%d" % expire_ms])
+
+    def send_value(self, key: bytes, value: bytes | Value) -> None:
+        """A stream with pending entries goes whole if it can: XCLAIM drops those of deleted messages."""
+        if isinstance(value, Stream) and any([group.pending.count > 0 for group in value.groups.values()]):
+            payload = dump(value, DUMP_VERSION, False)
+            if len(payload) <= self.links.engine.limits.proto_max_bulk_len_bytes:
+                write_request(self.out, [b"RESTORE", key, b"0", payload])
+                return
+        write_value_commands(self.out, key, value)
 
     def select(self, index: int) -> None:
         if index != self.database:
