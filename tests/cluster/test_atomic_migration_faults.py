@@ -330,3 +330,10 @@ def test_deleted_messages_stay_pending(compat: str) -> None:
         assert cluster.call(0, *migrate(cluster, SLOT, 1)) == OK
         wait_for(cluster, 0, b"success")
         assert b"1-1" in cluster.call(1, "XPENDING", KEY, "group")
+
+
+def test_only_its_primary_ends_the_import_of_a_replica(replicated: ClusterOfProcesses) -> None:
+    with as_source(replicated):
+        wait_for(replicated, 3, b"occurring-on-primary")
+        assert replicated.call(3, *SYNC, "FINISH", "STATE", "success", "NAME", "f" * 40).startswith(b"-ERR")
+    wait_for(replicated, 3, b"failed")

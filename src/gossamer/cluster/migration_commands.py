@@ -213,6 +213,8 @@ def establish(client: Caller, argv: list[bytes]) -> None:
 
 def finish(client: Caller, argv: list[bytes]) -> None:
     """FINISH STATE state NAME name [MESSAGE message]: a primary tells its replicas."""
+    if not client.brings_own_data:
+        raise CommandError(b"ERR CLUSTER SYNCSLOTS FINISH should only be used by slot migration clients")
     jobs = router_of(client).slot_jobs
     words = {argv[index].lower(): argv[index + 1] for index in range(FIRST_WORD, len(argv) - 1, 2)}
     state = words.get(b"state", b"").lower()
