@@ -337,3 +337,13 @@ def test_only_its_primary_ends_the_import_of_a_replica(replicated: ClusterOfProc
         wait_for(replicated, 3, b"occurring-on-primary")
         assert replicated.call(3, *SYNC, "FINISH", "STATE", "success", "NAME", "f" * 40).startswith(b"-ERR")
     wait_for(replicated, 3, b"failed")
+
+
+def test_an_error_within_a_transaction_ends_the_import(cluster: ClusterOfProcesses) -> None:
+    with as_source(cluster) as source:
+        for request in [("MULTI",), ("SET", KEY, "-a"), ("EXEC",)]:
+            source.send(*request)
+        wait_for_keys(cluster, 1)
+        for request in [("MULTI",), ("SET", KEY, "a"), ("INCR", KEY), ("EXEC",)]:
+            source.send(*request)
+        wait_for(cluster, 1, b"failed")

@@ -315,6 +315,7 @@ class SlotJobs:
             return
         out = client.reply.out
         mark: i64 = len(out)
+        errors: i64 = self.engine.statistics.error_replies
         if argv[0].lower() == b"cluster":
             self.engine.process(client, argv)
         else:
@@ -324,6 +325,8 @@ class SlotJobs:
         client.send_kept_pushes()
         if refusal.startswith(b"-"):
             self.fail(job, NOT_PROCESSED + refusal[1:].split(b"\r")[0])
+        elif command.full_name == b"exec" and self.engine.statistics.error_replies > errors:
+            self.fail(job, NOT_PROCESSED + b"a command of a transaction failed")
 
     def job_of(self, client: Client) -> Job | None:
         """The import under way whose source this is."""
