@@ -12,7 +12,9 @@ from support.cluster_broken import VARIANTS, convict
 from support.cluster_campaign import REPLAY
 from support.cluster_exports import STATES
 from support.cluster_migrations import AtomicRun, MigrationRun
+from support.cluster_moves import Moves
 from support.cluster_run import Run
+from support.cluster_world import Observer, World
 
 SEEDS = 25
 QUICKLY_CONVICTED = ("needs one vote", "does not save", "does not learn addresses")
@@ -55,3 +57,18 @@ def test_a_broken_node_is_convicted(name: str) -> None:
 
 def test_there_are_enough_broken_nodes() -> None:
     assert len(VARIANTS) >= 25
+
+
+def test_others_know_the_epoch_that_a_crashed_importer_has_saved() -> None:
+    for steps in range(1, 13):
+        world = World(1, Observer(), shards=3, replicas=1)
+        world.start_whole()
+        world.run_until(world.now + 1000)
+        source, target = world.processes[:2]
+        moves = Moves(world)
+        assert moves.order(target, 7, b"importing", source)
+        target.crash_after_steps = steps
+        assert not moves.order(target, 7, b"node", target)
+        world.run_until(world.now + 200)
+        target.start()
+        assert target.state.myself.config_epoch <= source.state.current_epoch, steps

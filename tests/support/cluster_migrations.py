@@ -41,7 +41,8 @@ class InterruptedMoves(Moves):
             process = source if self.ends_source else target
             ends = name == self.step and not self.done and process.alive
             if ends and self.in_the_middle:
-                process.crash_after_steps = self.world.random.randrange(1, 6)
+                announcing = len(self.world.processes) + 1 if name == "give_target" else 0  # of the epoch
+                process.crash_after_steps = self.world.random.randrange(1, 6 + announcing)
             original(source, target, *arguments)
             if ends:
                 self.done = True
