@@ -79,6 +79,8 @@ class MigrationRun(Run):
         for slot in client.wanted:
             moves.begin(source, target, slot)
         self.run_watching(world.now + 1000 + back_after_ms)
+        while not (source.alive and target.alive):  # the real `fix` refuses while a primary is out of reach
+            self.run_watching(world.now + 100)
         self.healed_ms = world.now
         self.interrupted = moves.done
         moves.fix()
