@@ -132,7 +132,7 @@ sentinels: setup $(STAMPS)/test-tools ## simulate Sentinels while things go wron
 clusters: setup $(STAMPS)/test-tools ## simulate clusters while things go wrong, convict broken nodes; SEEDS=... ARGS="--seed 17"
 	@PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m support.compiled support.cluster_campaign --seeds $(if $(filter file,$(origin SEEDS)),10000,$(SEEDS)) $(ARGS)
 	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m support.cluster_broken)
-	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m support.cluster_migrations)
+	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m support.cluster_migrations)
 	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m support.cluster_migrations --atomic)
 
 .PHONY: scale

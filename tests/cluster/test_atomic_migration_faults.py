@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import signal
 import socket
 import time
 from collections.abc import Iterator
@@ -304,10 +303,10 @@ def replicated() -> Iterator[ClusterOfProcesses]:
 
 
 def test_a_shutdown_that_is_called_off_leaves_the_pause(replicated: ClusterOfProcesses) -> None:
-    replicated.nodes[3].process.kill()  # it would follow its primary to the port of the test
+    replicated.nodes[3].crash()  # it would follow its primary to the port of the test
     with as_target(replicated) as target, replicated.nodes[0].client() as client:
         read_until(target, b"SNAPSHOT-EOF")
-        replicated.nodes[2].process.send_signal(signal.SIGSTOP)  # the shutdown waits for it
+        replicated.nodes[2].suspend()  # the shutdown waits for it
         try:
             assert client.call("SET", KEY, "1").raw == OK
             target.send(*SYNC, "REQUEST-PAUSE")
@@ -317,7 +316,7 @@ def test_a_shutdown_that_is_called_off_leaves_the_pause(replicated: ClusterOfPro
             target.send(*SYNC, "REQUEST-FAILOVER")
             read_until(target, b"FAILOVER-GRANTED")
         finally:
-            replicated.nodes[2].process.send_signal(signal.SIGCONT)
+            replicated.nodes[2].resume()
 
 
 @pytest.mark.parametrize("compat", ["valkey:8.0", ""])

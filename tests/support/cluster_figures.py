@@ -16,6 +16,7 @@ import argparse
 import os
 import sys
 import time
+import traceback
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
@@ -74,6 +75,7 @@ def main() -> int:
         try:
             measures = figure.measure(size)
         except (AssertionError, OSError, RuntimeError, StopIteration) as error:
+            traceback.print_exc()
             measures = []
             broken += 1
             print(f"{number:3}  BROKEN  {figure.title}: {type(error).__name__}: {error}", flush=True)

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from support.servers import ServerProcess, free_port, wait_until
+from support.wire import Argument
 
 SLOTS = 16384
 NODE_TIMEOUT_MS = 2000
@@ -83,7 +84,7 @@ class ClusterOfProcesses:
         for node in self.nodes:
             node.stop()
 
-    def call(self, index: int, *words: bytes | str | int) -> bytes:
+    def call(self, index: int, *words: Argument) -> bytes:
         """The raw reply of one node."""
         with self.nodes[index].client() as client:
             return client.call(*words).raw

@@ -21,6 +21,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
@@ -39,6 +40,10 @@ class ServerAbsent(Exception):
     """The server's program is not installed; tests skip with its name."""
 
 
+# Ports that may look free only because their server has not started yet, or was killed for a moment.
+GIVEN: deque[int] = deque(maxlen=2000)
+
+
 def free_port() -> int:
     """A port that nothing listens on, and whose cluster bus port (10,000 higher) is free too.
 
@@ -46,8 +51,9 @@ def free_port() -> int:
     would else now and then take the port before the server does.
     """
     while True:
-        port = random.SystemRandom().randrange(11_000, 22_000)
-        if can_bind(port) and can_bind(port + 10_000):
+        port = random.SystemRandom().randrange(11_000, 21_000)
+        if port not in GIVEN and can_bind(port) and can_bind(port + 10_000):
+            GIVEN.append(port)
             return port
 
 
