@@ -12,6 +12,7 @@ from __future__ import annotations
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_VERBOSE, LOG_WARNING
+from gossamer.cluster import gossip
 from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node
 
@@ -39,15 +40,27 @@ def next_for_me(core: Core) -> None:
     core.changed()
 
 
+def take_without_vote(core: Core) -> None:
+    """Give this node a new greatest config epoch.
+
+    The others hear of the epoch before a claim with it is saved. Else, after a crash, a replica would be elected in
+    the same epoch, and this node could come back and win its slots with old data.
+    """
+    state = core.state
+    state.current_epoch = greatest(core) + 1
+    core.save()
+    gossip.announce(core)
+    state.myself.config_epoch = state.current_epoch
+    core.changed()
+    core.log(LOG_WARNING, b"New configEpoch set to %d" % state.current_epoch)
+
+
 def bump(core: Core) -> bool:
     """Give this node the greatest config epoch without a vote; False if it already has it."""
-    myself = core.state.myself
-    most: i64 = greatest(core)
-    if myself.config_epoch != 0 and myself.config_epoch == most:
+    own: i64 = core.state.myself.config_epoch
+    if own != 0 and own == greatest(core):
         return False
-    core.state.current_epoch = most
-    next_for_me(core)
-    core.log(LOG_WARNING, b"New configEpoch set to %d" % myself.config_epoch)
+    take_without_vote(core)
     return True
 
 

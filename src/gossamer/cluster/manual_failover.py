@@ -44,8 +44,7 @@ def begin(core: Core, forced: bool) -> None:
 def take_over(core: Core) -> None:
     """Take the primary's place without any vote."""
     core.log(LOG_WARNING, b"Taking over the master (user request).")
-    if not epochs.bump(core):  # the epoch from its time as a primary is not newer than its primary's
-        epochs.next_for_me(core)
+    epochs.take_without_vote(core)  # the epoch from its time as a primary is not newer than its primary's
     election.replace_primary(core)
 
 

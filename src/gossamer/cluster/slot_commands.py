@@ -261,22 +261,6 @@ def check_empty(core: Core, slot: i64, target: Node) -> None:
         raise CommandError(text % slot)
 
 
-def reserve_epoch(core: Core) -> i64:
-    """A new greatest epoch for this node; 0 if it has the greatest already.
-
-    The others hear of it before a claim with it is saved. Else, after a crash, a replica would be elected in
-    the same epoch, and this node could come back and win its slots with old data.
-    """
-    state = core.state
-    most: i64 = epochs.greatest(core)
-    if most != 0 and state.myself.config_epoch == most:
-        return 0
-    state.current_epoch = most + 1
-    core.save()
-    gossip.announce(core)
-    return state.current_epoch
-
-
 def give(core: Core, slot: i64, node: Node) -> None:
     """End a move: the slot belongs to `node` from now on."""
     state = core.state
@@ -285,9 +269,8 @@ def give(core: Core, slot: i64, node: Node) -> None:
     holds_keys: bool = core.door.holds_keys(slot)
     if not holds_keys:
         state.migrating.pop(slot, None)
-    epoch: i64 = 0
-    if node is myself and slot in state.importing:
-        epoch = reserve_epoch(core)
+    if node is myself and slot in state.importing and epochs.bump(core):
+        core.log(LOG_WARNING, b"configEpoch updated after importing slot %d" % slot)
     state.set_owner(slot, node)
     if was_mine and node is not myself:
         core.door.slots_changed([int(slot)])
@@ -299,9 +282,5 @@ def give(core: Core, slot: i64, node: Node) -> None:
         del state.importing[slot]
         if node is not myself:
             return
-        if epoch:
-            myself.config_epoch = epoch
-            core.log(LOG_WARNING, b"New configEpoch set to %d" % epoch)
-            core.log(LOG_WARNING, b"configEpoch updated after importing slot %d" % slot)
         core.save()
         gossip.announce(core)

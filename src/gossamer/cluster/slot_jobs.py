@@ -390,8 +390,7 @@ class SlotJobs:
             return
         state = core.state
         source = state.nodes.get(job.source)
-        if not epochs.bump(core):
-            epochs.next_for_me(core)
+        epochs.take_without_vote(core)
         state.take_over(state.myself, sorted(job.slots), b"")
         if not core.save_now() and source is not None:
             state.take_over(source, sorted(job.slots), b"")

@@ -219,7 +219,15 @@ class SlotExport(OutgoingHandler):
         self.links.loop.add_timer(0, self.go_on)
 
     def go_on(self) -> int:
-        """Send some keys; a timer of the loop."""
+        """A timer of the loop. The loop survives a bug; the migration must not, since a key would be missing."""
+        try:
+            return self.send_some_keys()
+        except Exception:
+            self.links.router.slot_jobs.fail(self.job, b"A key could not be sent: see the log of the source")
+            raise
+
+    def send_some_keys(self) -> int:
+        """Returns the ms until the next ones, or -1 after the last."""
         if self.feed is None:
             return -1
         if self.connection.unsent.size > AHEAD_BYTES or self.links.engine.turn.runs_command():
