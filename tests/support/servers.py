@@ -41,7 +41,8 @@ class ServerAbsent(Exception):
 
 
 # Ports that may look free only because their server has not started yet, or was killed for a moment.
-GIVEN: deque[int] = deque(maxlen=2000)
+GIVEN: deque[int] = deque(maxlen=500)
+PORT_SHARES = 8  # the processes of one suite take their ports from different ones
 
 
 def free_port() -> int:
@@ -50,8 +51,11 @@ def free_port() -> int:
     It lies below the range from which the system takes the ports of outgoing connections: one of them
     would else now and then take the port before the server does.
     """
+    ports = range(11_000, 21_000)
+    if worker := os.environ.get("PYTEST_XDIST_WORKER"):
+        ports = ports[int(worker.removeprefix("gw")) % PORT_SHARES :: PORT_SHARES]
     while True:
-        port = random.SystemRandom().randrange(11_000, 21_000)
+        port = random.SystemRandom().choice(ports)
         if port not in GIVEN and can_bind(port) and can_bind(port + 10_000):
             GIVEN.append(port)
             return port
