@@ -189,6 +189,9 @@ class Waiting:
                 continue
             self.times_s.append(time.monotonic() - since)
             self.told.add(reply.raw[1:].split()[0])
+            if reply.raw.startswith(b"-UNBLOCKED"):  # a server that becomes a replica hangs up after it
+                client.close()
+                self.clients[index] = self.server.client()
 
     def close(self) -> None:
         for client in (*self.clients, self.watch):
@@ -304,7 +307,10 @@ class CachingClient:
     def request(self, *words: str) -> Reply:
         node = next(iter(self.nodes.values()))
         reply = self.ask(node, *words)
+        deadline = time.monotonic() + HEARS_WITHIN_S
         while reply.is_error:
+            if time.monotonic() > deadline:
+                raise TimeoutError(f"each node says that the other has the slot: {reply!r}")
             kind, _, place = reply.raw.split()
             assert kind in (b"-MOVED", b"-ASK"), reply
             node = self.nodes[int(place.rpartition(b":")[2])]
@@ -350,12 +356,18 @@ def read_cached(make: str, reads: int) -> tuple[int, int]:
 
 
 def caches(size: Size) -> list[Measure]:
-    rounds = of_makes(size, 100_000, 0.2)
-    results = side_by_side([functools.partial(read_cached, make, reads) for make, reads in rounds])
-    return [
-        Measure(make, f"old of {reads} cached reads in {moves} moves", stale, 0 if make == OURS else None)
-        for (make, reads), (stale, moves) in zip(rounds, results, strict=True)
-    ]
+    def measure(make: str, reads: int) -> Measure:
+        bound = 0 if make == OURS else None
+        try:
+            stale, moves = read_cached(make, reads)
+        except (TimeoutError, AssertionError):
+            if make == OURS:
+                raise
+            # Redis 7.0 can believe an old claim that arrives late, and then loses the slot for good.
+            return Measure(make, "slots that did not come through their moves", 1)
+        return Measure(make, f"old of {reads} cached reads in {moves} moves", stale, bound)
+
+    return side_by_side([functools.partial(measure, *each) for each in of_makes(size, 100_000, 0.2)])
 
 
 # -- channels ---------------------------------------------------------------------------------------------------
