@@ -34,6 +34,11 @@ class Mover:
         self.ids = [cluster.node_id(index) for index in range(2)]
         self.source, self.target = 0, 1
         self.step = 0
+        self.is_patient = cluster.nodes[0].kind != OURS
+
+    def epochs_agree(self) -> bool:
+        texts = [client.call("CLUSTER", "INFO").plain() for client in self.clients]
+        return len({text.partition(b"cluster_current_epoch:")[2].split()[0] for text in texts}) == 1
 
     def order(self, index: int, *words: Argument) -> None:
         reply = self.clients[index].call("CLUSTER", "SETSLOT", self.slot, *words)
@@ -55,6 +60,10 @@ class Mover:
                 return
             self.order(target, "NODE", self.ids[target])
             self.order(source, "NODE", self.ids[target])
+            if (
+                self.is_patient
+            ):  # the real servers tell a claim late; one that the next move overtakes loses the slot
+                wait_until(self.epochs_agree, HEARS_WITHIN_S, "nodes that know of the move", 0.001)
             self.source, self.target = target, source
         self.step = (self.step + 1) % 3
 
@@ -253,7 +262,8 @@ def demotions(make: str, count: int) -> tuple[float, int, set[bytes]]:
 def waiting_clients(size: Size) -> list[Measure]:
     rounds = of_makes(size, 1000, 0.02)
     tasks = [functools.partial(waits, make, count) for make, count in rounds]
-    ends = [(make, size.of(20 if make == OURS else 4)) for make in MAKES]
+    # The real servers refuse a third failover within two node timeouts.
+    ends = [(make, size.of(20 if make == OURS else 2)) for make in MAKES]
     tasks += [functools.partial(demotions, make, count) for make, count in ends]
     measures = []
     whats = ["slots that leave"] * len(rounds) + ["WAIT and demotions"] * len(ends)
@@ -356,18 +366,12 @@ def read_cached(make: str, reads: int) -> tuple[int, int]:
 
 
 def caches(size: Size) -> list[Measure]:
-    def measure(make: str, reads: int) -> Measure:
-        bound = 0 if make == OURS else None
-        try:
-            stale, moves = read_cached(make, reads)
-        except (TimeoutError, AssertionError):
-            if make == OURS:
-                raise
-            # Redis 7.0 can believe an old claim that arrives late, and then loses the slot for good.
-            return Measure(make, "slots that did not come through their moves", 1)
-        return Measure(make, f"old of {reads} cached reads in {moves} moves", stale, bound)
-
-    return side_by_side([functools.partial(measure, *each) for each in of_makes(size, 100_000, 0.2)])
+    rounds = of_makes(size, 100_000, 0.2)
+    results = side_by_side([functools.partial(read_cached, make, reads) for make, reads in rounds])
+    return [
+        Measure(make, f"old of {reads} cached reads in {moves} moves", stale, 0 if make == OURS else None)
+        for (make, reads), (stale, moves) in zip(rounds, results, strict=True)
+    ]
 
 
 # -- channels ---------------------------------------------------------------------------------------------------
