@@ -151,3 +151,17 @@ def test_the_time_between_two_ticks_is_no_standstill_with_any_node_timeout(world
         process.state.settings.node_timeout_ms = 1
     world.run_until(world.now + 1000)
     assert not [text for _, _, text in world.history if "stood still" in text]
+
+
+@pytest.mark.parametrize("is_cut_off", [True, False])
+def test_a_short_standstill_gives_a_primary_no_more_time_alone(world: World, is_cut_off: bool) -> None:
+    primary, *others = world.processes
+    if is_cut_off:
+        ways = [(primary.index, other.index) for other in others]
+        world.change_cut(ways + [(there, here) for here, there in ways], 1)
+    cut_ms = world.now
+    primary.paused = True
+    world.run_until(cut_ms + world.node_timeout_ms - 150)
+    primary.resume()
+    world.run_until(cut_ms + world.node_timeout_ms * 3 // 2 + 200)
+    assert primary.serves(0) != is_cut_off

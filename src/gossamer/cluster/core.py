@@ -28,6 +28,7 @@ from gossamer.cluster.wire import (
     Message,
 )
 
+LATE_MS: Final = 200  # two ticks
 STANDSTILL_MIN_MS: Final = 500  # node-timeout may be shorter than the time between two ticks
 
 
@@ -77,6 +78,7 @@ class Core:
         self.event_log: EventLog = event_log
         self.now_ms: i64 = 0
         self.started_ms: i64 = 0
+        self.late_ms: i64 = 0  # by how much the next tick is late, after a short standstill
         self.in_minority_ms: i64 = 0  # when most primaries were last out of reach
         self.election: Election = Election()
         self.manual: ManualFailover = ManualFailover()
@@ -110,6 +112,7 @@ class Core:
         stood_ms: i64 = now_ms - self.now_ms
         self.now_ms = now_ms
         if stood_ms <= max(self.state.settings.node_timeout_ms, STANDSTILL_MIN_MS):
+            self.late_ms = max(self.late_ms, stood_ms - LATE_MS)
             return True
         self.log(LOG_WARNING, b"This node stood still for %d milliseconds." % stood_ms)
         self.started_ms = now_ms

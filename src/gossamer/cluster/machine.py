@@ -89,6 +89,7 @@ class Cluster:
             core.told_suspects = b""
             self.ping_oldest()
         self.look_after_all()
+        core.late_ms = 0
         myself = self.state.myself
         primary = myself.primary
         if myself.is_replica() and primary is not None and primary.has_address() and primary.port:
@@ -220,6 +221,10 @@ class Cluster:
                 gossip.send_heartbeat(core, link, self.greeting(node))
             elif core.manual.replica is node and core.manual.end_ms:
                 gossip.send_heartbeat(core, link, PING)
+        if core.late_ms and node.ping_sent_ms == now_ms:
+            # The PING counts from when it was due: else a primary that is cut off takes writes for so much longer.
+            due_ms: i64 = node.pong_received_ms + timeout_ms // 2
+            node.ping_sent_ms = min(now_ms, max(due_ms, now_ms - core.late_ms))
         failure.watch(core, node)
 
     def free_full_links(self, node: Node) -> None:
