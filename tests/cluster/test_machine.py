@@ -7,6 +7,7 @@ import pytest
 from gossamer.base.compat import REDIS_70
 from gossamer.cluster import gossip, membership, roles
 from gossamer.cluster.replies import shards_of
+from support.cluster_run import Run
 from support.cluster_world import BUS_PORT, PORT, Observer, Process, World
 
 
@@ -165,3 +166,19 @@ def test_a_short_standstill_gives_a_primary_no_more_time_alone(world: World, is_
     primary.resume()
     world.run_until(cut_ms + world.node_timeout_ms * 3 // 2 + 200)
     assert primary.serves(0) != is_cut_off
+
+
+@pytest.mark.parametrize("is_redis_70", [True, False])
+def test_all_forget_whom_one_was_told_to_since_redis_7_2(world: World, is_redis_70: bool) -> None:
+    teller, *others, gone = world.processes
+    if is_redis_70:
+        teller.state.settings.compat = REDIS_70
+    node = world.node_of(gone, teller)
+    assert node is not None
+    membership.forget(teller.machine.core, node, 60_000)
+    world.run_until(world.now + 2 * world.node_timeout_ms)
+    assert {world.node_of(gone, other) is not None for other in others} == {is_redis_70}
+
+
+def test_a_node_tries_to_save_an_epoch_before_it_tells_it() -> None:
+    assert Run(4451).violations == []

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from gossamer.cluster import handing_over, manual_failover, membership, roles
+from gossamer.cluster import election, handing_over, manual_failover, membership, roles
 from support.cluster_moves import FIX_MS, Moves
 from support.cluster_world import BUS_PORT, PORT, Process, World
 
@@ -173,6 +173,9 @@ class Faults:
         if not replicas or not primary.alive:
             return
         process = self.random.choice(replicas)
+        left = self.world.at_ip.get(process.upstream)
+        if self.data_lost and left is not None and (left.loses_data or left.doubts_until_ms):
+            return  # it may have the only copy of its shard's data
         node = self.world.node_of(primary, process)
         if node is not None and node.votes() and node is not process.state.myself.primary:
             process.machine.core.now_ms = self.world.now
@@ -191,6 +194,8 @@ class Faults:
         ):
             return
         process = self.random.choice(replicas)
+        if election.may_stand(process.machine.core):
+            return  # it is a primary before all are told, and its slots would be forgotten with it
         process.forgotten = True
         for turn, other in enumerate(processes):
             if other is not process:

@@ -178,6 +178,8 @@ def extensions_for(core: Core, node: Node | None) -> list[Extension]:
         if myself.human_name:
             found.append(text_extension(EXT_HUMAN_NAME, myself.human_name))
         found.append(Extension(EXT_SHARD_ID, myself.shard_id))
+        if core.state.forgotten:
+            found += [Extension(EXT_FORGOTTEN, data) for data in membership.forgotten_to_tell(core)]
     is_valkey: bool = node.flags & TAKES_LIGHT != 0
     if is_valkey and myself.client_ipv4:
         found.append(text_extension(EXT_CLIENT_IPV4, myself.client_ipv4))

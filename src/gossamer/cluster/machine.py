@@ -345,6 +345,8 @@ class Cluster:
             self.learn_my_address(link, kind)
             if kind == MEET and sender is None and message.sender != self.state.myself.node_id:
                 membership.on_meet(core, link, message)
+            if core.unsaved:
+                core.save()  # the answer tells the epoch that was just heard
             gossip.send_heartbeat(core, link, PONG)
         node = link.node
         if not link.is_inbound and node is not None:

@@ -36,6 +36,7 @@ from gossamer.cluster.wire import (
 
 HANDSHAKE_MIN_MS: Final = 1000
 FORGOTTEN_MAX_S: Final = 60  # the longest time that another node may ask for
+FORGOTTEN_TOLD_MAX: Final = 100  # in one packet
 HEARSAY_FLAGS: Final = PRIMARY | REPLICA
 
 
@@ -224,6 +225,17 @@ def is_forgotten(core: Core, node_id: bytes) -> bool:
         return True
     del core.state.forgotten[node_id]
     return False
+
+
+def forgotten_to_tell(core: Core) -> list[bytes]:
+    """The nodes that were forgotten last and have not been met again: each one's id, and the seconds that are left."""
+    state = core.state
+    found: list[bytes] = []
+    for node_id in list(state.forgotten):
+        if is_forgotten(core, node_id) and node_id not in state.nodes:
+            seconds = int(min((state.forgotten[node_id] - core.now_ms) // 1000, FORGOTTEN_MAX_S))
+            found.append(node_id + seconds.to_bytes(8, "big"))
+    return found[-FORGOTTEN_TOLD_MAX:]
 
 
 def read_forgotten(core: Core, sender: Node, data: bytes) -> None:
