@@ -6,6 +6,7 @@ from functools import partial
 
 import pytest
 
+from gossamer.base.compat import REDIS_70
 from gossamer.cluster import membership, roles
 from support.bus_fuzz import settled_world
 from support.cluster_world import Process, World
@@ -67,6 +68,7 @@ def test_blacklist_ttl() -> None:
     """For so long others may not bring back a node that one was told to forget; it does not come back by itself."""
     world = settled_world()
     node, gone = world.processes[0], world.processes[5]
+    node.state.settings.compat = REDIS_70  # later versions make the others forget as well
     gone_id = gone.state.myself.node_id
     node.machine.core.now_ms = world.now
     membership.forget(node.machine.core, node.state.nodes[gone_id], 20_000)
@@ -74,6 +76,19 @@ def test_blacklist_ttl() -> None:
     assert gone_id not in node.state.nodes
     world.run_until(world.now + 5000)
     assert gone_id in node.state.nodes
+
+
+@pytest.mark.peers
+def test_valkey_forgets_whom_our_node_was_told_to() -> None:
+    try:
+        cluster = ClusterOfProcesses(["gossamer", "valkey-server", "gossamer"], compat="valkey:8.0")
+    except ServerAbsent as absent:
+        pytest.skip(f"{absent} is absent")
+    with cluster:
+        gone = cluster.node_id(2)
+        assert cluster.call(0, "CLUSTER", "FORGET", gone) == b"+OK\r\n"
+        wait_until(lambda: cluster.known(1) == 2, 30.0, "Valkey to forget")
+        assert cluster.call(0, "CLUSTER", "FORGET", gone) == cluster.call(1, "CLUSTER", "FORGET", gone)
 
 
 def test_a_node_that_all_forget_stays_away() -> None:

@@ -151,6 +151,13 @@ def meet(client: Caller, argv: list[bytes]) -> None:
 
 def forget(client: Caller, argv: list[bytes]) -> None:
     core = core_of(client)
+    if (
+        client.limits.compat.since_72
+        and argv[2] not in core.state.nodes
+        and membership.is_forgotten(core, argv[2])
+    ):
+        client.reply.ok()  # another node has told this one already
+        return
     node = named_node(core, argv[2])
     if node is core.state.myself:
         raise CommandError(b"ERR I tried hard but I can't forget myself...")
