@@ -48,9 +48,11 @@ class Figures:
         self.writes += len(run.rules.taken)
         self.lost += run.rules.lost
         self.longest_loss = max(self.longest_loss, run.rules.lost_span_ms / run.world.node_timeout_ms)
+        # A primary that was told to end just before the healing ends after it, and starts later still.
+        calm_ms = max([run.healed_ms, *[when for when, _, text in run.world.history if text == "start"]])
         if run.settled_ms:
-            self.healing.append((run.settled_ms - run.healed_ms) / run.world.node_timeout_ms)
-        if run.settled_ms - run.healed_ms > 2 * run.world.node_timeout_ms + GRACE_MS:
+            self.healing.append((run.settled_ms - calm_ms) / run.world.node_timeout_ms)
+        if run.settled_ms - calm_ms > 2 * run.world.node_timeout_ms + GRACE_MS:
             self.late.append(run.seed)
         if run.violations:
             self.problems.append(f"seed {run.seed}: {run.violations[0]}\n    {REPLAY} {run.seed}")
