@@ -182,9 +182,10 @@ def large_data(make: str, runs: int, megabytes: int) -> tuple[int, int, float]:
         Observer(cluster, 2) as observer,
         cluster.nodes[0].client(timeout_s=300.0) as client,
     ):
-        key = f"{{{tag_of(0)}}}k"
-        reply = client.call("DEBUG", "POPULATE", megabytes * 1_000_000 // VALUE_BYTES, key, VALUE_BYTES)
-        assert reply.raw == b"+OK\r\n", reply
+        for piece in range(megabytes):  # one DEBUG POPULATE of it all would itself cost a failover
+            key = f"{{{tag_of(0)}}}{piece}"
+            reply = client.call("DEBUG", "POPULATE", 1_000_000 // VALUE_BYTES, key, VALUE_BYTES)
+            assert reply.raw == b"+OK\r\n", reply
         for _ in range(runs):
             assert not client.call("BGSAVE").is_error
             wait_until(

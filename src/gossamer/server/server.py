@@ -135,6 +135,7 @@ class ServerEngineHooks(EngineHooks):
             cluster.show_life(now_us)
 
     def serve_others(self) -> bool:
+        self.show_life(self.server.engine.clock.now_us())
         self.server.loop.turn_within_command()
         return not self.server.loop.stopped
 

@@ -87,6 +87,7 @@ class Bus:
         self.router: Router = router
         self.connections: dict[Link, BusConnection] = {}
         self.bad_packets: i64 = 0
+        self.waiting: list[BusConnection] = []  # with what arrived while a command ran
 
     def now_ms(self) -> i64:
         return self.engine.turn.now_us // 1000
@@ -96,6 +97,12 @@ class Bus:
         self.machine.settle(self.now_ms())
         if self.engine.waiting.slots_moved:
             self.engine.waiting.redirect()
+
+    def deliver(self) -> int:
+        """The command is over: act on what was kept. (This is a timer, and timers run between commands.)"""
+        while self.waiting:
+            self.waiting.pop(0).deliver()
+        return -1
 
     def note_bad_packet(self, reason: str) -> None:
         self.bad_packets += 1
@@ -170,17 +177,17 @@ class BusConnection(OutgoingHandler):
     def wait(self) -> None:
         if not self.waits:
             self.waits = True
-            self.bus.loop.add_timer(0, self.deliver)
+            if not self.bus.waiting:
+                self.bus.loop.add_timer(0, self.bus.deliver)
+            self.bus.waiting.append(self)
 
-    def deliver(self) -> int:
-        """The command is over: act on what was kept. (This is a timer, and timers run between commands.)"""
+    def deliver(self) -> None:
         messages = self.kept
         self.kept = []
         self.waits = False
         self.take(messages)
         if self.lost_because and self.bus.connections.get(self.link) is self:
             self.on_lost(self.lost_because)
-        return -1
 
     def on_lost(self, reason: str) -> None:
         bus = self.bus

@@ -419,6 +419,7 @@ class ClusterNode:
 
     def tick(self) -> int:
         self.state.unix_offset_ms = self.engine.clock.steps_us // 1000
+        self.bus.deliver()  # else the answers that came while a script ran would be missed
         self.machine.tick(self.now_ms())
         self.router.slot_jobs.tick()
         if self.file.is_behind and self.machine.ticks % TICKS_A_SECOND == 0:
@@ -434,7 +435,7 @@ class ClusterNode:
         self.shown_us = now_us
         self.machine.core.now_ms = now_us // 1000  # it answers, so it did not stand still
         for connection in list(self.bus.connections.values()):
-            if connection.link.is_inbound:
+            if connection.link.is_open:
                 connection.connection.on_readable()
 
     def sync_file(self) -> None:
