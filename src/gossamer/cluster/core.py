@@ -70,7 +70,10 @@ class ManualFailover:
 
 @final
 class Core:
-    """One node's view of the cluster, and its means to act."""
+    """One node's view of the cluster, and its means to act.
+
+    It is large because the other modules are functions, and keep here what they must remember.
+    """
 
     def __init__(self, state: State, door: ClusterDoor, event_log: EventLog) -> None:
         self.state: State = state
