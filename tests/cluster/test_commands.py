@@ -62,6 +62,17 @@ def test_a_node_answers_as_the_real_one_through_its_life(twins: Twins) -> None:
     compare(twins, life())
 
 
+def test_keys_with_braces_have_the_slots_that_the_real_server_gives(twins: Twins) -> None:
+    rng = random.Random(SEED)
+    for _ in range(RANDOM_COMMANDS // 100):
+        keys = [bytes(rng.choices(b"{}abcdefgh:0\x00\xfb\xff", k=rng.randrange(30))) for _ in range(1000)]
+        requests = [("CLUSTER", "KEYSLOT", key) for key in keys]
+        ours, real = (
+            [reply.raw for reply in each.client.pipeline(requests)] for each in (twins.ours, twins.real)
+        )
+        assert ours == real
+
+
 def test_commands_by_chance_find_no_difference(twins: Twins) -> None:
     compare(twins, by_chance(random.Random(SEED), RANDOM_COMMANDS))
     compare(twins, [["CLUSTER", "NODES"], ["CLUSTER", "SLOTS"], ["CLUSTER", "SHARDS"]])
