@@ -28,6 +28,7 @@ from gossamer.ops.targets import Address, Target
 HELLO_CHANNEL: Final = "__sentinel__:hello"
 HELLO_WITHIN_S: Final = 6.0  # Sentinels publish a hello message every 2 s
 RETRY_S: Final = 1.0
+ATTEMPTS: Final = 5
 CATCH_UP_S: Final = 10.0
 NOT_YET: Final = ("NOGOODSLAVE", "INPROG")  # after a failover, Sentinels first check the replicas again
 
@@ -271,8 +272,8 @@ def switch(session: Session, target: Target, sentinel: Connection, before: Addre
                         f"[ERR] {before} is still the primary: the log of {sentinel.address} says why."
                     )
                 after = primary_by(sentinel, name)
-                with session.connect(before, target.access) as old:
-                    old.call("REPLICAOF", after.host, after.port)  # or it would accept the paused writes
+                # Else it would accept the paused writes.
+                tell_old_primary(session, target, before, "REPLICAOF", after.host, after.port)
                 return after
         time.sleep(RETRY_S)
 
@@ -296,10 +297,19 @@ def writes_held(session: Session, target: Target, place: Address) -> Iterator[No
                 raise Stop(f"[ERR] The replicas of {primary} did not catch up within {CATCH_UP_S:.0f} s.")
             yield
         finally:
-            with session.connect(
-                place, target.access
-            ) as again:  # Sentinels close all connections of the old primary
-                again.call("CLIENT", "UNPAUSE")
+            tell_old_primary(session, target, place, "CLIENT", "UNPAUSE")
+
+
+def tell_old_primary(session: Session, target: Target, place: Address, *words: str | int) -> None:
+    """Send a command on a new connection, again if that is lost: a Sentinel may close all of them at any moment."""
+    for attempt in range(1, ATTEMPTS + 1):
+        try:
+            with session.connect(place, target.access) as connection:
+                connection.call(*words)
+            return
+        except Unreachable:
+            if attempt == ATTEMPTS:
+                raise
 
 
 def primary_by(sentinel: Connection, name: str) -> Address:
