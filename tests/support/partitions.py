@@ -238,6 +238,7 @@ class Round:
         time.sleep(rng.uniform(1, 2))  # at any point of the periods
         began = time.monotonic()
         self.needed = FAULTS[self.fault](group, rng)
+        mending = time.monotonic()  # it takes a while, and meanwhile clients reach the successor
         group.mend()
         mended = time.monotonic()
         wait_until(group.is_settled, SETTLED_WITHIN_S, "a group that agrees again")
@@ -254,7 +255,7 @@ class Round:
             if writer.machine is group.far and not writer.waits:
                 self.refused_s = writer.refused_s(began, ended)
             if writer.machine is group.near and group.isolated_s:
-                self.went_on_s = max(self.went_on_s, writer.last_before(mended) - group.isolated_s)
+                self.went_on_s = max(self.went_on_s, writer.last_before(mending) - group.isolated_s)
         if self.confirmed and self.make in (GOSSAMER_CLUSTER, MIXED_CLUSTER):
             self.problem = f"{self.confirmed} confirmed writes are lost"
 
