@@ -78,8 +78,11 @@ def is_disputed(step: Step) -> bool:
 
     Valkey refuses LREM with the least count of all. PFADD to a damaged HyperLogLog changes it in Redis up to the
     element that fails, and no replica hears of that. PFCOUNT keeps its result in the string, also at a replica.
+    Valkey reads 32 bits of the index of LSET, so it runs what Redis 7.0 finds out of range.
     """
     name = step.argv[0].upper() if step.argv else b""
+    if name == b"LSET" and len(step.argv) > 2 and len(step.argv[2]) >= len(str(1 << 31)):
+        return True
     is_damaged = any(word.upper().startswith(b"HYLL") for word in step.argv[1:])
     return is_damaged or name == b"PFCOUNT" or (name == b"LREM" and LEAST in step.argv)
 
