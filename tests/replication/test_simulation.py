@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from gossamer.base import build
+from support.replication_broken import VARIANTS
 
 WORLDS = 60
 QUICK_TO_CONVICT = (
@@ -41,3 +42,9 @@ def test_broken_replication_is_found_out() -> None:
     run = run_campaign("--broken", *names)
     assert run.returncode == 0, run.stdout + run.stderr
     assert f"{len(QUICK_TO_CONVICT)} of {len(QUICK_TO_CONVICT)} found out" in run.stdout
+
+
+def test_every_broken_variant_names_a_method_that_is_there() -> None:
+    assert [
+        name for patches in VARIANTS.values() for owner, name, _ in patches if not hasattr(owner, name)
+    ] == []

@@ -171,12 +171,12 @@ def forgets_the_database(original: Any) -> Any:
 
 
 def asks_for_the_last_byte_again(original: Any) -> Any:
-    def ask(self: PrimaryLink, what: int, argv: list[bytes]) -> None:
+    def send_request(self: PrimaryLink, what: int, argv: list[bytes]) -> None:
         if argv[0] == b"PSYNC" and argv[1] != b"?" and int(argv[2]) > 100:
             argv = [argv[0], argv[1], b"%d" % (int(argv[2]) - 14)]
         original(self, what, argv)
 
-    return ask
+    return send_request
 
 
 def keeps_the_old_id(original: Any) -> Any:
@@ -228,7 +228,7 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     ],
     "the offset moves within a transaction": [(IncomingStream, "end", counts_within_transactions)],
     "forgets the selected database over a cut": [(IncomingStream, "begin", forgets_the_database)],
-    "asks for bytes that it has": [(PrimaryLink, "ask", asks_for_the_last_byte_again)],
+    "asks for bytes that it has": [(PrimaryLink, "send_request", asks_for_the_last_byte_again)],
     "does not take a new id": [(PrimaryLink, "go_on", keeps_the_old_id)],
     "keeps its replicas over a change of history": [(Replicas, "disconnect_replicas", instead(keeps_its_replicas))],
     "leaves old keys beside a new data set": [(IncomingSnapshot, "empty", instead(keeps_the_rest_of_the_old_data))],
