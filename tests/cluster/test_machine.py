@@ -8,7 +8,7 @@ from gossamer.base.compat import REDIS_70
 from gossamer.cluster import gossip, membership, roles
 from gossamer.cluster.replies import shards_of
 from support.cluster_run import Run
-from support.cluster_world import BUS_PORT, PORT, Observer, Process, World
+from support.cluster_world import BUS_PORT, PORT, SLOTS, Observer, Process, World
 
 
 @pytest.fixture
@@ -182,3 +182,14 @@ def test_all_forget_whom_one_was_told_to_since_redis_7_2(world: World, is_redis_
 
 def test_a_node_tries_to_save_an_epoch_before_it_tells_it() -> None:
     assert Run(4451).violations == []
+
+
+def test_a_new_node_that_gets_slots_does_not_wait_as_one_from_a_minority() -> None:
+    world = World(1, Observer(), shards=1, replicas=1)
+    world.node_timeout_ms = 15_000
+    node = world.processes[0]
+    node.start()
+    world.run_until(world.now + 500)
+    node.state.take_over(node.state.myself, list(range(SLOTS)), b"")
+    world.run_until(world.now + 1800)
+    assert node.serves(0)

@@ -176,7 +176,8 @@ def update_state(core: Core) -> None:
     is_ok: bool = not state.settings.require_full_coverage or served == SLOT_COUNT
     if not reaches_most:
         is_ok = False
-        core.in_minority_ms = core.now_ms
+        if state.size or core.now_ms - core.started_ms > WRITABLE_DELAY_MS:  # else the node is just new
+            core.in_minority_ms = core.now_ms
     elif not heard_most:
         is_ok = is_ok and state.myself.is_replica()  # it takes no writes, and reads may go on
         if core.now_ms - core.started_ms > WRITABLE_DELAY_MS:

@@ -67,6 +67,7 @@ def start_node(program: Sequence[str], directory: Path, port: int) -> None:
     path = directory.resolve()
     words = ["--port", port, "--bind", HOST, "--dir", path, "--cluster-enabled", "yes", "--cluster-port", bus]
     words += ["--daemonize", "yes", "--pidfile", path / "pid", "--logfile", path / "log"]
+    words += ["--repl-diskless-sync-delay", 0]
     done = subprocess.run([*program, *map(str, words)], stdin=subprocess.DEVNULL, check=False)
     if done.returncode != 0:
         raise Stop(f"[ERR] The node for port {port} did not start; see {path / 'log'}")
