@@ -43,8 +43,9 @@ def next_for_me(core: Core) -> None:
 def take_without_vote(core: Core) -> None:
     """Give this node a new greatest config epoch.
 
-    The others hear of the epoch before a claim with it is saved. Else, after a crash, a replica would be elected in
-    the same epoch, and this node could come back and win its slots with old data.
+    This node sends the epoch to all before a claim with it is saved. Else, after a crash, a replica would be elected in
+    the same epoch, and this node could come back and win its slots with old data. That can still happen where
+    none of these packets arrives.
     """
     state = core.state
     state.current_epoch = greatest(core) + 1

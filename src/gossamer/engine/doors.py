@@ -105,7 +105,7 @@ class EngineHooks:
         """Take a new name for the history of this data set, so that no replica can go on from it."""
 
     def show_life(self, now_us: i64) -> None:
-        """While a script runs that is not slow yet: tell the nodes of a cluster that this one is there."""
+        """While a script or a long load runs: tell the nodes of a cluster that this one is there."""
 
     def serve_others(self) -> bool:
         """While a slow script runs: look after the other clients once; False where the server is to end."""
