@@ -32,6 +32,8 @@ def cpu_ns(pid: int) -> int:
 class BenchmarkServer(ServerProcess):
     """A server under the name that it has in the tables, started by the given command."""
 
+    start_poll_s = 0.001  # the time of a start is a figure
+
     def __init__(self, name: str, command: Sequence[str], arguments: Sequence[str] = ()) -> None:
         self.name = name
         self.command = list(command)

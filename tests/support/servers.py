@@ -117,6 +117,7 @@ class ServerProcess:
     """One running server. `port`, `directory` and `log` are where to find it."""
 
     start_timeout_s = START_TIMEOUT_S
+    start_poll_s = 0.01
 
     def __init__(
         self,
@@ -167,7 +168,7 @@ class ServerProcess:
             if time.monotonic() > deadline:
                 self._kill()
                 raise RuntimeError(f"{self.kind} does not answer:\n{self.log_tail()}")
-            time.sleep(0.01)
+            time.sleep(self.start_poll_s)
 
     def answers(self) -> bool:
         """True when PING gets any answer but -LOADING."""

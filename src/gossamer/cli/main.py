@@ -6,6 +6,7 @@ must start quickly.
 """
 
 import errno
+import gc
 import os
 import sys
 from collections.abc import Callable
@@ -121,9 +122,7 @@ def play_role(program: str, words: list[str]) -> int | None:
     if name == "serve" and "--sentinel" in words:
         name = "sentinel"
     if name == "serve":
-        from gossamer.server.main import run
-
-        return run(words, compat)
+        return load_server()(words, compat)
     if name == "sentinel":
         from gossamer.server.sentinel.main import run as run_sentinel
 
@@ -136,12 +135,21 @@ def play_role(program: str, words: list[str]) -> int | None:
     return None if subcommand is None else subcommand(words)
 
 
+def load_server() -> Callable[..., int]:
+    """Import the server. The garbage collector waits meanwhile: it would walk the new modules again and again."""
+    gc.disable()
+    try:
+        from gossamer.server.main import run
+    finally:
+        gc.freeze()
+        gc.enable()
+    return run
+
+
 def find(name: str) -> Callable[[list[str]], int] | None:
     """The function behind a subcommand."""
     if name == "serve":
-        from gossamer.server.main import run
-
-        return run
+        return load_server()
     if name == "sentinel":
         from gossamer.server.sentinel.main import run as run_sentinel
 

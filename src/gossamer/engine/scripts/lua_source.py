@@ -46,26 +46,21 @@ _USES: Final = rb"(?<![A-Za-z0-9_.])%b(?![A-Za-z0-9_])"
 _READS: Final = (
     rb"(?<![A-Za-z0-9_.])%b\s*(?:\[|\.\s*[A-Za-z_])|(?<=#)%b(?![A-Za-z0-9_])|(?<=[A-Za-z0-9_]\()%b(?=\))"
 )
-_WORDS: Final = [
-    (name, re.compile(_USES % name), re.compile(_READS % (name, name, name))) for name in (b"KEYS", b"ARGV")
-]
-# Libraries. For each name: all uses, and those that call one of its functions and do nothing else with it.
+_WORDS: Final = (b"KEYS", b"ARGV")
+# Libraries. For each name: all places, and those that call one of its functions and do nothing else with it.
+_PLACES: Final = rb"(?<![A-Za-z0-9_])%b(?![A-Za-z0-9_])"
 _CALLS: Final = rb"(?<![A-Za-z0-9_])%b\s*\.\s*[A-Za-z_][A-Za-z0-9_]*\s*[({\"']"
-_LIBRARIES: Final = [
-    (
-        name,
-        re.compile(rb"(?<![A-Za-z0-9_])%b(?![A-Za-z0-9_])" % name),
-        re.compile(_CALLS % name),
-        re.compile(_USES % name),
-        re.compile(_READS % (name, name, name)),
-    )
-    for name in (b"redis", b"string", b"table", b"cjson", b"cmsgpack", b"math", b"bit", b"struct")
-]
+_LIBRARIES: Final = (b"redis", b"string", b"table", b"cjson", b"cmsgpack", b"math", b"bit", b"struct")
 _REPEATED: Final = re.compile(rb"\b(?:for|while|repeat|function)\b")
 # `function string.len()` would be an assignment.
 _FUNCTION: Final = re.compile(rb"\bfunction\b")
 _PLAIN_FUNCTION: Final = re.compile(rb"\bfunction\s*(?:[A-Za-z_][A-Za-z0-9_]*\s*)?\(")
 _UNNAMED: Final = (b"\x80k", b"\x80a")  # names for LuaJIT that no script can write
+
+
+def _count(pattern: bytes, name: bytes, text: bytes) -> int:
+    """How often the pattern for a name matches. It is compiled on first use, since all of them would slow the start."""
+    return len(re.findall(pattern.replace(b"%b", name), text))
 
 
 def opening(text: bytes) -> tuple[bytes, bytes] | None:
@@ -79,21 +74,21 @@ def opening(text: bytes) -> tuple[bytes, bytes] | None:
     if b"..." in text:
         return None
     parameters: list[bytes] = []
-    for (name, uses, reads), unnamed in zip(_WORDS, _UNNAMED, strict=True):
-        is_read = name in text and len(uses.findall(text)) == len(reads.findall(text))
+    for name, unnamed in zip(_WORDS, _UNNAMED, strict=True):
+        is_read = name in text and _count(_USES, name, text) == _count(_READS, name, text)
         parameters.append(name if is_read else unnamed)
     is_plain = len(_FUNCTION.findall(text)) == len(_PLAIN_FUNCTION.findall(text))
     repeats = _REPEATED.search(text) is not None
     given: list[bytes] = []
     names: list[bytes] = []
-    for name, everywhere, calls, uses, reads in _LIBRARIES:
+    for name in _LIBRARIES:
         if name not in text:
             continue
-        if is_plain and len(everywhere.findall(text)) == len(calls.findall(text)):
+        if is_plain and _count(_PLACES, name, text) == _count(_CALLS, name, text):
             given.append(name)
             continue
-        count = len(uses.findall(text))
-        if count > (0 if repeats else 1) and count == len(reads.findall(text)):
+        count = _count(_USES, name, text)
+        if count > (0 if repeats else 1) and count == _count(_READS, name, text):
             names.append(name)
     joined = b", ".join(names)
     locals_of_it = b"local %b = %b " % (joined, joined) if names else b""
