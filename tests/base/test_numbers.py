@@ -165,3 +165,15 @@ def test_an_infinite_sum_is_refused(pair: tuple[bytes, bytes]) -> None:
 def test_long_doubles_hold_every_int64_exactly(left: int, right: int) -> None:
     total = numbers.add_long_double(str(left).encode(), str(right).encode())
     assert total == str(left + right).encode() or abs(left + right) >= 1 << 64
+
+
+def test_every_group_of_four_digits_is_written_in_each_of_its_places() -> None:
+    for group in range(10000):
+        for value in (group * 10001, group * 10**4 + 9999, 9999 * 10**4 + group, -group * 1000100010001):
+            assert numbers.format_int(value) == b"%d" % value
+
+
+@given(st.one_of(st.integers(-(2**64), 2**64).map(str), st.text("0123456789-x", max_size=22)))
+def test_digits_around_a_part_do_not_count(text: str) -> None:
+    data = text.encode()
+    assert numbers.parse_int64_within(b"-1" + data + b"7", 2, 2 + len(data)) == numbers.parse_int64(data)

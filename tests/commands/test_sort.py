@@ -47,3 +47,13 @@ def test_a_window_is_a_part_of_the_whole(others: list[bytes], options: str) -> N
     ]:
         window = caller.line(f"SORT l{options} LIMIT {start} {count}")
         assert window == whole[start:] if count < 0 else window == whole[start : start + count]
+
+
+@pytest.mark.parametrize("order", ["ASC", "DESC"])
+def test_many_integers_of_every_length_keep_their_texts(order: str) -> None:
+    numbers = random.Random(3)
+    elements = [b"%d" % numbers.randrange(1 - 10**digits, 10**digits) for digits in [*range(15)] * 100]
+    caller = Caller((lists.COMMANDS, sort.COMMANDS))
+    caller.call("RPUSH", "l", *elements)
+    assert caller.line(f"SORT l {order}") == sorted(elements, key=int, reverse=order == "DESC")
+    assert caller.line("LRANGE l 0 -1") == elements

@@ -27,12 +27,14 @@ __all__: Final = [
     "format_double",
     "format_double_17",
     "format_int",
+    "format_int_with",
     "is_infinite_long_double",
     "is_int64",
     "is_integral_double",
     "leading_integer",
     "parse_double",
     "parse_int64",
+    "parse_int64_within",
     "to_int64",
     "write_decimal",
 ]
@@ -43,9 +45,9 @@ LONG_DOUBLE_TEXT_BYTES: Final = 5 * 1024  # a text this long or longer is no lon
 _SMALL_INTS: Final = 10000
 # Texts of numbers, each made when it is first asked for: all of them would take a megabyte of every server.
 _SMALL: Final[list[bytes | None]] = [None] * _SMALL_INTS
-_FOUR_DIGITS: Final[list[bytes | None]] = [None] * _SMALL_INTS
 _HALF_WORD_LIMIT: Final = 100000000  # eight digits fill a 64-bit word
 _WORD_LIMIT: Final = 10000000000000000  # sixteen fill two
+_ZEROS: Final = 0x3030303030303030  # "0" in every byte of a word
 _INT64_MAX_TENTH: Final = 922337203685477580
 # Integers up to here are printed with all their digits by servers that print the shortest ones otherwise.
 _INTEGRAL_LIMIT: Final = 4611686018427387904.0
@@ -75,28 +77,32 @@ class NotFinite(GossamerError):
 
 def parse_int64(data: bytes) -> tuple[bool, i64]:
     """Whether `data` is exactly what printing some signed 64-bit integer gives, and that integer (or 0)."""
-    size: i64 = len(data)
+    return parse_int64_within(data, 0, len(data))
+
+
+def parse_int64_within(data: bytes, start: i64, stop: i64) -> tuple[bool, i64]:
+    """parse_int64() of data[start:stop], without an object for that."""
+    size: i64 = stop - start
     if size == 0 or size > 20:
         return False, 0
-    code: i64 = data[0]
+    code: i64 = data[start]
     if size == 1:
         if code < 48 or code > 57:
             return False, 0
         return True, code - 48
     position: i64 = 0
     if code == 45:
-        code = data[1]
+        code = data[start + 1]
         position = 1
     if code < 49 or code > 57:
         return False, 0
     digits: i64 = size - position
     if digits > 19:
         return False, 0
-    stop: i64 = size
     if digits == 19:
         stop -= 1
     value: i64 = code - 48
-    index: i64 = position + 1
+    index: i64 = start + position + 1
     while index < stop:
         code = data[index]
         if code < 48 or code > 57:
@@ -167,19 +173,22 @@ def format_int(value: i64) -> bytes:
     """The decimal text of `value`."""
     if 0 <= value < _SMALL_INTS:
         small = _SMALL[value]
-        return small if small is not None else _made_text(_SMALL, value, b"%d")
-    if 0 <= value < _SMALL_INTS * _SMALL_INTS:
-        high: i64 = value // _SMALL_INTS
-        low: i64 = value - high * _SMALL_INTS
-        digits = _FOUR_DIGITS[low]
-        return format_int(high) + (digits if digits is not None else _made_text(_FOUR_DIGITS, low, b"%04d"))
-    return str(value).encode()
+        if small is None:
+            small = b"%d" % value
+            _SMALL[value] = small
+        return small
+    if value <= -_WORD_LIMIT or value >= _WORD_LIMIT:
+        return str(value).encode()
+    return format_int_with(BytesWriter(), value)
 
 
-def _made_text(table: list[bytes | None], value: i64, form: bytes) -> bytes:
-    text: bytes = form % value
-    table[value] = text
-    return text
+def format_int_with(scratch: BytesWriter, value: i64) -> bytes:
+    """format_int() for a caller that has a writer to spare: a new one costs more than the digits."""
+    if 0 <= value < _SMALL_INTS:
+        return format_int(value)
+    scratch.truncate(0)
+    write_decimal(scratch, value)
+    return scratch.getvalue()
 
 
 def decimal_bytes(value: i64) -> i64:
@@ -207,23 +216,34 @@ def write_decimal(out: BytesWriter, value: i64) -> None:
         value = -value
     if value >= _HALF_WORD_LIMIT:
         upper: i64 = value // _HALF_WORD_LIMIT
-        _write_digits(out, upper, decimal_bytes(upper))
-        _write_digits(out, value - upper * _HALF_WORD_LIMIT, 8)
+        _write_digits(out, upper)
+        write_i64_le(out, _eight_digits(value - upper * _HALF_WORD_LIMIT) | _ZEROS)
     else:
-        _write_digits(out, value, decimal_bytes(value))
+        _write_digits(out, value)
 
 
-def _write_digits(out: BytesWriter, value: i64, digits: i64) -> None:
-    """Up to eight digits in one store, the last one in the highest byte; what is too much is cut off."""
-    word: i64 = 0
-    left: i64 = digits
-    while left > 0:
-        rest: i64 = value // 10
-        word = (word << 8) | (value - rest * 10 + 48)
-        value = rest
-        left -= 1
-    write_i64_le(out, word)
-    out.truncate(len(out) - (8 - digits))
+def _write_digits(out: BytesWriter, value: i64) -> None:
+    """Up to eight digits in one store; what is too much is cut off."""
+    word: i64 = _eight_digits(value)
+    unused: i64 = 0
+    while unused < 7 and word & 0xFF == 0:
+        word >>= 8
+        unused += 1
+    write_i64_le(out, word | _ZEROS)
+    out.truncate(len(out) - unused)
+
+
+def _eight_digits(value: i64) -> i64:
+    """One decimal digit in each byte, the last one in the highest.
+
+    The number is halved three times, all its parts at once. A product and a shift do each division.
+    """
+    high: i64 = value // 10000
+    word: i64 = high | (value - high * 10000) << 32
+    high = (word * 10486) >> 20 & 0x0000007F0000007F  # each half by 100
+    word = high | (word - high * 100) << 16
+    high = (word * 103) >> 10 & 0x000F000F000F000F  # each quarter by 10
+    return high | (word - high * 10) << 8
 
 
 # Doubles: what strtod takes as a whole (decimal, hexadecimal, infinity), without blanks before it.

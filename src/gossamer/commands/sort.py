@@ -10,6 +10,7 @@ Rules that are easily missed:
 
 from typing import Final, final
 
+from librt.vecs import vec
 from mypy_extensions import i64
 
 from gossamer.base.crc16 import key_slot
@@ -21,7 +22,7 @@ from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.lists import List
-from gossamer.datatypes.radix_order import positions_in_order
+from gossamer.datatypes.radix_order import sorted_with_positions
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.value import Value
 from gossamer.datatypes.zsets import ZSet
@@ -203,16 +204,23 @@ def least_integers(elements: list[bytes], wanted: i64, descending: bool) -> list
 
 def sorted_integers(elements: list[bytes], descending: bool) -> list[bytes] | None:
     """The elements by their numbers; None unless each is the canonical text of an integer that a double holds."""
-    numbers: list[float] = []
-    for element in elements:
+    size: i64 = len(elements)
+    numbers = vec[i64]([0] * size)
+    sign: i64 = -1 if descending else 1
+    for i in range(size):
+        element = elements[i]
         found, value = parse_int64(element)
         if not found or len(element) > _EXACT_DIGITS:
             return None
-        numbers.append(float(-value if descending else value))
-    if len(elements) < _FEW:
+        numbers[i] = sign * value
+    if size < _FEW:
         elements.sort(key=float, reverse=descending)  # equal numbers are equal texts
         return elements
-    return [elements[position] for position in positions_in_order(numbers)]
+    # New texts cost less than the old ones, which would be fetched from all over the memory.
+    numbers = sorted_with_positions(numbers)[0]
+    for i in range(size):
+        elements[i] = format_int(sign * numbers[i])
+    return elements
 
 
 def sorted_by_words(db: Database, elements: list[bytes], by: bytes, descending: bool) -> list[bytes]:

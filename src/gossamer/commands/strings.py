@@ -16,7 +16,7 @@ from gossamer.base.numbers import (
     NotFinite,
     add_long_double,
     format_int,
-    to_int64,
+    format_int_with,
 )
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.key_positions import set_keys
@@ -407,19 +407,18 @@ def setrange(session: Session, argv: list[bytes]) -> None:
 def increment(session: Session, key: bytes, by: i64) -> None:
     """Add to the integer at key, and reply it."""
     db = session.db
-    old = db.get_string_write(key)
+    exists = db.find_write(key)
     value: i64 = 0
-    if old is not None:
-        try:
-            value = to_int64(old)
-        except NotANumber:
-            raise CommandError(NOT_INTEGER) from None
+    if exists:
+        is_integer, value = db.found_integer()
+        if not is_integer:
+            raise CommandError(NOT_INTEGER)
     if not (-NEAR_ZERO < value < NEAR_ZERO and -NEAR_ZERO < by < NEAR_ZERO):
         if value < INT64_MIN - by if by < 0 else value > INT64_MAX - by:
             raise CommandError(OVERFLOW)
     value += by
-    text = format_int(value)
-    if old is None:
+    text = format_int_with(db.state.scratch, value)
+    if not exists:
         db.insert_string(key, KIND_STRING, text, NO_EXPIRE)
     else:
         db.replace_found_string(key, KIND_STRING, text, KEEP_EXPIRE)

@@ -23,21 +23,27 @@ def positions_in_order(numbers: list[float]) -> vec[i64]:
     words = out.getvalue()
     size: i64 = len(numbers)
     keys = vec[i64]([0] * size)
-    order = vec[i64]([0] * size)
-    next_keys = vec[i64]([0] * size)
-    next_order = vec[i64]([0] * size)
     below_sign: i64 = _BELOW_SIGN
-    differing: i64 = 0  # bits that are not the same in all keys
     i: i64 = 0
     while i < size:
         key: i64 = read_i64_le(words, 8 * i)
-        if key < 0:
-            key = -(
-                key + (below_sign << 2)
-            )  # without the highest bit, which is the sign, it is the magnitude
-        keys[i] = key
+        # Without the highest bit, which is the sign, the bits are the magnitude.
+        keys[i] = -(key + (below_sign << 2)) if key < 0 else key
+        i += 1
+    return sorted_with_positions(keys)[1]
+
+
+def sorted_with_positions(keys: vec[i64]) -> tuple[vec[i64], vec[i64]]:
+    """The keys from the lowest up, and where each of them stood. `keys` is overwritten."""
+    size: i64 = len(keys)
+    order = vec[i64]([0] * size)
+    next_keys = vec[i64]([0] * size)
+    next_order = vec[i64]([0] * size)
+    differing: i64 = 0  # bits that are not the same in all keys
+    i: i64 = 0
+    while i < size:
         order[i] = i
-        differing |= key ^ keys[0]
+        differing |= keys[i] ^ keys[0]
         i += 1
     shift: i64 = 0
     while shift < 64:
@@ -60,7 +66,7 @@ def positions_in_order(numbers: list[float]) -> vec[i64]:
             next_order = order
             order = sorted_order
         shift += 8
-    return order
+    return keys, order
 
 
 def starts_of(keys: vec[i64], shift: i64, flip: i64) -> vec[i64]:

@@ -17,6 +17,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.base.numbers import parse_int64, parse_int64_within
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.lists import List
 from gossamer.datatypes.packed_table import (
@@ -195,6 +196,15 @@ class Database(Storage):
     def found_buffer_if_held(self) -> StringBuffer | None:
         """That of the string found last, None where its bytes stand in the table; raises WRONGTYPE."""
         return self.found_buffer() if self.table.at_meta & META_KIND > KIND_LAST_STRING else None
+
+    def found_integer(self) -> tuple[bool, i64]:
+        """Whether the string found last is an integer, and that integer; raises WRONGTYPE."""
+        table = self.table
+        if table.at_meta & META_KIND > KIND_LAST_STRING:
+            return parse_int64(self.found_buffer().value())
+        if table.at_meta & META_OBJECT:
+            return parse_int64(table.found_payload())
+        return parse_int64_within(table.buckets[table.at_bucket], table.at_payload, table.at_end)
 
     def found_string_length(self) -> i64:
         """The length of the string found last; raises WRONGTYPE."""

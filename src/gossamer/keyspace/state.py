@@ -6,6 +6,7 @@ The time is a value that the driver writes before each command; nothing here rea
 from collections.abc import Callable
 from typing import Final, final
 
+from librt.strings import BytesWriter
 from mypy_extensions import i64
 
 from gossamer.base.clock import Clock, no_delay
@@ -47,6 +48,7 @@ class KeyspaceState:
         )  # whose keys arrive, and are another node's until all have
         self.lazyfree: LazyFree = LazyFree()
         self.dirty: i64 = 0  # changes since the last save
+        self.scratch: BytesWriter = BytesWriter()  # for short texts, within one call at a time
         self.hits: i64 = 0
         self.misses: i64 = 0
         self.expired_keys: i64 = 0

@@ -6,14 +6,13 @@ the buffer. A command calls one method per reply element; the same calls give bo
 
 from typing import Final, final
 
-from librt.strings import BytesWriter, write_i16_le, write_i64_le
+from librt.strings import BytesWriter, write_i16_le
 from mypy_extensions import i64, u8
 
 from gossamer.base.compat import REDIS_72, Compat
 from gossamer.base.numbers import format_double, format_int, write_decimal
 
 _SMALL: Final = 1024
-_WORD_LIMIT: Final = 10000000  # seven digits and what stands before them fill a word
 _LINE_END: Final = 0x0A0D  # CR LF, in one store
 _INTEGERS: Final = [b":%d\r\n" % n for n in range(_SMALL)]
 _BULK_HEADS: Final = [b"$%d\r\n" % n for n in range(_SMALL)]
@@ -61,19 +60,6 @@ class ReplyWriter:
             self.out.write(_INTEGERS[value])
             return
         out = self.out
-        if 0 <= value < _WORD_LIMIT:
-            # The last digit first, each moves those behind it up: with the colon in front they fill one word at most.
-            word: i64 = 0
-            size: i64 = 1
-            while value > 0:
-                rest: i64 = value // 10
-                word = (word << 8) | (value - rest * 10 + 48)
-                value = rest
-                size += 1
-            write_i64_le(out, (word << 8) | 58)
-            out.truncate(len(out) - 8 + size)
-            write_i16_le(out, _LINE_END)
-            return
         out.append(58)
         write_decimal(out, value)
         write_i16_le(out, _LINE_END)
