@@ -2,7 +2,8 @@
 
 What arguments a command takes is read from its own documentation (COMMAND DOCS): a call that fits is made up, then one
 argument after the other is replaced by the edges of its type, dropped, doubled, or followed by one too many.
-GOSSAMER_EXAMPLES says how many made-up calls per command are varied (default 1, and then only some of the edges).
+A call has about a hundred variations, so each hundred of GOSSAMER_EXAMPLES is one call for every command. Without the
+variable there is one call, with only some of the edges.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from gossamer.engine.observation import command_docs
 
 pytestmark = pytest.mark.peers
 
-EXAMPLES = int(os.environ.get("GOSSAMER_EXAMPLES", "1"))
+CALLS = max(1, int(os.environ.get("GOSSAMER_EXAMPLES", "0")) // 100)
 CAMPAIGN = "GOSSAMER_EXAMPLES" in os.environ
 SAMPLED = 60  # variations of a call in the suite
 SEQUENCE = 400  # commands between two fresh starts
@@ -191,7 +192,7 @@ def documented(name: str) -> dict[str, Any]:
 def sequence_of(rng: random.Random, name: str) -> list[tuple[bytes, ...]]:
     docs = documented(name)
     found: list[tuple[bytes, ...]] = []
-    for _ in range(EXAMPLES):
+    for _ in range(CALLS):
         calls = list(variations(name, Maker(rng, docs["group"]).spell(docs.get("arguments", []))))
         found += calls if CAMPAIGN else rng.sample(calls, min(SAMPLED, len(calls)))
     # Whether a time to live grows depends on the moment.
