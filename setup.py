@@ -42,7 +42,8 @@ DOOR = "gossamer.engine.scripts.lua_door"
 CORES = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 QUICK = os.environ.get("GOSSAMER_COMPILE") == "quick"
 # Everything sits in one library: calls between modules need no indirection that lets others replace them.
-COMMON_FLAGS = ["-g0", "-w", "-fvisibility=hidden", "-fno-lto"]
+# Calls into CPython go there without a jump in between.
+COMMON_FLAGS = ["-g0", "-w", "-fvisibility=hidden", "-fno-plt", "-fno-lto"]
 # What the time of a build buys: with -O2 and no inlining across modules, of which a command crosses ten, GET, SET and
 # INCR take about 3 % more instructions, LPUSH and ZADD under 1 %, LRANGE 16 %. The rest, which is larger, takes -Og.
 FAST_FLAGS = ["-O0"] if QUICK else ["-O3"]

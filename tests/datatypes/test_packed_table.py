@@ -295,3 +295,16 @@ def test_a_key_found_twice_in_a_row_is_where_it_was_after_every_kind_of_change()
         assert table.found_key() == key
     table.remove(key)
     assert not table.find(key)
+
+
+@pytest.mark.parametrize("size", [1, 16, 17, 512])
+def test_a_payload_of_the_same_length_takes_the_place_of_the_old_one_and_no_more(size: int) -> None:
+    table = PackedTable(3)
+    wanted = {key: key * size for key in (b"a", b"b", b"c")}
+    for key, payload in wanted.items():
+        table.put(key, payload)
+    for key in wanted:
+        wanted[key] = key.upper() * size
+        table.put(key, wanted[key])
+        assert {name: table.get(name) for name in wanted} == wanted
+        check_invariants(table)

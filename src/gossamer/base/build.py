@@ -75,6 +75,8 @@ FAST_MODULES: Final = (
     "gossamer.engine.lookup",
     "gossamer.engine.scripts.lua",
     "gossamer.engine.pubsub",
+    "gossamer.engine.scripts.run",
+    "gossamer.engine.scripts.script_commands",
     "gossamer.engine.scripts.scripting",
     "gossamer.engine.observation.statistics",
     "gossamer.engine.tracking",

@@ -227,9 +227,9 @@ def insert_at(lp: bytes, pos: i64, elements: list[bytes]) -> bytes:
     writer.write(lp[:pos])
     for element in elements:
         write_element(writer, element)
-    writer.write(lp[pos:])
-    _set_header(writer, len(writer), _count_after(lp, len(elements)))
-    return writer.getvalue()
+    rest = lp[pos:]  # not through the writer, which would copy it once more
+    _set_header(writer, len(writer) + len(rest), _count_after(lp, len(elements)))
+    return writer.getvalue() + rest
 
 
 def concatenate(lp: bytes, other: bytes) -> bytes:

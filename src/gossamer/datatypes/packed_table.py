@@ -43,6 +43,7 @@ ENTRIES_PER_BUCKET: Final = 8
 MIN_ENTRIES_PER_BUCKET: Final = 3
 KEY_EMBED_MAX_BYTES: Final = 254
 PAYLOAD_EMBED_MAX_BYTES: Final = 512
+BYTEWISE_MAX_BYTES: Final = 16  # of a payload that is overwritten byte by byte
 NEVER: Final = 0x7FFFFFFFFFFFFFFF
 EMPTY_BYTES: Final = 128  # of a table without entries
 SLOT_BYTES: Final = 8
@@ -257,10 +258,14 @@ class PackedTable:
             writer[self.at_entry + 3] = u8(self.at_meta & 0xFF)
             self.write_extra_at(self.at_extra)
             position: i64 = self.at_payload
-            i: i64 = 0
-            while i < size:
-                writer[position + i] = payload[i]
-                i += 1
+            if size > BYTEWISE_MAX_BYTES or self.at_end == i64(len(bucket)):
+                writer.truncate(position)
+                writer.write(payload)
+                if self.at_end < i64(len(bucket)):
+                    writer.write(bucket[self.at_end :])
+            else:
+                for i in range(size):
+                    writer[position + i] = payload[i]
             self.buckets[self.at_bucket] = writer.getvalue()
             return
         self.start_replacement(key, kind, size, expire_ms)
@@ -281,8 +286,8 @@ class PackedTable:
         self.release_found(bucket)
         writer = self.writer
         writer.truncate(0)
-        if self.at_entry > 0:
-            writer.write(bucket[: self.at_entry])
+        writer.write(bucket)  # and cut: that costs less than an object for the first part
+        writer.truncate(self.at_entry)
         if self.at_end < i64(len(bucket)):
             writer.write(bucket[self.at_end :])
         self.write_entry_head(writer, key, meta, payload_bytes, expire_ms)

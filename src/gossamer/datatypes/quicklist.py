@@ -248,7 +248,7 @@ class Quicklist:
         self.front.append(element)
         open_max: i64 = most_open(node)
         if len(self.front) >= open_max:
-            self.seal_front(open_max // 2)
+            self.seal_front(open_max // 4)
 
     def push_back(self, element: bytes, ruled: bool) -> None:
         """Add a last element; unless `ruled`, into the last node however full it is."""
@@ -273,7 +273,7 @@ class Quicklist:
         self.back.append(element)
         open_max: i64 = most_open(node)
         if len(self.back) >= open_max:
-            self.seal_back(open_max // 2)
+            self.seal_back(open_max // 4)
 
     def pop_front(self) -> bytes:
         """Remove the first element."""

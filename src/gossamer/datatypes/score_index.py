@@ -106,6 +106,16 @@ def write_entry(out: BytesWriter, score: float, member: bytes) -> None:
     out.write(member)
 
 
+def with_entry(chunk: bytes, position: i64, score: float, member: bytes) -> bytes:
+    """The chunk with one entry more, at that position."""
+    out = BytesWriter()
+    out.write(chunk)  # and cut: that costs less than an object for the first part
+    out.truncate(position)
+    write_entry(out, score, member)
+    out.write(chunk[position:])
+    return out.getvalue()
+
+
 def seek_entry(chunk: bytes, score: float, member: bytes) -> i64:
     """Where the first entry at or after (score, member) begins; the chunk's end when there is none."""
     position: i64 = 0
@@ -255,14 +265,12 @@ class ScoreIndex:
 
     def insert(self, score: float, member: bytes) -> None:
         """Add an entry that is not there yet."""
-        out = BytesWriter()
-        write_entry(out, score, member)
-        entry = out.getvalue()
+        entry_bytes: i64 = len(member) + (SHORT_HEAD if len(member) < LONG_LENGTH else LONG_HEAD)
         self.length += 1
-        self.payload_bytes += len(entry)
+        self.payload_bytes += entry_bytes
         if len(self.pages) == 0:
             page = Page()
-            page.add_chunk(0, entry, 1)
+            page.add_chunk(0, with_entry(b"", 0, score, member), 1)
             self.pages.append(page)
             self.chunk_count = 1
             return
@@ -273,8 +281,8 @@ class ScoreIndex:
         position = seek_entry(chunk, score, member)
         size: i64 = len(chunk)
         count = i64(page.counts[at])
-        if count < MAX_CHUNK_ENTRIES and size + len(entry) <= MAX_CHUNK_BYTES:
-            page.chunks[at] = b"".join([chunk[:position], entry, chunk[position:]])
+        if count < MAX_CHUNK_ENTRIES and size + entry_bytes <= MAX_CHUNK_BYTES:
+            page.chunks[at] = with_entry(chunk, position, score, member)
             page.counts[at] = u8(count + 1)
             page.total += 1
             if position == 0:
@@ -282,9 +290,9 @@ class ScoreIndex:
             return
         if position == size and at + 1 == len(page.chunks) and number + 1 == len(self.pages):
             # Scores that only grow (time stamps, counters) leave full chunks behind them.
-            page.add_chunk(at + 1, entry, 1)
+            page.add_chunk(at + 1, with_entry(b"", 0, score, member), 1)
         else:
-            self._split_chunk(page, at, b"".join([chunk[:position], entry, chunk[position:]]), count + 1)
+            self._split_chunk(page, at, with_entry(chunk, position, score, member), count + 1)
         self.chunk_count += 1
         if len(page.chunks) > MAX_PAGE_CHUNKS:
             self._split_page(number)

@@ -59,7 +59,8 @@ class Transport:
 
 READ_BYTES: Final = 16384
 FREE_REPLY_BYTES: Final = 16384  # never too much at once: the real servers keep it within the client
-SMALL_READ_BYTES: Final = 980
+SMALL_READ_BYTES: Final = 980  # the C library keeps such blocks at hand
+TINY_READ_BYTES: Final = 470  # CPython's own allocator has these
 SMALL_READS: Final = 8  # in a row, before reads become small
 
 
@@ -117,6 +118,7 @@ class Connection(Endpoint):
         self.tls: Transport | None = None
         self.closed: bool = False
         self.read_bytes: i64 = READ_BYTES
+        self.small_read_bytes: i64 = TINY_READ_BYTES
         self.small_reads: i64 = 0
         self.processing: bool = False
         client.door = ConnectionDoor(self)
@@ -169,12 +171,14 @@ class Connection(Endpoint):
     def adapt_reads(self, size: i64) -> None:
         """Read small pieces while requests are short: allocating them is much faster."""
         if size > SMALL_READ_BYTES or size == self.read_bytes:
+            if size == TINY_READ_BYTES:
+                self.small_read_bytes = SMALL_READ_BYTES  # for good: a read too short costs another
             self.read_bytes = READ_BYTES
             self.small_reads = 0
         elif self.small_reads < SMALL_READS:
             self.small_reads += 1
             if self.small_reads == SMALL_READS:
-                self.read_bytes = SMALL_READ_BYTES
+                self.read_bytes = self.small_read_bytes
 
     def process_input(self) -> None:
         """Run the requests that are complete, until the client is blocked, paused or closing."""

@@ -8,6 +8,7 @@ from mypy_extensions import mypyc_attr
 
 READ: Final = 1  # the values of EPOLLIN and EPOLLOUT
 WRITE: Final = 4
+EVENTS_MAX: Final = 256  # of one turn
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -33,18 +34,22 @@ class EpollPoller(Poller):
 
     def __init__(self) -> None:
         self.epoll = select.epoll()
+        self.watched: int = 0
 
     def set(self, descriptor: int, mask: int, known: bool) -> None:
         if known:
             self.epoll.modify(descriptor, mask)
         else:
             self.epoll.register(descriptor, mask)
+            self.watched += 1
 
     def remove(self, descriptor: int) -> None:
         self.epoll.unregister(descriptor)
+        self.watched -= 1
 
     def poll(self, timeout_s: float) -> list[tuple[int, int]]:
-        return self.epoll.poll(timeout_s, 256)
+        # CPython allocates room for so many events at each call, and a small block costs less.
+        return self.epoll.poll(timeout_s, min(self.watched + 1, EVENTS_MAX))
 
     def close(self) -> None:
         self.epoll.close()
