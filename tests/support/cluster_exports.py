@@ -16,8 +16,9 @@ from gossamer.cluster import slot_jobs
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.slot_jobs import ExportLink, ExportLinks, Job, SlotJobs
 from gossamer.engine.replication_door import ReplicationDoor
+from support.cluster_data import Version, contains
 from support.cluster_moves import drop_keys
-from support.cluster_world import TICK_MS, Process, Version, World, contains
+from support.cluster_world import TICK_MS, Process, World
 from support.simulation import Crash
 
 SENDING_MS: Final = 300

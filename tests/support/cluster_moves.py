@@ -10,7 +10,8 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.cluster.slot_commands import set_slot
-from support.cluster_world import Process, Version, World, contains
+from support.cluster_data import Version, contains
+from support.cluster_world import Process, World
 
 STEP_MS: Final = 400
 FIX_MS: Final = 2000

@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.cluster import roles
+from support.cluster_data import Version, contains
 from support.cluster_faults import Faults
 from support.cluster_rules import Rules
-from support.cluster_world import SLOTS, START_MS, Process, Version, World, contains
+from support.cluster_world import SLOTS, START_MS, Process, World
 
 MEETING_MS: Final = 6000
 FOLLOWING_MS: Final = 4000

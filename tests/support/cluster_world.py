@@ -6,9 +6,6 @@ their disks hold what the real nodes.conf says. Must not know what ought to be t
 
 Invariants: one seed, one history. A link keeps its order. What is sent into a cut is lost, and the link with it: its
 ends learn of it when something is sent after the cut has healed, or by their own means.
-
-Data is a chain of `Version`s, one for each write, that is never changed: a replica that follows has its primary's
-version of a moment ago, and a copy costs nothing.
 """
 
 from __future__ import annotations
@@ -26,6 +23,7 @@ from gossamer.cluster.machine import Cluster
 from gossamer.cluster.nodes import Link, Node, State, new_myself
 from gossamer.cluster.nodes_file import file_text, read_file
 from gossamer.cluster.wire import AUTH_ACK, Message
+from support.cluster_data import EMPTY, Version, contains
 from support.simulation import Crash, Timeline
 
 START_MS: Final = 1_000_000
@@ -47,43 +45,6 @@ class Observer:
     def on_message(self, process: Process, message: Message) -> None: ...
 
     def on_promotion(self, process: Process) -> None: ...
-
-
-class Version:
-    """The data set after one more write; `slot` -1: the data of that slot and no other went (see `dropped`)."""
-
-    __slots__ = ("added", "before", "dropped", "offset")
-
-    def __init__(
-        self, before: Version | None, added: tuple[int, int] | None, dropped: frozenset[int]
-    ) -> None:
-        self.before = before
-        self.added = added  # slot and number of a write
-        self.dropped = dropped  # slots whose data went
-        self.offset: int = 1 if before is None else before.offset + 1
-
-    def writes(self) -> set[tuple[int, int]]:
-        """Everything that is in the data set."""
-        found: set[tuple[int, int]] = set()
-        gone: set[int] = set()
-        version: Version | None = self
-        while version is not None:
-            if version.added is not None and version.added[0] not in gone:
-                found.add(version.added)
-            gone |= version.dropped
-            version = version.before
-        return found
-
-
-EMPTY: Final = Version(None, None, frozenset())
-
-
-def contains(version: Version, wanted: Version) -> bool:
-    """Whether a data set has come from another one by more writes."""
-    at: Version | None = version
-    while at is not None and at.offset > wanted.offset:
-        at = at.before
-    return at is wanted
 
 
 class Wire:
