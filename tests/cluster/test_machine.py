@@ -132,21 +132,6 @@ def test_meeting_a_node_again_helps_where_the_first_time_got_no_connection(world
     assert len(stranger.state.order) == len(world.processes)
 
 
-def test_a_replica_with_less_data_waits_for_one_that_is_as_slow_as_redis(world: World) -> None:
-    primary, better, worse = (world.processes[index] for index in (0, 3, 6))
-    world.change_cut([(primary.index, worse.index)], 1)
-    primary.write(0, 1)
-    world.run_until(world.now + 300)
-    primary.crash()
-    deadline_ms = world.now + 3 * world.node_timeout_ms
-    while not better.machine.core.election.start_ms and world.now < deadline_ms:
-        world.run_until(world.now + 1)
-    better.machine.core.election.start_ms = world.now + 1000
-    world.run_until(world.now + 4000)
-    assert better.state.myself.owns(0)
-    assert worse.version.writes() == {(0, 1)}
-
-
 def test_the_time_between_two_ticks_is_no_standstill_with_any_node_timeout(world: World) -> None:
     for process in world.processes:
         process.state.settings.node_timeout_ms = 1

@@ -8,13 +8,14 @@ from __future__ import annotations
 import pytest
 
 from gossamer.base import build
-from support.cluster_broken import VARIANTS, convict
+from support.cluster_broken import STAGED, VARIANTS, convict
 from support.cluster_campaign import REPLAY
 from support.cluster_exports import STATES
 from support.cluster_migrations import AtomicRun, MigrationRun
 from support.cluster_moves import Moves
 from support.cluster_run import Run
-from support.cluster_world import Observer, World
+from support.cluster_scenes import SCENES, Scene, Stage
+from support.cluster_world import Observer, World, WorldDoor
 
 SEEDS = 25
 QUICKLY_CONVICTED = ("needs one vote", "does not save", "does not learn addresses")
@@ -50,9 +51,20 @@ def test_interrupted_atomic_migrations_need_no_mending() -> None:
 
 
 @pytest.mark.skipif(build.compiled(), reason="functions of compiled modules cannot be broken from outside")
-@pytest.mark.parametrize("name", QUICKLY_CONVICTED)
+@pytest.mark.parametrize("name", [*QUICKLY_CONVICTED, *STAGED])
 def test_a_broken_node_is_convicted(name: str) -> None:
     assert convict(name, range(40)).seed >= 0
+
+
+@pytest.mark.parametrize("scene", SCENES)
+def test_the_sound_node_passes_a_scene(scene: Scene) -> None:
+    stage = Stage(scene, 0)
+    assert stage.violations == [], "\n".join(stage.story())
+
+
+def test_an_exception_convicts_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(VARIANTS, "falls over", [(WorldDoor, "connect", lambda original: None)])
+    assert convict("falls over", range(1)).seed < 0
 
 
 def test_there_are_enough_broken_nodes() -> None:

@@ -6,6 +6,9 @@
 
 Owns the variants, each a patch of the real machine. The nodes are run from their sources, and call one another's
 functions through their modules, so a function or a method can be replaced where it stands.
+
+Random worlds judge a variant, unless `STAGED` names a scene for it. The sound node must pass every scene. An exception
+convicts nobody: it may come from the patch.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ from __future__ import annotations
 import argparse
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent.futures import ProcessPoolExecutor
 from typing import Any, Final
 
@@ -31,16 +34,20 @@ from gossamer.cluster import (
     voters,
 )
 from gossamer.cluster.core import Core
-from gossamer.cluster.nodes import Node, State
+from gossamer.cluster.machine import Cluster
+from gossamer.cluster.nodes import Link, Node, State
 from gossamer.cluster.slot_jobs import WAITING_FOR_PAUSED, SlotJobs
 from gossamer.cluster.wire import FAILED, FORCE_ACK, MIGRATE_TO, PFAIL
+from support import cluster_scenes as scenes
 from support import cluster_world, simulation
 from support.cluster_campaign import tell
 from support.cluster_migrations import AtomicRun
 from support.cluster_run import Run
-from support.simulation import Conviction, Patch, patched, print_convictions
+from support.cluster_scenes import SCENES, Scene, Stage
+from support.simulation import Conviction, Patch, patched
 
 LIMIT: Final = 500  # seeds within which each variant has to be convicted
+SCENE_SEEDS: Final = 5  # the same for a scene; the sound node must pass with all of them
 
 Original = Callable[..., Any]
 
@@ -225,7 +232,14 @@ def counts_twice(original: Original) -> Original:
 
 
 def believes_strangers(original: Original) -> Original:
-    return lambda core, message, sender: original(core, message, sender or core.state.myself)
+    """The gossip of a node that is no member is read as well."""
+
+    def on_heartbeat(machine: Cluster, link: Link, message: Any, sender: Node | None) -> None:
+        original(machine, link, message, sender)
+        if sender is None:
+            gossip.read_gossip(machine.core, message, Node(message.sender, 0, machine.core.now_ms))
+
+    return on_heartbeat
 
 
 def last_one_moves(original: Original) -> Original:
@@ -333,7 +347,7 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "takes back at once": [(failure, "take_back", takes_back_at_once)],
     "believes reports for ever": [(failure, "report_ms", answers(1 << 50))],
     "counts every report twice": [(failure, "most_suspect", counts_twice)],
-    "believes strangers": [(gossip, "read_gossip", believes_strangers)],
+    "believes strangers": [(Cluster, "on_heartbeat", believes_strangers)],
     "believes PONGs from the future": [(gossip, "FUTURE_MS", lambda original: 1 << 50)],
     "sends the last replica to another shard": [(replica_migration, "look", last_one_moves)],
     "takes a slot without a new epoch": [(epochs, "bump", answers(False))],
@@ -355,17 +369,70 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "takes writes as soon as it is back": [(failure, "must_wait", serves_at_once)],
     **MOVING,
 }
+STAGED: Final[dict[str, Scene]] = {
+    "votes for replicas of primaries that are well": scenes.few_miss_a_primary,
+    "gives nodes up alone": scenes.few_miss_a_primary,
+    "counts every report twice": scenes.few_miss_a_primary,
+    "believes reports for ever": scenes.an_old_report,
+    "counts all primaries for the majority": scenes.empty_primaries_end,
+    "takes back at once": scenes.a_crash_loop,
+    "believes strangers": scenes.a_stranger_at_an_address,
+    "votes for itself and for another": scenes.two_voters_stand,
+    "counts any vote": scenes.late_votes,
+    "counts voters beside a primary that counts none": scenes.two_ways_to_count,
+    "never resolves equal epochs": scenes.two_takeovers,
+    "takes slots at equal epochs": scenes.two_takeovers,
+    "never gives up": scenes.a_replaced_primary_returns,
+    "does not answer old claims": scenes.a_replaced_primary_returns,
+    "takes writes as soon as it is back": scenes.a_replaced_primary_returns,
+    "lets the least complete replica go first": scenes.the_better_replica_is_slow,
+    "does not pause writes for a manual failover": scenes.a_failover_under_load,
+    "does not wait for the paused primary's data": scenes.a_failover_under_load,
+}
 
 
-def kind_of(variant: str) -> type[Run]:
-    """The worlds that judge it."""
-    return AtomicRun if variant in MOVING else Run
+def run_of(name: str, seed: int) -> Run:
+    """The scene or the world that judges a variant."""
+    if name in STAGED:
+        return Stage(STAGED[name], seed)
+    return AtomicRun(seed) if name in MOVING else Run(seed)
+
+
+def evidence(name: str, seed: int) -> list[str]:
+    """The rules that a variant breaks with a seed, if the sound node breaks none with it."""
+    with patched(VARIANTS[name]):
+        broken = [text for text in run_of(name, seed).violations if not text.startswith("survival:")]
+    return broken if broken and not run_of(name, seed).violations else []
 
 
 def convict(name: str, seeds: range) -> Conviction:
     """Run seeds until one breaks a rule."""
-    with patched(VARIANTS[name]):
-        return simulation.convict(name, seeds, lambda seed: kind_of(name)(seed).violations)
+    tried = seeds[:SCENE_SEEDS] if name in STAGED else seeds
+    return simulation.convict(name, tried, lambda seed: evidence(name, seed))
+
+
+def rehearse(scene: Scene) -> list[str]:
+    """What the sound node does wrong in a scene."""
+    stages = (Stage(scene, seed) for seed in range(SCENE_SEEDS))
+    return [f"{stage.title()}: {stage.violations[0]}" for stage in stages if stage.violations]
+
+
+def print_verdicts(convictions: Iterable[Conviction]) -> bool:
+    """The table; whether all were found out."""
+    print(f"\n{'judged by':<34}{'broken variant':<52}{'seed':>6}  rule that convicts it")
+    by_world = by_scene = missed = 0
+    for conviction in convictions:
+        scene = STAGED.get(conviction.name)
+        judge = f"scene {scene.__name__}" if scene else "random world"
+        print(f"{judge:<34}{conviction.line()}", flush=True)
+        if conviction.seed < 0:
+            missed += 1
+        elif scene:
+            by_scene += 1
+        else:
+            by_world += 1
+    print(f"{by_world} found out by random worlds, {by_scene} by scenes, {missed} not at all")
+    return missed == 0
 
 
 def main() -> int:
@@ -378,10 +445,15 @@ def main() -> int:
     names = options.variant or list(VARIANTS)
     if options.seed is not None:
         with patched(VARIANTS[names[0]]):
-            return tell(kind_of(names[0])(options.seed))
+            return tell(run_of(names[0], options.seed))
+    played = [scene for scene in SCENES if not options.variant or scene in map(STAGED.get, names)]
     with ProcessPoolExecutor(options.parallel) as pool:
-        convictions = list(pool.map(convict, names, [range(options.seeds)] * len(names)))
-    return 1 if print_convictions(convictions, options.seeds) else 0
+        failed = [problems[0] for problems in pool.map(rehearse, played) if problems]
+        for problem in failed:
+            print("BROKEN", problem)
+        print(f"the sound node passes {len(played) - len(failed)} of {len(played)} scenes")
+        all_found = print_verdicts(pool.map(convict, names, [range(options.seeds)] * len(names)))
+    return 0 if all_found and not failed else 1
 
 
 if __name__ == "__main__":
