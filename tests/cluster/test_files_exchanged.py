@@ -7,7 +7,10 @@ from pathlib import Path
 import pytest
 
 from cluster.routing_cases import nodes
-from support.servers import PEERS, ServerAbsent
+from gossamer.cluster.nodes import UnheardClaim
+from gossamer.cluster.nodes_file import file_text, read_file
+from support.clusters import ClusterOfProcesses
+from support.servers import PEERS, ServerAbsent, wait_until
 from support.still_cluster import THIRD, SilentMembers, StillNode, without_times
 
 pytestmark = pytest.mark.peers
@@ -64,3 +67,31 @@ def test_each_reads_the_file_that_the_other_wrote(compat: str, is_replica: bool)
         pytest.skip(f"{absent} is absent")
     finally:
         members.socket.close()
+
+
+@pytest.mark.parametrize("target", [0, 1], ids=["ours", "theirs"])
+@pytest.mark.parametrize("compat", PEERS)
+def test_an_unheard_claim_is_given_up_by_ours_and_read_by_theirs(compat: str, target: int) -> None:
+    try:
+        cluster = ClusterOfProcesses(["gossamer", PEERS[compat]], shards=2, compat=compat)
+    except ServerAbsent as absent:
+        pytest.skip(f"{absent} is absent")
+    with cluster:
+        key, slot = (("foo", 12182), ("bar", 5061))[target]
+        source = cluster.node_id(1 - target).encode()
+        cluster.call(target, "CLUSTER", "SAVECONFIG")
+        server = cluster.nodes[target]
+        server.crash()
+        file = server.directory / "nodes.conf"
+        state = read_file(file.read_bytes(), 0)
+        assert state is not None
+        state.unheard = UnheardClaim(state.myself.config_epoch)
+        state.unheard.slots = (1 << slot).to_bytes(2048, "little")
+        state.unheard.sources = {source}
+        state.set_owner(slot, state.myself)
+        state.myself.config_epoch = state.current_epoch = 100
+        file.write_bytes(file_text(state))
+        server.start()
+        with cluster.nodes[0].client() as ours, cluster.nodes[1].client() as theirs:
+            wait_until(lambda: ours.call("GET", key).raw.startswith(b"-MOVED"), what="a redirection")
+            wait_until(lambda: theirs.call("GET", key).is_null, what="the owner's answer")

@@ -216,9 +216,9 @@ class Core:
         message.flags = myself.flags
         message.state = 0 if state.is_ok else 1
         message.current_epoch = state.current_epoch
-        message.config_epoch = primary.config_epoch
+        message.config_epoch = state.epoch_of(primary)
         message.offset = self.door.offset()
-        message.slots = primary.slots
+        message.slots = state.without_doubted(myself.slots) if primary is myself else primary.slots
         if myself.primary is not None:
             message.primary = myself.primary.node_id
         message.voters = state.settings.voters_mark

@@ -133,6 +133,9 @@ class ClusterDoor:
     def keep_arriving(self, slots: list[int]) -> None:
         """Save which slots' keys still arrive: after a crash this node deletes them. Raises OSError."""
 
+    def claim_settled(self) -> None:
+        """Writes that waited for a source to hear this node's claim may go on."""
+
     def empty_data(self) -> None:
         """Forget the whole data set."""
         raise NotImplementedError

@@ -318,11 +318,11 @@ def refusal_of(core: Core, message: Message, sender: Node) -> bytes:
 
 def claim_refusal(core: Core, message: Message) -> bytes:
     """Refuse if another node has a newer claim to a slot that the replica would take; empty if none has."""
-    for slot in slots_of(message.slots):
+    for slot in slots_of(core.state.without_doubted(message.slots)):
         owner = core.state.owners[slot]
         if (
             owner is not None
-            and owner.config_epoch > message.config_epoch
+            and core.state.epoch_of(owner) > message.config_epoch
             and not core.state.is_unclaimed(slot)
         ):
             text = b"slot %d epoch (%d) > reqEpoch (%d)"

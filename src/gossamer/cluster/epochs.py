@@ -45,7 +45,7 @@ def take_without_vote(core: Core) -> None:
 
     This node sends the epoch to all before a claim with it is saved. Else, after a crash, a replica would be elected in
     the same epoch, and this node could come back and win its slots with old data. That can still happen where
-    none of these packets arrives.
+    none of these packets arrives, except in an atomic migration (unheard.py).
     """
     state = core.state
     state.current_epoch = greatest(core) + 1
@@ -70,7 +70,7 @@ def resolve_collision(core: Core, sender: Node) -> None:
     myself = core.state.myself
     if not (myself.is_primary() and sender.is_primary()) or sender.config_epoch != myself.config_epoch:
         return
-    if sender.node_id <= myself.node_id:
+    if sender.node_id <= myself.node_id or core.state.is_in_doubt():
         return
     next_for_me(core)
     core.save_now()

@@ -25,6 +25,7 @@ from gossamer.cluster import (
     ownership,
     replica_migration,
     roles,
+    unheard,
     voters,
 )
 from gossamer.cluster.core import Core
@@ -85,6 +86,7 @@ class Cluster:
         self.ticks += 1
         left_keys.forget_emptied(self.core)
         handing_over.look_at_data(core)
+        unheard.advance(core)
         if self.ticks % TICKS_A_SECOND == 0:
             core.told_suspects = b""
             self.ping_oldest()
@@ -363,6 +365,7 @@ class Cluster:
             node.pong_received_ms = core.now_ms
             node.ping_sent_ms = 0
             failure.on_answer(core, node)
+            unheard.on_answer(core, message, node)
 
     def on_member(self, link: Link, message: Message, sender: Node) -> None:
         """A heartbeat of a member: its address, role, slots, epoch, and what it says of others."""

@@ -216,6 +216,22 @@ def ranges_of(slots: list[int]) -> list[tuple[int, int]]:
 
 
 @final
+class UnheardClaim:
+    """Slots that this node has taken, while their sources may not know it (unheard.py)."""
+
+    def __init__(self, former_epoch: i64) -> None:
+        self.former_epoch: i64 = former_epoch  # this node's config epoch before
+        self.slots: bytes = NO_SLOTS
+        self.sources: set[bytes] = set()
+        self.made_ms: i64 = 0
+        # after a start
+        self.in_doubt: bool = False
+        self.hides_epoch: bool = False
+        self.answered: set[bytes] = set()
+        self.replicas: list[Node] = []  # this node's, as the file had them
+
+
+@final
 class State:
     """The cluster as this node sees it."""
 
@@ -231,6 +247,7 @@ class State:
         self.migrating: dict[i64, Node] = {}
         self.importing: dict[i64, Node] = {}
         self.forgotten: dict[bytes, i64] = {}  # ids that gossip may not bring back, and until when
+        self.unheard: UnheardClaim | None = None
         self.current_epoch: i64 = 0
         self.last_vote_epoch: i64 = 0
         self.is_ok: bool = False
@@ -344,6 +361,22 @@ class State:
     def is_unclaimed(self, slot: i64) -> bool:
         """Whether a slot has no owner, or one that has ceased to claim it."""
         return self.owners[slot] is None or slot in self.not_claimed
+
+    def is_in_doubt(self) -> bool:
+        """Whether this node has started with a claim that it may have to give up."""
+        return self.unheard is not None and self.unheard.in_doubt
+
+    def without_doubted(self, bitmap: bytes) -> bytes:
+        """These slots, less those of a claim in doubt."""
+        claim = self.unheard
+        return without(bitmap, claim.slots) if claim is not None and claim.in_doubt else bitmap
+
+    def epoch_of(self, node: Node) -> i64:
+        """The config epoch that counts for a node: not yet that of a claim in doubt."""
+        claim = self.unheard
+        if claim is not None and claim.hides_epoch and node is self.myself:
+            return claim.former_epoch
+        return node.config_epoch
 
     def follow_successor(self, old: Node, new: Node) -> None:
         """`new` has replaced the primary `old`: slots on their way to or from `old` go on with `new`."""

@@ -5,7 +5,9 @@ read the file afterwards: Redis 7.2 and Valkey do not start if they find an unkn
 everything behind the first comma as the hostname.
 
     ID ip:port@bus[,hostname[,shard-id=...]...] flags primary|- ping pong epoch connected 0-99 200 [5->-ID] [7-<-ID]
-    vars currentEpoch 6 lastVoteEpoch 5
+    vars currentEpoch 6 lastVoteEpoch 5 [unheardClaim FORMER-EPOCH,SLOTS-IN-HEX,SOURCE-ID...]
+
+Other makes skip a variable that they do not know.
 
 Invariant: what `file_text` writes, `read_file` reads to the same state, at whatever moment the file was
 written. A file that cannot be understood is refused, and the error names the line: a node that guesses its
@@ -24,7 +26,7 @@ from gossamer.base.errors import ConfigError
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.base.quoting import split_arguments
 from gossamer.cluster.membership import is_node_id
-from gossamer.cluster.nodes import BUS_PORT_DISTANCE, Node, State, ranges_in
+from gossamer.cluster.nodes import BUS_PORT_DISTANCE, Node, State, UnheardClaim, ranges_in
 from gossamer.cluster.wire import (
     EPOCH_MAX,
     FAILED,
@@ -131,6 +133,10 @@ def file_text(state: State) -> bytes:
         if not node.is_in_handshake()
     ]
     lines.append(b"vars currentEpoch %d lastVoteEpoch %d" % (state.current_epoch, state.last_vote_epoch))
+    claim = state.unheard
+    if claim is not None:
+        words = [b"%d" % claim.former_epoch, claim.slots.hex().encode(), *sorted(claim.sources)]
+        lines[-1] += b" unheardClaim " + b",".join(words)
     return b"\n".join(lines) + b"\n"
 
 
@@ -158,6 +164,7 @@ def read_file(text: bytes, now_ms: i64) -> State | None:
     """The state that a file holds; None for an empty file. Raises ConfigError."""
     rows: list[list[bytes]] = []
     epochs: dict[bytes, i64] = {}
+    claim: UnheardClaim | None = None
     for number, line in enumerate(text.split(b"\n"), 1):
         fields = split_arguments(line)
         if fields is None:
@@ -165,6 +172,9 @@ def read_file(text: bytes, now_ms: i64) -> State | None:
         if not fields:
             continue
         if fields[0].lower() == b"vars":
+            if len(fields) > 2 and fields[-2] == b"unheardClaim":
+                claim = claim_of(fields[-1], number)
+                fields = fields[:-2]
             read_variables(fields, epochs, number)
         elif len(fields) < FIELDS_MIN or not is_node_id(fields[0]):
             raise damaged(number, "it is not the line of a node")
@@ -175,7 +185,24 @@ def read_file(text: bytes, now_ms: i64) -> State | None:
     if b"lastvoteepoch" not in epochs:
         # This is the last line. A file without it was cut off, and this node might vote twice in one epoch.
         raise ConfigError("Unrecoverable error: corrupted cluster config file: the line vars is missing")
-    return build_state(rows, epochs, now_ms)
+    state = build_state(rows, epochs, now_ms)
+    if claim is not None:
+        claim.replicas = list(state.myself.replicas)
+        state.unheard = claim
+    return state
+
+
+def claim_of(text: bytes, number: int) -> UnheardClaim:
+    """A claim that was unheard when this node ended: it is in doubt now."""
+    words = text.split(b",")
+    if len(words) < 3 or len(words[1]) != SLOT_COUNT // 4 or words[1].strip(b"0123456789abcdef"):
+        raise damaged(number, "a claim that is none")
+    claim = UnheardClaim(epoch_of(words[0], number))
+    claim.slots = bytes.fromhex(words[1].decode())
+    claim.sources = set(words[2:])
+    claim.in_doubt = True
+    claim.hides_epoch = True
+    return claim
 
 
 def damaged(line: int, reason: str) -> ConfigError:

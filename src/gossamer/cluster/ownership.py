@@ -30,6 +30,8 @@ def read_claim(core: Core, message: Message, sender: Node) -> None:
         left_keys.keep_claimed(core, message.slots)
     primary = sender if sender.is_primary() else sender.primary
     if primary is None or primary.slots is message.slots or primary.slots == message.slots:
+        if primary is sender and core.state.not_claimed:  # it may claim again what it had left out
+            core.state.not_claimed = {slot for slot in core.state.not_claimed if not sender.owns(slot)}
         return
     if sender.is_primary():
         take_claim(core, sender, message.config_epoch, message.slots)
@@ -43,6 +45,9 @@ def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> Non
     myself = state.myself
     if node is myself:
         return
+    if state.is_in_doubt() and config_epoch <= myself.config_epoch:
+        doubted = without(myself.slots, state.without_doubted(myself.slots))
+        claimed = without(claimed, doubted)  # unheard.py decides on these
     my_primary = state.my_primary()
     owners = state.owners
     taken: list[int] = []
@@ -63,7 +68,7 @@ def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> Non
                 owner = owners[slot]
                 if owner is node:
                     state.not_claimed.discard(slot)
-                elif state.is_unclaimed(slot) or (owner is not None and owner.config_epoch < config_epoch):
+                elif state.is_unclaimed(slot) or (owner is not None and state.epoch_of(owner) < config_epoch):
                     if owner is not None and owner is not myself and owner not in losers:
                         losers.append(owner)
                     taken.append(int(slot))
@@ -112,6 +117,8 @@ def answer_old_claim(core: Core, message: Message, sender: Node) -> None:
     for slot in slots_of(claimed):
         owner = core.state.owners[slot]
         if owner is None or owner is sender or slot in core.state.not_claimed:
+            continue
+        if owner is core.state.myself and core.state.is_in_doubt():
             continue
         if owner.config_epoch > message.config_epoch:
             text = b"Node %b has old slots configuration, sending an UPDATE message about %b"

@@ -8,6 +8,7 @@ target's port for clients. ExportLink sends the keys and writes.
     source: holds writes, has sent all, PAUSED -> target: once its replicas have all of it, REQUEST-FAILOVER
     source: FAILOVER-GRANTED -> target: takes the slots with a new epoch and tells everybody
     source: hears that, lets the writes go on (to the target), drops the keys
+    target: holds writes until the source has heard it (unheard.py)
 
 Invariants: the target takes slots only while the source's writes are held, and has every write then; keys
 that a failed job has brought are deleted, also after a crash (`ClusterDoor.keep_arriving`); each side gives
@@ -25,9 +26,10 @@ from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.base.event_log import LOG_NOTICE, LOG_WARNING
-from gossamer.cluster import arriving_writes, epochs, failure, gossip
+from gossamer.cluster import arriving_writes, epochs, failure, gossip, unheard
 from gossamer.cluster.core import Core
-from gossamer.cluster.nodes import Node
+from gossamer.cluster.nodes import Node, without
+from gossamer.cluster.wire import PING
 from gossamer.engine.client import REPLY_OFF, Client
 from gossamer.engine.pausing import BY_MIGRATION
 from gossamer.resp.errors import quoted
@@ -243,8 +245,8 @@ class SlotJobs:
         self.enter(job, GRANTED)
 
     def judge_pause(self) -> None:
-        """Hold writes before slots change owner, and while more come than can be sent; else resume them."""
-        wanted = False
+        """Hold writes while slots change owner, and while more come than can be sent; else resume them."""
+        wanted: bool = self.core.state.unheard is not None and not self.core.state.is_in_doubt()
         for job in self.active():
             waiting: i64 = job.link.unsent_bytes() if job.link is not None else i64(0)
             limit: i64 = SMALL_BYTES if self.holds_writes else i64(TOO_MUCH_BYTES)
@@ -368,6 +370,8 @@ class SlotJobs:
             has_time and replication.count_at(job.last_offset) < replication.count_at(0)
         ):
             return
+        if self.core.state.is_in_doubt():
+            return
         for other in self.jobs:
             if other.state == GRANTED or (other.state == PAUSED and other.name < job.name):
                 return
@@ -390,15 +394,21 @@ class SlotJobs:
             return
         state = core.state
         source = state.nodes.get(job.source)
+        former_epoch: i64 = state.myself.config_epoch
+        former_slots = state.myself.slots
         epochs.take_without_vote(core)
         state.take_over(state.myself, sorted(job.slots), b"")
+        unheard.note(core, without(state.myself.slots, former_slots), job.source, former_epoch)
         if not core.save_now() and source is not None:
             state.take_over(source, sorted(job.slots), b"")
             self.fail(job, b"Cannot save the cluster configuration")
             return
         failure.update_state(core)
         gossip.announce(core)
+        if source is not None and source.link is not None:
+            gossip.send_heartbeat(core, source.link, PING)
         self.finish(job, SUCCESS, b"")
+        self.judge_pause()
 
     def tell_replicas(self, words: list[bytes]) -> None:
         """Replicas hide the keys as well, and drop them if they take over meanwhile."""
@@ -486,6 +496,7 @@ class SlotJobs:
             elif not state.myself.is_primary() and owner_id != job.target:
                 self.fail(job, b"This node is no primary any more")
             elif not job.is_import and owner_id == job.target:
+                self.core.save_now()  # before the keys go: a target in doubt believes what this node claims
                 self.finish(job, SUCCESS, b"")
             elif owner_id != job.source:
                 self.fail(

@@ -71,7 +71,7 @@ def has_vote(state: State, node: Node) -> bool:
 
 
 def are_most(state: State, nodes: list[Node]) -> bool:
-    """Whether these nodes are enough to decide, where voters are named, or were a moment ago."""
+    """Whether these nodes are enough to decide, with named voters or without."""
     settings = state.settings
     serving: i64 = 0
     for node in nodes:

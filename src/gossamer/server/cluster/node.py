@@ -167,6 +167,9 @@ class SystemClusterDoor(ClusterDoor):
     def keep_arriving(self, slots: list[int]) -> None:
         self.node.keep_arriving(slots)
 
+    def claim_settled(self) -> None:
+        self.node.router.slot_jobs.judge_pause()
+
     def leaves(self, slot: i64) -> None:
         self.node.engine.tracking.invalidate_slots([int(slot)])
 

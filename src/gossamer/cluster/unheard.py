@@ -1,0 +1,122 @@
+"""A claim that an atomic migration has saved, and that perhaps no other node has heard.
+
+Owns `State.unheard`. The target holds writes until the source has heard its claim. If it ends before that,
+the source may go on with the slots, and a replica may be elected in the claim's epoch. So after a start the
+claim is in doubt: this node keeps the keys, is down, leaves the slots out of its packets, and asks all twice.
+
+    with its former epoch   a replica that has replaced this node wins, as if there had been no migration
+    with the new epoch      who has heard this epoch ignores every UPDATE with the claim, so its answer is final
+
+A primary that has the slots in its second answer keeps them. If none has, the source has deleted its keys, and
+the claim stands.
+
+Invariant: no client has written under a claim that is given up.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from mypy_extensions import i64
+
+from gossamer.base.event_log import LOG_WARNING
+from gossamer.cluster import gossip, roles, voters
+from gossamer.cluster.core import Core
+from gossamer.cluster.nodes import Node, UnheardClaim, is_suspect, slots_of, without
+from gossamer.cluster.wire import HANDSHAKE, MYSELF, NO_ADDRESS, PING, Message
+
+HOLD_MS: Final = 1000  # a source that has died must not stop the target's clients for longer
+ELECTION_MS: Final = 1000  # after the start, for an election that is under way to end
+
+
+def note(core: Core, slots: bytes, source: bytes, former_epoch: i64) -> None:
+    """This node has taken slots, and is about to save that."""
+    claim = core.state.unheard
+    if claim is None:
+        claim = UnheardClaim(former_epoch)
+        core.state.unheard = claim
+    merged = int.from_bytes(claim.slots, "little") | int.from_bytes(slots, "little")
+    claim.slots = merged.to_bytes(len(slots), "little")
+    claim.sources.add(source)
+    claim.made_ms = core.now_ms
+
+
+def on_answer(core: Core, message: Message, sender: Node) -> None:
+    """A member has answered a PING."""
+    myself = core.state.myself
+    claim = core.state.unheard
+    if claim is None:
+        return
+    contested = without(claim.slots, without(claim.slots, message.slots))
+    slots = [slot for slot in slots_of(contested) if myself.owns(slot)]
+    if claim.in_doubt:
+        claim.answered.add(sender.node_id)
+        if slots and sender.is_primary() and not claim.hides_epoch:
+            give_up(core, claim, slots, sender)
+    elif not slots or sender.primary is myself:
+        claim.sources.discard(sender.node_id)
+        if not claim.sources:
+            end(core)
+
+
+def give_up(core: Core, claim: UnheardClaim, slots: list[int], owner: Node) -> None:
+    """Another primary still serves these slots."""
+    state = core.state
+    core.log(LOG_WARNING, b"Giving up %d imported slots: %b still serves them." % (len(slots), owner.node_id))
+    state.take_over(owner, slots, b"")
+    core.changed()
+    core.door.slots_changed(slots)
+    shard = [node for node in state.order if node.shard_id and node.shard_id == state.myself.shard_id]
+    heirs = [node for node in claim.replicas + shard if node.votes()]
+    if heirs and state.myself.slot_count == 0:
+        roles.follow(core, heirs[0])
+    else:
+        core.door.delete_keys(slots)
+
+
+def advance(core: Core) -> None:
+    """At every tick."""
+    state = core.state
+    claim = state.unheard
+    if claim is None:
+        return
+    if not claim.in_doubt:
+        if core.now_ms - claim.made_ms > HOLD_MS:
+            end(core)
+    elif state.myself.slot_count == 0:
+        end(core)
+    elif not ask_all(core, claim) or core.now_ms - core.started_ms < ELECTION_MS:
+        return
+    elif claim.hides_epoch:
+        claim.hides_epoch = False
+        claim.answered.clear()
+        for node in state.order:
+            if node.link is not None:
+                core.close_link(node.link)  # a new link brings no answer to an earlier PING
+    else:
+        end(core)
+        gossip.announce(core)
+
+
+def ask_all(core: Core, claim: UnheardClaim) -> bool:
+    """PING who has not answered. True once all in reach have, most voters, and each source that has slots."""
+    state = core.state
+    answered = [state.myself]
+    is_complete = True
+    for node in state.order:
+        if node.node_id in claim.answered:
+            answered.append(node)
+        elif node.flags & (MYSELF | HANDSHAKE | NO_ADDRESS) == 0:
+            if node.link is not None and node.ping_sent_ms == 0:
+                gossip.send_heartbeat(core, node.link, PING)
+            if not is_suspect(node) or (node.node_id in claim.sources and node.votes()):
+                is_complete = False
+    return is_complete and voters.are_most(state, answered)
+
+
+def end(core: Core) -> None:
+    """What is left of the claim stands, also after a crash."""
+    core.state.unheard = None
+    core.look_at_state = True
+    core.save_now()
+    core.door.claim_settled()

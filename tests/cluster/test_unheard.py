@@ -1,0 +1,148 @@
+"""The target of an atomic migration ends with its claim on disk, which all, some or no other nodes have heard."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossamer.base import build
+from gossamer.base.errors import ConfigError
+from gossamer.cluster import slot_jobs, unheard
+from gossamer.cluster.nodes_file import file_text, read_file
+from support.cluster_exports import Exports
+from support.cluster_moves import holds
+from support.cluster_rules import Rules
+from support.cluster_world import Process, World
+
+pytestmark = pytest.mark.skipif(build.compiled(), reason="the simulator runs interpreted")
+SOURCE, TARGET, THIRD, SOURCES_REPLICA, TARGETS_REPLICA = range(5)
+MOVED, TARGETS_OWN = 7, 8000
+LONG_MS = slot_jobs.PAUSE_MS + 1000
+
+
+class Move:
+    """A world just after the target has taken a slot. Its last packets have reached only `hearers`."""
+
+    def __init__(self, hearers: tuple[int, ...], has_replica: bool = True, ends: bool = True) -> None:
+        self.rules = Rules()
+        world = self.world = World(1, self.rules, shards=3, replicas=1)
+        world.node_timeout_ms = 1000
+        if not has_replica:
+            del world.processes[TARGETS_REPLICA:]
+        world.start_whole()
+        for process in world.processes:
+            process.state.settings.require_full_coverage = False
+        self.source, self.target = world.processes[:2]
+        self.wait(3000)
+        self.write()
+        exports = Exports(world, b"never", False, 0)
+        jobs = exports.jobs[self.target]
+        exports.jobs[self.source].export(
+            [(MOVED, MOVED)], self.source.state.nodes[self.target.state.myself.node_id]
+        )
+        while not jobs.is_taking():
+            self.wait(1)
+        cuts = [(TARGET, process.index) for process in world.processes if process.index not in hearers]
+        world.change_cut(cuts, 1)
+        while jobs.is_taking():
+            self.wait(1)
+        assert self.target.state.myself.owns(MOVED)
+        if ends:
+            world.change_cut([(process.index, TARGET) for process in world.processes], 1)
+            self.wait(25)
+            self.target.crash()
+            world.cuts.clear()
+
+    def wait(self, span_ms: int) -> None:
+        self.world.run_until(self.world.now + span_ms)
+
+    def write(self) -> None:
+        """Write wherever it is taken, and give the replicas time."""
+        for process in self.world.processes:
+            for slot in (MOVED, TARGETS_OWN):
+                if process.serves(slot):
+                    process.write(slot, self.world.now)
+                    self.rules.confirmed.append((slot, self.world.now))
+        self.wait(200)
+
+    def owner_in_the_end(self) -> Process:
+        """Clients go on writing. Nothing may be lost, and one primary has the keys."""
+        for _ in range(LONG_MS // 200):
+            self.write()
+        self.rules.check_writes(self.world)
+        assert self.rules.violations == []
+        assert self.rules.unsettled(self.world) == ""
+        assert not any(process.state.not_claimed for process in self.world.processes)
+        assert b"unheardClaim" not in self.target.disk
+        (owner,) = [each for each in self.world.processes if not each.upstream and holds(each, MOVED)]
+        assert owner.serves(MOVED)
+        return owner
+
+
+@pytest.mark.parametrize("has_replica", [True, False])
+@pytest.mark.parametrize("first_start_ms", [0, 500, 1200])
+def test_a_claim_that_nobody_heard_is_given_up(has_replica: bool, first_start_ms: int) -> None:
+    move = Move((), has_replica)
+    move.wait(LONG_MS)
+    assert move.source.serves(MOVED)
+    move.write()
+    if first_start_ms:
+        move.target.start()
+        move.wait(first_start_ms)
+        move.target.crash()
+    move.target.start()
+    assert move.owner_in_the_end() is move.source
+    assert move.target.upstream == (move.world.processes[TARGETS_REPLICA].ip if has_replica else b"")
+
+
+@pytest.mark.parametrize("down_ms", [0, 1000, LONG_MS])
+@pytest.mark.parametrize("has_replica", [True, False])
+@pytest.mark.parametrize("hearer", [SOURCE, THIRD, SOURCES_REPLICA, TARGETS_REPLICA])
+def test_a_claim_that_one_node_heard_loses_nothing(hearer: int, has_replica: bool, down_ms: int) -> None:
+    move = Move((hearer,), has_replica)
+    move.wait(down_ms)
+    move.target.start()
+    owner = move.owner_in_the_end()
+    assert hearer != SOURCE or owner is not move.source
+
+
+def test_a_late_witness_does_not_bring_a_claim_back() -> None:
+    move = Move((SOURCES_REPLICA,), has_replica=False)
+    witness = move.world.processes[SOURCES_REPLICA]
+    witness.crash()
+    move.wait(LONG_MS)
+    move.write()
+    move.target.start()
+    move.wait(3000)
+    witness.start()
+    assert move.owner_in_the_end() is move.source
+
+
+def test_a_target_in_doubt_helps_to_replace_a_dead_source() -> None:
+    move = Move((), has_replica=False)
+    move.wait(LONG_MS)
+    move.write()
+    move.source.crash()
+    move.target.start()
+    move.wait(5000)
+    move.source.start()
+    assert move.owner_in_the_end().index == SOURCES_REPLICA
+
+
+@pytest.mark.parametrize("is_heard", [True, False])
+def test_writes_wait_for_the_source_but_not_for_long(is_heard: bool) -> None:
+    move = Move(tuple(range(6)), ends=False)
+    move.source.paused = not is_heard
+    assert not move.target.serves(MOVED)
+    move.wait(150)
+    assert move.target.serves(MOVED) == is_heard
+    move.wait(unheard.HOLD_MS + 50)
+    assert move.target.serves(MOVED) and b"unheardClaim" not in move.target.disk
+
+
+def test_the_file_keeps_the_claim_and_a_damaged_one_is_refused() -> None:
+    text = Move(()).target.disk
+    state = read_file(text, 1)
+    assert state is not None and state.is_in_doubt()
+    assert file_text(state).splitlines()[-1] == text.splitlines()[-1]
+    with pytest.raises(ConfigError, match="a claim that is none"):
+        read_file(text[:-100], 1)
