@@ -41,7 +41,7 @@ def look_for_leftovers(target: InProcessTarget) -> None:
     engine = target.server.engine
     assert not engine.waiting.rooms.clients and not any(engine.waiting.rooms.waiting)
     assert not engine.pausing.clients and not engine.pausing.released
-    assert not engine.pausing.writes_held and engine.turn.depth == 0 and not engine.turn.runs_command()
+    assert engine.pausing.holders == 0 and engine.turn.depth == 0 and not engine.turn.runs_command()
     assert not engine.clients and not engine.calls.monitors.clients
 
 

@@ -34,8 +34,8 @@ class Pausing:
         self.process = process
 
     @property
-    def writes_held(self) -> bool:
-        return self.process.world.now < self.process.held_until_ms
+    def holders(self) -> int:
+        return int(self.process.world.now < self.process.held_until_ms)
 
     def hold_writes(self, holder: int) -> None:
         self.process.held_until_ms = self.process.world.now + slot_jobs.PAUSE_MS

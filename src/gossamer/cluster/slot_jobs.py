@@ -237,7 +237,7 @@ class SlotJobs:
         job.grant_is_due = True
         if self.is_taking():
             return
-        if not self.engine.pausing.writes_held or job.pause_ends_ms <= self.core.now_ms:
+        if self.engine.pausing.holders == 0 or job.pause_ends_ms <= self.core.now_ms:
             self.fail(job, b"Unpaused before failover completed")
             return
         job.pause_ends_ms = max(job.pause_ends_ms, self.core.now_ms + GRANTED_MS)
@@ -518,7 +518,7 @@ class SlotJobs:
     def look_after(self, job: Job) -> None:
         now_ms: i64 = self.core.now_ms
         client = job.client
-        if job.pause_ends_ms and (now_ms >= job.pause_ends_ms or not self.engine.pausing.writes_held):
+        if job.pause_ends_ms and (now_ms >= job.pause_ends_ms or self.engine.pausing.holders == 0):
             text = b"Unpaused before migration completed (migration may have succeeded with lost writes)"
             self.fail(job, text if job.state == GRANTED else b"Timed out before streaming completed")
         elif job.state == GRANTED:

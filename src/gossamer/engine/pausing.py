@@ -33,8 +33,7 @@ class Pausing:
         self.state: KeyspaceState = state
         self.until_ms: i64 = 0  # of the engine's clock; 0: no CLIENT PAUSE
         self.writes_only: bool = False
-        self.writes_held: bool = False  # while this server hands its role or slots over
-        self.holders: i64 = 0
+        self.holders: i64 = 0  # who holds writes, while this server hands its role or slots over
         self.clients: dict[Client, None] = {}  # that wait, in order of their requests
         self.released: deque[Client] = deque()  # they wait no longer, and their requests have still to run
 
@@ -50,7 +49,7 @@ class Pausing:
     def end(self) -> None:
         """Release the requests that waited. They run in order, as soon as no command is under way."""
         self.until_ms = 0
-        if self.writes_held:
+        if self.holders:
             return
         self.state.expiry_paused = False
         self.gates.set(GATE_PAUSED, False)
@@ -65,15 +64,13 @@ class Pausing:
     def hold_writes(self, holder: i64) -> None:
         """Let writes wait until release_writes(), whatever CLIENT PAUSE says."""
         self.holders |= holder
-        self.writes_held = True
         self.close()
 
     def release_writes(self, holder: i64) -> None:
         """Let writes run again, unless another holder or CLIENT PAUSE still holds them."""
-        self.holders &= ~holder
-        if self.writes_held and self.holders == 0:
-            self.writes_held = False
-            if not self.is_on():
+        if self.holders & holder:
+            self.holders &= ~holder
+            if self.holders == 0 and not self.is_on():
                 self.end()
 
     def close(self) -> None:
@@ -86,7 +83,7 @@ class Pausing:
 
     def stops_writes(self) -> bool:
         """Whether requests that write have to wait now."""
-        return self.writes_held or self.is_on()
+        return self.holders != 0 or self.is_on()
 
     def stops_everything(self) -> bool:
         """Whether all requests have to wait now."""

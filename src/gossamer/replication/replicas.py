@@ -318,7 +318,7 @@ class Replicas(ReplicationDoor):
         return sum([1 for r in self.by_client.values() if r.state == ONLINE and r.durable >= offset])
 
     def ask_for_acknowledgements(self) -> None:
-        if self.engine.is_replica or self.engine.pausing.writes_held:
+        if self.engine.is_replica or self.engine.pausing.holders != 0:
             return
         self.acknowledgement_wanted = self.stream.backlog is not None
 
@@ -393,7 +393,7 @@ class Replicas(ReplicationDoor):
         if (
             attached
             and not self.engine.is_replica
-            and not self.engine.pausing.writes_held  # a replica waits for the end of the stream, to take over
+            and self.engine.pausing.holders == 0  # a replica waits for the end of the stream, to take over
             and self.seconds % config.settings.repl_ping_replica_period == 0
         ):
             self.stream.feed_ping()
