@@ -13,6 +13,7 @@ import pytest
 from gossamer.base.clock import ManualClock
 from gossamer.server.clock import SystemClock
 from support.engines import EngineClient, new_engine
+from support.sentinels import NAME, SentinelGroup
 from support.servers import ServerProcess, wait_until
 
 HOUR_MS = 3_600_000
@@ -94,11 +95,10 @@ def test_the_system_clock_takes_steps_out_of_its_time() -> None:
     assert abs(int(clock.unix_us()) - time.time() * 1_000_000) < 10_000_000
 
 
-@pytest.mark.skipif(shutil.which("cc") is None, reason="there is no C compiler to set a process's clock with")
-@pytest.mark.parametrize("moved_s", [-3600, 3600])
-def test_a_server_whose_wall_clock_is_set_goes_on(
-    moved_s: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def preload_setter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Processes that start from now on obey set_wall_clock()."""
+    if shutil.which("cc") is None:
+        pytest.skip("there is no C compiler to set a process's clock with")
     (tmp_path / "setter.c").write_text(SETTER)
     library = tmp_path / "setter.so"
     subprocess.run(["cc", "-shared", "-fPIC", "-o", library, tmp_path / "setter.c"], check=True)
@@ -106,14 +106,43 @@ def test_a_server_whose_wall_clock_is_set_goes_on(
     setting.write_text("0")
     monkeypatch.setenv("SET_CLOCK", str(setting))
     monkeypatch.setenv("LD_PRELOAD", str(library))
+
+
+def set_wall_clock(tmp_path: Path, moved_s: int) -> None:
+    (tmp_path / "new").write_text(str(moved_s))
+    os.replace(tmp_path / "new", tmp_path / "seconds")
+
+
+@pytest.mark.parametrize("moved_s", [-3600, 3600])
+def test_a_sentinel_whose_wall_clock_is_set_finds_a_dead_primary(
+    moved_s: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    preload_setter(tmp_path, monkeypatch)
+    with SentinelGroup(["gossamer"], ["gossamer"], quorum=1, down_after_ms=2000, quick=False) as group:
+        monkeypatch.delenv("LD_PRELOAD")
+        group.wait_ready()
+        sentinel = group.sentinels[0]
+        group.servers[0].crash()
+        set_wall_clock(tmp_path, moved_s)
+        wait_until(lambda: sentinel.said("+odown"), 20.0, "the primary to be found dead")
+        assert not sentinel.said("+tilt")
+        assert 2000 <= int(sentinel.state("SENTINEL", "MASTER", NAME)["last-ok-ping-reply"]) < 60_000
+        told_us = sentinel.call("INFO", "server").plain().split(b"server_time_usec:")[1].split()[0]
+        assert abs(int(told_us) / 1_000_000 - time.time() - moved_s) < 60
+
+
+@pytest.mark.parametrize("moved_s", [-3600, 3600])
+def test_a_server_whose_wall_clock_is_set_goes_on(
+    moved_s: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    preload_setter(tmp_path, monkeypatch)
     with ServerProcess("gossamer") as server:
         monkeypatch.delenv("LD_PRELOAD")
         with server.client() as client, server.client() as other:
             began = int(client.call("TIME").plain()[0])
             other.send("BLPOP", "q", "1")
             client.call("CLIENT", "PAUSE", 1000, "WRITE")
-            (tmp_path / "new").write_text(str(moved_s))
-            os.replace(tmp_path / "new", setting)
+            set_wall_clock(tmp_path, moved_s)
             assert other.read().is_null
             assert client.call("SET", "k", "v").raw == b"+OK\r\n"  # the pause is over
             assert abs(int(client.call("TIME").plain()[0]) - began - moved_s) < 60
