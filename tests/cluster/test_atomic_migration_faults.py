@@ -346,3 +346,27 @@ def test_an_error_within_a_transaction_ends_the_import(cluster: ClusterOfProcess
         for request in [("MULTI",), ("SET", KEY, "a"), ("INCR", KEY), ("EXEC",)]:
             source.send(*request)
         wait_for(cluster, 1, b"failed")
+
+
+def test_a_promoted_replica_keeps_a_lost_slot_that_was_emptied_and_filled_in_one_moment() -> None:
+    options = ["--enable-debug-command", "yes"]
+    with (
+        ClusterOfProcesses(["gossamer"], 2, 1, options, compat="valkey:8.0") as cluster,
+        cluster.nodes[0].client() as primary,
+        cluster.nodes[2].client() as replica,
+    ):
+        for index in cluster.indices():
+            cluster.call(index, "CONFIG", "SET", "cluster-node-timeout", 60_000)
+        primary.call("SET", KEY, "old")
+        primary.call("SET", tag_of(SLOT + 1), "old")
+        assert primary.call("WAIT", 1, 20_000).value == 1
+        assert primary.call("DEBUG", "DROP-CLUSTER-PACKET-FILTER", -2).raw == OK
+        for slot in (SLOT + 1, SLOT):
+            cluster.call(1, "CLUSTER", "SETSLOT", slot, "IMPORTING", cluster.node_id(0))
+            cluster.call(1, "CLUSTER", "SETSLOT", slot, "NODE", cluster.node_id(1))
+        wait_until(lambda: b":%d" % cluster.nodes[1].port in replica.call("GET", KEY).raw, LONG_S, "the loss")
+        for request in (("MULTI",), ("DEL", KEY), ("SET", KEY, "new"), ("EXEC",)):
+            primary.call(*request)
+        assert primary.call("WAIT", 1, 20_000).value == 1
+        assert replica.call("CLUSTER", "FAILOVER", "TAKEOVER").raw == OK
+        assert replica.call("KEYS", "*").plain() == [KEY.encode()]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossamer.base import build
-from gossamer.cluster import manual_failover
+from gossamer.cluster import left_keys, manual_failover
 from support.cluster_moves import Moves, holds
 from support.cluster_world import Observer, World
 
@@ -32,3 +32,16 @@ def test_keys_of_a_lost_slot_go_unless_they_came_back(comes_back: bool) -> None:
     world.run_until(world.now + 200)
     manual_failover.take_over(replica.machine.core)
     assert holds(replica, SLOT) == comes_back
+
+
+def test_a_tick_looks_at_few_slots_and_all_have_their_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World(1, Observer(), shards=3, replicas=1)
+    world.start_whole()
+    core = world.processes[3].machine.core
+    monkeypatch.setattr(core.door, "holds_keys", lambda slot: slot % 2 == 0)
+    core.left_slots = set(range(200))
+    left_keys.forget_emptied(core, 0)
+    assert len(core.left_slots) >= 200 - left_keys.SLOTS_A_TICK
+    for ticks in range(100):
+        left_keys.forget_emptied(core, ticks)
+    assert core.left_slots == set(range(0, 200, 2))

@@ -7,7 +7,41 @@ go, and forgets them at the first sign that its primary knows. When in doubt, ke
 
 from __future__ import annotations
 
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.crc16 import key_slot
 from gossamer.cluster.core import Core
+from gossamer.engine.doors import WriteFeed
+from gossamer.engine.effects import Effects
+
+SLOTS_A_TICK: Final = 16  # to look at one can mean to walk thousands of keys
+MOVING: Final = frozenset((b"del", b"unlink", b"restore", b"restore-asking"))
+
+
+@final
+class StreamWatch(WriteFeed):
+    """Forgets a slot as soon as the primary deletes or imports a key of it: a tick may come too late."""
+
+    def __init__(self, core: Core, effects: Effects) -> None:
+        self.core: Core = core
+        self.effects: Effects = effects
+
+    def switch(self, on: bool) -> None:
+        """See the primary's writes only while slots may be noted: a feed costs every write."""
+        if on != (self in self.effects.feeds):
+            feeds = [feed for feed in self.effects.feeds if feed is not self]
+            if on:
+                feeds.append(self)
+            self.effects.feeds = feeds
+
+    def feed(self, db_index: i64, argv: list[bytes]) -> None:
+        name = argv[0].lower()
+        if name in MOVING:
+            self.core.left_slots.discard(key_slot(argv[1]))
+        elif name in (b"flushall", b"flushdb"):
+            self.core.left_slots.clear()
 
 
 def keep_claimed(core: Core, claimed: bytes) -> None:
@@ -16,10 +50,15 @@ def keep_claimed(core: Core, claimed: bytes) -> None:
         core.left_slots = {slot for slot in core.left_slots if claimed[slot >> 3] >> (slot & 7) & 1}
 
 
-def forget_emptied(core: Core) -> None:
-    """Keys that come into a slot after it was empty are new ones."""
+def forget_emptied(core: Core, ticks: i64) -> None:
+    """Keys that come into a slot after it was empty are new ones. Each tick looks at a few slots."""
     if core.left_slots:
-        core.left_slots = {slot for slot in core.left_slots if core.door.holds_keys(slot)}
+        slots = sorted(core.left_slots)
+        turns: i64 = (i64(len(slots)) + SLOTS_A_TICK - 1) // SLOTS_A_TICK
+        first: i64 = ticks % turns * SLOTS_A_TICK
+        for slot in slots[first : first + SLOTS_A_TICK]:
+            if not core.door.holds_keys(slot):
+                core.left_slots.discard(slot)
 
 
 def delete(core: Core) -> None:

@@ -84,7 +84,7 @@ class Cluster:
         core = self.core
         core.go_on(now_ms)
         self.ticks += 1
-        left_keys.forget_emptied(self.core)
+        left_keys.forget_emptied(core, self.ticks)
         handing_over.look_at_data(core)
         unheard.advance(core)
         if self.ticks % TICKS_A_SECOND == 0:

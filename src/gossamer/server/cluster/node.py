@@ -15,7 +15,7 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.base.errors import ConfigError
-from gossamer.cluster import handing_over
+from gossamer.cluster import handing_over, left_keys
 from gossamer.cluster.doors import ClusterDoor
 from gossamer.cluster.machine import TICKS_A_SECOND, Cluster
 from gossamer.cluster.nodes import BUS_PORT_DISTANCE, Link, Node, State, new_myself
@@ -163,6 +163,7 @@ class SystemClusterDoor(ClusterDoor):
         self.node.router.slot_jobs.look_at_owners()
         self.node.engine.tracking.invalidate_slots(slots)
         self.node.leave_channels(slots)
+        self.node.stream_watch.switch(self.node.is_replica())
 
     def keep_arriving(self, slots: list[int]) -> None:
         self.node.keep_arriving(slots)
@@ -235,6 +236,7 @@ class ClusterNode:
         self.router = Router(self.machine.core, engine)
         self.export_links = SystemExportLinks(engine, loop, config, self.router)
         self.flush_watch = FlushWatch(self)
+        self.stream_watch = left_keys.StreamWatch(self.machine.core, engine.effects)
         self.router.slot_jobs.links = self.export_links
         self.bus = Bus(engine, loop, log, self.machine, self.router)
         engine.doors.cluster = self.router
@@ -353,6 +355,7 @@ class ClusterNode:
     def take_moves(self, fields: dict[bytes, bytes]) -> None:
         """Take over the primary's moving slots, which its snapshot tells."""
         if self.state.myself.is_replica():
+            self.machine.core.left_slots.clear()  # its keys may be new ones
             read_open_slots(self.state, fields.get(OPEN_SLOTS, b""))
             self.router.slot_jobs.read_imports(fields.get(IMPORTS, b""))
             self.machine.core.changed()
@@ -425,6 +428,7 @@ class ClusterNode:
         self.bus.deliver()  # else the answers that came while a script ran would be missed
         self.machine.tick(self.now_ms())
         self.router.slot_jobs.tick()
+        self.stream_watch.switch(bool(self.machine.core.left_slots))
         if self.file.is_behind and self.machine.ticks % TICKS_A_SECOND == 0:
             self.sync_file()
         if self.engine.waiting.slots_moved:
