@@ -6,7 +6,7 @@ import pytest
 
 from gossamer.base import build
 from gossamer.base.errors import ConfigError
-from gossamer.cluster import slot_jobs, unheard
+from gossamer.cluster import membership, slot_jobs, unheard
 from gossamer.cluster.nodes_file import file_text, read_file
 from support.cluster_exports import Exports
 from support.cluster_moves import holds
@@ -22,9 +22,11 @@ LONG_MS = slot_jobs.PAUSE_MS + 1000
 class Move:
     """A world just after the target has taken a slot. Its last packets have reached only `hearers`."""
 
-    def __init__(self, hearers: tuple[int, ...], has_replica: bool = True, ends: bool = True) -> None:
+    def __init__(
+        self, hearers: tuple[int, ...], has_replica: bool = True, ends: bool = True, seed: int = 1
+    ) -> None:
         self.rules = Rules()
-        world = self.world = World(1, self.rules, shards=3, replicas=1)
+        world = self.world = World(seed, self.rules, shards=3, replicas=1)
         world.node_timeout_ms = 1000
         if not has_replica:
             del world.processes[TARGETS_REPLICA:]
@@ -146,3 +148,48 @@ def test_the_file_keeps_the_claim_and_a_damaged_one_is_refused() -> None:
     assert file_text(state).splitlines()[-1] == text.splitlines()[-1]
     with pytest.raises(ConfigError, match="a claim that is none"):
         read_file(text[:-100], 1)
+
+
+@pytest.mark.parametrize("seed", range(1, 5))
+def test_the_emptied_replica_of_a_dead_source_does_not_win_the_slot(seed: int) -> None:
+    move = Move((SOURCE, THIRD), has_replica=False, seed=seed)
+    move.source.crash()
+    move.target.start()
+    move.wait(6000)
+    move.source.start()
+    move.wait(LONG_MS)
+    move.rules.check_writes(move.world)
+    assert move.rules.violations == []
+    # A replica that did not get the deletions may keep its copy of the keys.
+    assert [each for each in move.world.processes if each.serves(MOVED)] == [move.target]
+
+
+@pytest.mark.parametrize("server", [SOURCE, SOURCES_REPLICA])
+def test_the_doubt_waits_for_a_source_without_address_and_for_its_successor(server: int) -> None:
+    move = Move((), has_replica=False)
+    move.wait(LONG_MS)
+    if server == SOURCES_REPLICA:
+        move.world.processes[server].take_over(forced=False)
+        move.rules.claimers.clear()  # it is elected in the epoch of the claim, whose PING was sent and lost
+        move.wait(2000)
+    move.write()
+    move.world.change_cut([(TARGET, server), (server, TARGET)], 1)
+    move.target.start()
+    if server == SOURCE:
+        source = move.target.state.nodes[move.source.state.myself.node_id]
+        membership.lose_address(move.target.machine.core, source)
+    move.wait(6000)
+    assert move.target.state.is_in_doubt()
+    move.world.cuts.clear()
+    assert move.owner_in_the_end().index == server
+
+
+def test_the_doubt_lasts_while_the_data_set_loads(monkeypatch: pytest.MonkeyPatch) -> None:
+    move = Move((), has_replica=False)
+    move.wait(LONG_MS)
+    move.target.start()
+    monkeypatch.setattr(move.target.machine.core.door, "is_loading", lambda: True)
+    move.wait(5000)
+    assert move.target.state.is_in_doubt()
+    monkeypatch.undo()
+    assert move.owner_in_the_end() is move.source

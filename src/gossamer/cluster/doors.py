@@ -87,6 +87,10 @@ class ClusterDoor:
         """Say CLUSTER FAILOVER to a replica, or CLUSTER FAILOVER FORCE."""
         raise NotImplementedError
 
+    def is_loading(self) -> bool:
+        """Whether this server has just started, and still loads its data set."""
+        return False
+
     def lacks_data(self) -> bool:
         """Whether this server has started with less data than a replica, which should then take over."""
         return False

@@ -62,6 +62,8 @@ def check_ready(client: Caller) -> None:
         raise CommandError(b"ERR Slots are being manually imported")
     if state.migrating:
         raise CommandError(b"ERR Slots are being manually migrated")
+    if state.is_in_doubt():
+        raise CommandError(b"ERR This node does not know yet how its last import ended")
 
 
 def target_argument(client: Caller, argv: list[bytes], index: i64) -> Node:

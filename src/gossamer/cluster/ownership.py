@@ -108,6 +108,10 @@ def follow_the_slots(core: Core, node: Node, my_primary: Node, from_us: i64, los
     elif my_primary is not state.myself:
         core.left_slots.update(lost)
     elif lost:
+        for (
+            replica
+        ) in my_primary.replicas:  # else one could be elected for these slots, and have no keys of them
+            send_update(core, replica, node)
         core.door.delete_keys(lost)
 
 
@@ -123,13 +127,18 @@ def answer_old_claim(core: Core, message: Message, sender: Node) -> None:
         if owner.config_epoch > message.config_epoch:
             text = b"Node %b has old slots configuration, sending an UPDATE message about %b"
             core.log(LOG_VERBOSE, text % (sender.node_id, owner.node_id))
-            if sender.link is not None:
-                update = core.new_message(UPDATE)
-                update.about = owner.node_id
-                update.about_epoch = owner.config_epoch
-                update.about_slots = owner.slots
-                core.send(sender.link, update)
+            send_update(core, sender, owner)
             return
+
+
+def send_update(core: Core, receiver: Node, owner: Node) -> None:
+    """Tell a node what another one claims."""
+    if receiver.link is not None:
+        update = core.new_message(UPDATE)
+        update.about = owner.node_id
+        update.about_epoch = owner.config_epoch
+        update.about_slots = owner.slots
+        core.send(receiver.link, update)
 
 
 def on_update(core: Core, message: Message) -> None:

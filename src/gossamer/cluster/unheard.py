@@ -85,6 +85,8 @@ def advance(core: Core) -> None:
             end(core)
     elif state.myself.slot_count == 0:
         end(core)
+    elif core.door.is_loading():
+        return  # keys that are given up must be there, to be deleted
     elif not ask_all(core, claim) or core.now_ms - core.started_ms < ELECTION_MS:
         return
     elif claim.hides_epoch:
@@ -99,7 +101,7 @@ def advance(core: Core) -> None:
 
 
 def ask_all(core: Core, claim: UnheardClaim) -> bool:
-    """PING who has not answered. True once all in reach have, most voters, and each source that has slots."""
+    """PING who has not answered. True once all in reach have, most voters, and the sources."""
     state = core.state
     answered = [state.myself]
     is_complete = True
@@ -109,9 +111,23 @@ def ask_all(core: Core, claim: UnheardClaim) -> bool:
         elif node.flags & (MYSELF | HANDSHAKE | NO_ADDRESS) == 0:
             if node.link is not None and node.ping_sent_ms == 0:
                 gossip.send_heartbeat(core, node.link, PING)
-            if not is_suspect(node) or (node.node_id in claim.sources and node.votes()):
+            if not is_suspect(node):
                 is_complete = False
-    return is_complete and voters.are_most(state, answered)
+    return is_complete and have_sources_answered(core, claim) and voters.are_most(state, answered)
+
+
+def have_sources_answered(core: Core, claim: UnheardClaim) -> bool:
+    """Whether the primary of each source's shard has answered, even if it is out of reach."""
+    for node_id in claim.sources:
+        source = core.state.nodes.get(node_id)
+        if source is None:
+            continue  # an operator has said FORGET
+        for node in core.state.order:
+            is_in_shard = node is source or (source.shard_id != b"" and node.shard_id == source.shard_id)
+            may_serve = node is source.primary or (is_in_shard and node.votes())
+            if may_serve and node is not core.state.myself and node.node_id not in claim.answered:
+                return False
+    return True
 
 
 def end(core: Core) -> None:

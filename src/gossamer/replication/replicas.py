@@ -20,6 +20,7 @@ from gossamer.engine.client import GATE_REPLY, Client
 from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_REPLICAS
+from gossamer.engine.pausing import BY_MIGRATION
 from gossamer.engine.replication_door import ReplicationDoor
 from gossamer.replication.replica import (
     BULK,
@@ -318,7 +319,7 @@ class Replicas(ReplicationDoor):
         return sum([1 for r in self.by_client.values() if r.state == ONLINE and r.durable >= offset])
 
     def ask_for_acknowledgements(self) -> None:
-        if self.engine.is_replica or self.engine.pausing.holders != 0:
+        if self.engine.is_replica or self.engine.pausing.holders & ~BY_MIGRATION:
             return
         self.acknowledgement_wanted = self.stream.backlog is not None
 

@@ -125,6 +125,9 @@ class SystemClusterDoor(ClusterDoor):
             port = replica.plain_port
         TakeOverRequest(node.loop, node.config, node.log, requests).begin(replica.ip, int(port))
 
+    def is_loading(self) -> bool:
+        return not self.node.is_loaded
+
     def lacks_data(self) -> bool:
         node = self.node
         if not node.is_loaded:
