@@ -114,3 +114,25 @@ def test_a_broadcast_names_all_keys_of_a_prefix_but_ones_own(compat: str) -> Non
         return [heard(listener, 2), heard(writer, 2)]
 
     on_both(compat, scene)
+
+
+@pytest.mark.parametrize("compat", COMPATS)
+def test_noloop_does_not_hide_the_writes_of_a_script_from_a_broadcast(compat: str) -> None:
+    def scene(server: ServerProcess) -> list[bytes]:
+        with server.client(protocol=3) as client:
+            client.call("CLIENT", "TRACKING", "ON", "BCAST", "NOLOOP")
+            client.call("SET", "plain", "1")
+            client.call("EVAL", "return redis.call('SET', 'scripted', 1)", "0")
+            return heard(client)
+
+    on_both(compat, scene)
+
+
+@pytest.mark.parametrize("compat", COMPATS)
+def test_the_same_one_of_several_overlapping_prefixes_is_named(compat: str) -> None:
+    def scene(server: ServerProcess) -> bytes:
+        with server.client() as client:
+            client.call("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "az", "PREFIX", "ab")
+            return client.call("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "a").raw
+
+    on_both(compat, scene)

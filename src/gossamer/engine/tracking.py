@@ -155,7 +155,7 @@ class Tracking:
     def invalidate(self, key: bytes) -> None:
         """A key changed or is gone."""
         if self.prefixes:
-            current = self.turn.served()
+            current = self.turn.running  # with BCAST and NOLOOP a client still hears what its script writes
             for length in self.prefix_lengths:
                 prefix = key[:length]
                 if prefix in self.prefixes:

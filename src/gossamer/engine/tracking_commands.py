@@ -68,6 +68,7 @@ def check_prefixes(known: TrackingState | None, prefixes: list[bytes]) -> None:
     overlapping = find_overlapping(had + prefixes)
     if not overlapping:
         return
+    had = sorted(had)  # the real servers name the first one in this order
     for position, prefix in enumerate(prefixes):
         if prefix in overlapping:
             for others, whose in ((had, b"an existing"), (prefixes[position + 1 :], b"another provided")):
