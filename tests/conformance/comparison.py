@@ -117,10 +117,12 @@ def hello(_argv: Sequence[bytes], ours: Reply, theirs: Reply) -> bool:
 
 
 def elements_of_exec(_argv: Sequence[bytes], ours: Reply, theirs: Reply) -> bool:
-    """EXEC: each element equal, or an unordered collection of the same elements."""
+    """EXEC: each element equal, an unordered collection of the same elements, or the answer to HELLO."""
     if ours.kind != theirs.kind or len(ours.items()) != len(theirs.items()):
         return False
     for mine, other in zip(ours.items(), theirs.items(), strict=True):
+        if b"$5\r\nproto\r\n" in other.raw and hello((), mine, other):
+            continue
         if mine.raw != other.raw and not (mine.kind == b"~" and unordered((), mine, other)):
             return False
     return True

@@ -32,6 +32,7 @@ from conformance.differential import (
     TargetFailed,
     carry_out,
     content_differences,
+    defined_content,
     obey_laws,
     step_differs,
 )
@@ -83,7 +84,7 @@ class Tally:
                 self.by_rule += 1
             self.equal += 1
         self.cases += 1
-        changed = content_differences(ours.content, theirs.content)
+        changed = content_differences(defined_content(ours), defined_content(theirs))
         if changed:
             self.reasons[shortened("the content differs:" + changed[0].replace("\n", " "))] += 1
         else:

@@ -200,7 +200,14 @@ def sequence_of(rng: random.Random, name: str) -> list[tuple[bytes, ...]]:
         call
         for call in found
         if not (name in ("expire", "pexpire") and {b"GT", b"LT", b"gt", b"lt"} & set(call))
+        and not shows_the_order_of_a_set(call)
     ]
+
+
+def shows_the_order_of_a_set(call: tuple[bytes, ...]) -> bool:
+    """With BY, SORT may leave members as the hash table has them. Then LIMIT takes any of them."""
+    words = {word.lower() for word in call}
+    return call[0] in (b"sort", b"sort_ro") and {b"set", b"by", b"limit"} <= words
 
 
 def differences(ours: Target, theirs: Target, calls: list[tuple[bytes, ...]]) -> list[str]:

@@ -8,9 +8,10 @@ parameter = either(
     "slowlog-log-slower-than", "slowlog-max-len", "latency-monitor-threshold", "databases", "nosuch",
     "lazyfree-lazy-eviction", "proto-max-bulk-len", "client-query-buffer-limit", "tcp-keepalive",
 )  # fmt: skip
+# No size near a megabyte: whether an empty server is above such a maxmemory depends on its make.
 setting = either(
-    "0", "1", "100", "-1", "1mb", "1k", "1gb", "2x", "yes", "no", "maybe", "", "allkeys-lru", "noeviction",
-    "always", "everysec", "KEA", "Kx", "q", "1048576", "4096",
+    "0", "1", "100", "-1", "64mb", "1k", "1gb", "2x", "yes", "no", "maybe", "", "allkeys-lru", "noeviction",
+    "always", "everysec", "KEA", "Kx", "q", "67108864", "4096",
 )  # fmt: skip
 glob = either(
     "maxmemory*", "hash-max-*", "*ziplist*", "nosuch*", "appendfsync", "tcp-[k]*", "databases", "MAXMEMORY"
