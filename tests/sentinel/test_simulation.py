@@ -31,6 +31,10 @@ def test_no_world_breaks_a_rule() -> None:
     assert elections > SEEDS  # worlds in which nothing is decided would prove nothing
 
 
+def test_a_leader_that_votes_for_a_later_one_leaves_that_ones_primary_alone() -> None:
+    assert Run(2284).violations == []
+
+
 def test_a_seed_is_one_history() -> None:
     assert Run(7).story() == Run(7).story()
 

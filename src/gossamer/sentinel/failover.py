@@ -232,7 +232,7 @@ def reconf_slaves(core: SentinelCore, primary: Instance) -> None:
         1 for each in primary.replicas.values() if each.flags & (RECONF_SENT | RECONF_IN_PROGRESS)
     )
     for replica in primary.replicas.values():
-        if under_way >= primary.parallel_syncs:
+        if under_way >= primary.parallel_syncs or awaits_later_leader(core, primary):
             break
         if replica.flags & (PROMOTED | RECONF_DONE):
             continue
@@ -248,6 +248,12 @@ def reconf_slaves(core: SentinelCore, primary: Instance) -> None:
             core.event(LOG_NOTICE, b"+slave-reconf-sent", replica)
             under_way += 1
     detect_end(core, primary)
+
+
+def awaits_later_leader(core: SentinelCore, primary: Instance) -> bool:
+    """Whether this leader has just voted for a later one. An order could demote what that one promotes."""
+    is_recent = core.now_ms - primary.voted_ms < core.state.timings.publish_period
+    return is_recent and primary.leader_epoch > primary.failover_epoch
 
 
 def detect_end(core: SentinelCore, primary: Instance) -> None:

@@ -228,6 +228,7 @@ class Instance:
         # votes: of a primary, this Sentinel's own for its failover; of another Sentinel, the one it told
         self.leader: bytes = b""  # a run id; empty: nobody
         self.leader_epoch: int = 0
+        self.voted_ms: int = 0  # when this Sentinel last voted about this primary
         self.last_vote_epoch: int = 0  # of another Sentinel: the last epoch in which it voted, as it said
         self.last_vote_told_ms: int = 0
         # of a replica: it was the primary before, and has not reported to be a replica since

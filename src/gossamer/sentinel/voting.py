@@ -126,6 +126,7 @@ def vote(core: SentinelCore, primary: Instance, epoch: int, candidate: bytes) ->
     if votes:
         primary.leader = candidate
         primary.leader_epoch = epoch
+        primary.voted_ms = core.now_ms
     if not core.save():
         state.current_epoch, primary.leader, primary.leader_epoch = before
         return primary.leader, primary.leader_epoch
