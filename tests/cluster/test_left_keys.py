@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossamer.base import build
-from gossamer.cluster import left_keys, manual_failover
+from gossamer.cluster import epochs, gossip, left_keys, manual_failover
 from support.cluster_moves import Moves, holds
 from support.cluster_world import Observer, World
 
@@ -45,3 +45,25 @@ def test_a_tick_looks_at_few_slots_and_all_have_their_turn(monkeypatch: pytest.M
     for ticks in range(100):
         left_keys.forget_emptied(core, ticks)
     assert core.left_slots == set(range(0, 200, 2))
+
+
+@pytest.mark.parametrize("source_knew", [False, True])
+def test_keys_stay_if_their_source_wins_the_slot_back_unaware(source_knew: bool) -> None:
+    world = World(1, Observer(), shards=3, replicas=1)
+    world.start_whole()
+    source, target = world.processes[:2]
+    world.run_until(world.now + 5000)
+    moves = Moves(world)
+    assert moves.order(target, SLOT, b"importing", source)
+    target.write(SLOT, 1)
+    assert moves.order(target, SLOT, b"node", target)
+    if source_knew:
+        world.run_until(world.now + 2 * world.node_timeout_ms)
+        assert moves.order(source, SLOT, b"importing", target) and moves.order(source, SLOT, b"node", source)
+    else:
+        source.state.current_epoch = target.state.current_epoch
+        epochs.take_without_vote(source.machine.core)  # as for a slot that it imports itself
+        gossip.announce(source.machine.core)
+    world.run_until(world.now + 2 * world.node_timeout_ms)
+    assert source.serves(SLOT)
+    assert holds(target, SLOT) == (SLOT in target.state.importing) == (not source_knew)

@@ -2,6 +2,7 @@
 
     a slot goes to a primary that claims it with a greater config epoch than its owner's, or if nobody has it
     if a slot that this node imports gets another owner, the import goes on from that one
+    if a slot goes back to a source that never gave it up, its keys stay, and the import is open again
     a node whose claim is old is told of the newer one (UPDATE)
 
 A primary whose last slot went to another one becomes its replica; a primary that lost only some of its slots
@@ -28,6 +29,8 @@ def read_claim(core: Core, message: Message, sender: Node) -> None:
     """A heartbeat says what the sender's shard serves."""
     if sender is core.state.myself.primary:
         left_keys.keep_claimed(core, message.slots)
+    if core.imported and sender.node_id in core.imported:
+        forget_given(core, sender, message.slots)
     primary = sender if sender.is_primary() else sender.primary
     if primary is None or primary.slots is message.slots or primary.slots == message.slots:
         if primary is sender and core.state.not_claimed:  # it may claim again what it had left out
@@ -37,6 +40,19 @@ def read_claim(core: Core, message: Message, sender: Node) -> None:
         take_claim(core, sender, message.config_epoch, message.slots)
     if primary.slots != message.slots:
         answer_old_claim(core, message, sender)
+
+
+def forget_given(core: Core, source: Node, claimed: bytes) -> None:
+    """A source that no longer claims a slot knows that this node has it."""
+    slots = {slot for slot in core.imported.pop(source.node_id) if claimed[slot >> 3] >> (slot & 7) & 1}
+    if slots:
+        core.imported[source.node_id] = slots
+
+
+def is_taken_back(core: Core, source: Node, slot: i64) -> bool:
+    """Whether the slot's source got a newer epoch before it heard that the move had ended. The keys are only here."""
+    slots = core.imported.get(source.node_id)
+    return slots is not None and int(slot) in slots and core.door.holds_keys(slot)
 
 
 def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> None:
@@ -72,7 +88,10 @@ def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> Non
                     if owner is not None and owner is not myself and owner not in losers:
                         losers.append(owner)
                     taken.append(int(slot))
-                    if owner is my_primary:
+                    if owner is myself and is_taken_back(core, node, slot):
+                        state.importing[slot] = node
+                        core.log(LOG_WARNING, b"Slot %d is open again: its source has a newer epoch." % slot)
+                    elif owner is my_primary:
                         from_us += 1
                         if (owner is myself or slot not in state.not_claimed) and core.door.holds_keys(slot):
                             lost.append(int(slot))

@@ -70,6 +70,7 @@ def follow(core: Core, primary: Node) -> None:
         myself.shard_id = primary.shard_id
     core.door.follow(primary.ip, primary.port)
     core.left_slots.clear()
+    core.imported.clear()
     core.election = Election()  # votes for replacing another primary do not count for this one
     end_manual_failover(core)
     core.changed()

@@ -269,8 +269,10 @@ def give(core: Core, slot: i64, node: Node) -> None:
     holds_keys: bool = core.door.holds_keys(slot)
     if not holds_keys:
         state.migrating.pop(slot, None)
-    if node is myself and slot in state.importing and epochs.bump(core):
-        core.log(LOG_WARNING, b"configEpoch updated after importing slot %d" % slot)
+    if node is myself and slot in state.importing:
+        core.imported.setdefault(state.importing[slot].node_id, set()).add(slot)
+        if epochs.bump(core):
+            core.log(LOG_WARNING, b"configEpoch updated after importing slot %d" % slot)
     state.set_owner(slot, node)
     if was_mine and node is not myself:
         core.door.slots_changed([int(slot)])
