@@ -66,8 +66,12 @@ def files_with_holes(states: int, seed: int) -> list[str]:
         tally = holes(checksums, states, seed)
         name = "with check sums" if checksums else "without check sums"
         print(f"{name:<28}{len(tally.states):>11,}{tally.whole:>11,}{tally.refused:>11,}{tally.wrong:>11,}")
-        if checksums and tally.wrong:
-            problems.append(f"check sums let {tally.wrong} states with holes pass")
+        if tally.unsummed:
+            print(
+                f"in {tally.unsummed} of these the zeros stand in the last batch, whose check sum was torn off"
+            )
+        if checksums and tally.wrong > tally.unsummed:
+            problems.append(f"check sums let {tally.wrong - tally.unsummed} states with holes pass")
     return problems
 
 

@@ -12,6 +12,7 @@ its own promises at the next crash (`again`).
 from __future__ import annotations
 
 import random
+import re
 from collections.abc import Callable, Iterator
 from typing import Final
 
@@ -405,13 +406,24 @@ class HoleTally:
         self.whole = 0
         self.refused = 0
         self.wrong = 0
+        self.unsummed = 0  # of the wrong ones: all is well up to the last check sum line that is whole
+
+
+def summed_part(image: Image) -> Image:
+    """The image without the last batch of each increment, if that batch's check sum line was torn off."""
+    files = dict(image.files)
+    for path, data in files.items():
+        if path.endswith(".incr.aof"):
+            ends = [line.end() for line in re.finditer(rb"#CRC64:[0-9a-f:]{33}\r\n", data)]
+            files[path] = data[: max(ends, default=0)]
+    return Image(files, image.directories)
 
 
 def holes(checksums: bool, states: int, seed: int) -> HoleTally:
     """Crash states whose unsynced tail may have blocks of zeros in it, with and without check sum lines.
 
     This is beyond what the appendonly file promises by itself: zeros inside of a value look like a value. With check
-    sums a server refuses them and names the place.
+    sums a server refuses them and names the place, unless the crash has also torn off the sum that covers them.
     """
     tally = HoleTally()
     while len(tally.states) < states:
@@ -435,5 +447,8 @@ def holes(checksums: bool, states: int, seed: int) -> HoleTally:
                 tally.refused += 1
             else:
                 tally.wrong += 1
+                if checksums:
+                    places = history.places_of(summed_part(image), True)
+                    tally.unsummed += isinstance(places, list) and places[-1] >= promise.at_least
         seed += 1
     return tally
