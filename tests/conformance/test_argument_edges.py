@@ -200,8 +200,14 @@ def sequence_of(rng: random.Random, name: str) -> list[tuple[bytes, ...]]:
         call
         for call in found
         if not (name in ("expire", "pexpire") and {b"GT", b"LT", b"gt", b"lt"} & set(call))
+        and not (name in ("xclaim", "xautoclaim") and asks_for_short_idleness(call))
         and not shows_the_order_of_a_set(call)
     ]
+
+
+def asks_for_short_idleness(call: tuple[bytes, ...]) -> bool:
+    """Whether a message has been idle for a few milliseconds depends on the moment."""
+    return len(call) > 4 and call[4].isdigit() and 0 < int(call[4]) < 1000
 
 
 def shows_the_order_of_a_set(call: tuple[bytes, ...]) -> bool:

@@ -112,7 +112,8 @@ def test_a_replica_that_comes_later_is_found_and_a_failover_followed() -> None:
                 address_of(replica) in nodes and linked <= nodes[address_of(replica)].fields.items()
             ),
         )
-        primary.client().call("FAILOVER", "TO", "127.0.0.1", replica.port)
+        with primary.client() as client:  # the primary may call the replica online only later
+            wait_until(lambda: not client.call("FAILOVER", "TO", "127.0.0.1", replica.port).is_error)
         watching.wait_for("the failover", lambda nodes: nodes[address_of(replica)].role == PRIMARY)
         watching.wait_for("the demotion", lambda nodes: nodes[address_of(primary)].role == REPLICA)
         assert watching.last is not None
