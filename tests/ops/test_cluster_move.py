@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import threading
 from pathlib import Path
 
@@ -86,3 +87,18 @@ def test_a_move_goes_on_however_often_it_is_killed() -> None:
         assert step > 9
         assert run(["check", places(new)[0]])[0] == 0
         assert b"kept" in b"".join(new.call(index, "GET", "{06S}") for index in range(3))
+
+
+def test_a_move_waits_for_new_replicas_that_load_slowly() -> None:
+    with (
+        ClusterOfProcesses(["valkey-server"], arguments=QUICK) as old,
+        ClusterOfProcesses(["valkey-server"], replicas=1, arguments=QUICK, join=False) as new,
+    ):
+        for number in range(500):
+            old.call(0, "SET", f"{{06S}}{number}", os.urandom(1024).hex())
+        for index in range(3, 6):
+            new.call(index, "CONFIG", "SET", "key-load-delay", "10000")
+            new.call(index, "CONFIG", "SET", "loading-process-events-interval-bytes", "1024")
+        status, output, errors = run(["move", places(old)[0], "--to", *places(new), "--yes"])
+        assert (status, errors) == (0, ""), output
+        assert [new.call(index, "DBSIZE") for index in range(6)].count(b":500\r\n") == 2

@@ -203,6 +203,8 @@ def carry_out(
     for shard in shards:
         heir = by_id[shard.heir]
         if not heir.me.slots:
+            for node_id in shard.replicas:  # one that still loads could not be told to follow the heir
+                wait_for_data(session, by_id[node_id])
             replace_primary(session, view, by_id[shard.old], heir)
         for node_id in shard.replicas:
             replicate(session, by_id[node_id], heir.node_id)
