@@ -382,6 +382,7 @@ STAGED: Final[dict[str, Scene]] = {
     "counts voters beside a primary that counts none": scenes.two_ways_to_count,
     "never resolves equal epochs": scenes.two_takeovers,
     "takes slots at equal epochs": scenes.two_takeovers,
+    "takes a slot without a new epoch": scenes.only_the_target_is_told,
     "never gives up": scenes.a_replaced_primary_returns,
     "does not answer old claims": scenes.a_replaced_primary_returns,
     "takes writes as soon as it is back": scenes.a_replaced_primary_returns,

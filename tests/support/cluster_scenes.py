@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import Final
 
 from gossamer.cluster import manual_failover, voters
+from support.cluster_moves import Moves
 from support.cluster_run import FOLLOWING_MS, Run
 from support.cluster_world import Process, World
 
@@ -282,3 +283,13 @@ def a_failover_under_load(stage: Stage) -> None:
     stage.write(1500)
     stage.expect_served_by(replica, "failover")
     stage.expect_all_writes(replica)
+
+
+@scene
+def only_the_target_is_told(stage: Stage) -> None:
+    """A move ends with SETSLOT NODE at the target alone. Its claim must win, though its epoch was the lowest."""
+    target, _, source = stage.begin()[:3]
+    moves, slot = Moves(stage.world), 16383
+    assert moves.order(target, slot, b"importing", source) and moves.order(target, slot, b"node", target)
+    stage.wait(2 * TIMEOUT_MS)
+    stage.expect(target.serves(slot) and not source.serves(slot), "places", "the slot has not moved to n0")
