@@ -94,7 +94,8 @@ class Core:
         self.random: Random64 = Random64(1)  # chooses the nodes to ping and to tell of; start() seeds it
         self.packets: i64 = 0  # packets with gossip that were sent so far
         self.left_slots: set[int] = set()  # this replica's primary has lost them, and may not know it
-        self.imported: dict[bytes, set[int]] = {}  # by SETSLOT NODE, by the source that may still claim them
+        # Slots that this node took with SETSLOT NODE, under the id of the source that may still claim them.
+        self.imported: dict[bytes, set[int]] = {}
         # what settle() has to do
         self.unsaved: bool = False
         self.durable_epochs: tuple[i64, i64] = (-1, -1)  # on disk: last_vote_epoch, own config_epoch

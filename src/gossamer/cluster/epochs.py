@@ -45,7 +45,7 @@ def take_without_vote(core: Core) -> None:
 
     This node sends the epoch to all before a claim with it is saved. Else, after a crash, a replica would be elected in
     the same epoch, and this node could come back and win its slots with old data. That can still happen where
-    none of these packets arrives, except in an atomic migration (unheard.py).
+    none of these packets arrives. In an atomic migration unheard.py guards the first second.
     """
     state = core.state
     state.current_epoch = greatest(core) + 1

@@ -127,9 +127,8 @@ def follow_the_slots(core: Core, node: Node, my_primary: Node, from_us: i64, los
     elif my_primary is not state.myself:
         core.left_slots.update(lost)
     elif lost:
-        for (
-            replica
-        ) in my_primary.replicas:  # else one could be elected for these slots, and have no keys of them
+        # The replicas hear it first. Else one could be elected for these slots, and have no keys of them.
+        for replica in my_primary.replicas:
             send_update(core, replica, node)
         core.door.delete_keys(lost)
 

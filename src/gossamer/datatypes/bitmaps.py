@@ -80,9 +80,8 @@ def _added(first: i64, second: i64, third: i64) -> tuple[i64, i64]:
 
 
 def _bits_in(word: i64) -> i64:
-    pairs: i64 = (
-        _FOURS  # made of this one, because a literal of more than 62 bits is an object to compiled code
-    )
+    # The mask 0x5555... is computed, because a literal of more than 62 bits is an object to compiled code.
+    pairs: i64 = _FOURS
     pairs ^= pairs << 1
     word -= (word >> 1) & pairs
     word = (word & _FOURS) + ((word >> 2) & _FOURS)
