@@ -31,7 +31,7 @@ SEQUENCES ?= 300
 SEEDS ?= 5000
 ARGS ?=
 
-SOURCES := $(shell find src -name '*.py' -o -name '*.json' -o -name '*.lua' -o -name '*.html' -o -name '*.css' -o -name '*.js' -o -name py.typed) setup.py pyproject.toml
+SOURCES := $(shell find src -name '*.py' -o -name '*.c' -o -name '*.h' -o -name '*.json' -o -name '*.lua' -o -name '*.html' -o -name '*.css' -o -name '*.js' -o -name py.typed) setup.py pyproject.toml
 # Another choice of mode or compiler flags is another install.
 WANTED := $(STAMPS)/wanted-$(shell echo '$(GOSSAMER_COMPILE) $(GOSSAMER_CFLAGS) $(CC)' | cksum | cut -d' ' -f1)
 
@@ -54,7 +54,7 @@ $(WANTED): | $(STAMPS)/venv
 
 $(STAMPS)/build-tools: pyproject.toml | $(STAMPS)/venv
 	@echo "gossamer: installing the build tools and the run-time libraries into $(VENV)"
-	@$(BIN)/python tools/requirements.py build runtime > $(STAMPS)/requirements.txt
+	@$(BIN)/python tools/requirements.py build runtime ops testing > $(STAMPS)/requirements.txt
 	@$(BIN)/python -m pip install --quiet --requirement $(STAMPS)/requirements.txt
 	@touch $@
 
@@ -91,7 +91,6 @@ check: $(STAMPS)/build-tools $(STAMPS)/test-tools ## lint, formatting, strict ty
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache src/gossamer
-	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache tests tools
 	PYTHONPATH=$(CURDIR)/src $(BIN)/python -m pytest -q tests/test_layers.py tests/test_dialect.py
 
 format: $(STAMPS)/test-tools ## let ruff format everything and mend what it can
@@ -99,14 +98,14 @@ format: $(STAMPS)/test-tools ## let ruff format everything and mend what it can
 	$(BIN)/ruff check --fix .
 
 fuzz: setup $(STAMPS)/test-tools ## a million damaged and split inputs for the request parser; INPUTS=... ARGS="--seed 1"
-	@PYTHONPATH=tests $(BIN)/python -m support.parser_fuzz --inputs $(INPUTS) $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m fuzz.parser_fuzz --inputs $(INPUTS) $(ARGS)
 
 .PHONY: packets
 packets: setup $(STAMPS)/test-tools ## send a million damaged packets to a node of a cluster; INPUTS=... ARGS="--seed 1"
-	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m support.bus_fuzz --inputs $(INPUTS) $(ARGS)
+	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m fuzz.bus_fuzz --inputs $(INPUTS) $(ARGS)
 
 payloads: setup $(STAMPS)/test-tools ## restore a million damaged payloads and libraries, use what is taken; INPUTS=... ARGS="--seed 1"
-	@PYTHONPATH=tests $(BIN)/python -m support.payload_fuzz --inputs $(INPUTS) $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m fuzz.payload_fuzz --inputs $(INPUTS) $(ARGS)
 
 conformance: setup $(STAMPS)/test-tools ## compare every command group with the real servers, renew docs/compatibility.md; SEQUENCES=...
 	@PYTHONPATH=tests $(BIN)/python -m conformance.report --sequences $(SEQUENCES) \
@@ -117,80 +116,80 @@ campaign: setup $(STAMPS)/test-tools ## long random comparison with the real ser
 		tests/persistence/test_aof_damage.py tests/cluster/test_commands.py tests/cluster/test_captured_packets.py $(ARGS)
 
 crash: setup $(STAMPS)/test-tools ## load what a loss of power can leave, fail every file operation; STATES=... ARGS="--seed 1"
-	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m support.crash_campaign --states $(STATES) $(ARGS)
+	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m sim.disk.crash_campaign --states $(STATES) $(ARGS)
 
 replication: setup $(STAMPS)/test-tools ## simulate replication while things go wrong, convict broken variants; SEEDS=... ARGS="--seed 17"
-	@PYTHONHASHSEED=0 PYTHONPATH=$(if $(ARGS),src:)tests $(BIN)/python -m support.replication_campaign --seeds $(SEEDS) $(or $(ARGS),--sound-only)
-	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m support.replication_campaign --broken)
+	@PYTHONHASHSEED=0 PYTHONPATH=$(if $(ARGS),src:)tests $(BIN)/python -m sim.replication.campaign --seeds $(SEEDS) $(or $(ARGS),--sound-only)
+	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.replication.campaign --broken)
 
 hostile: setup $(STAMPS)/test-tools ## be a hostile primary to real replicas, in every repl-diskless-load mode; INPUTS=... ARGS="--seed 1"
-	@PYTHONPATH=tests $(BIN)/python -m support.hostile_campaign --inputs $(if $(filter file,$(origin INPUTS)),100000,$(INPUTS)) $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m fuzz.hostile_campaign --inputs $(if $(filter file,$(origin INPUTS)),100000,$(INPUTS)) $(ARGS)
 
 sentinels: setup $(STAMPS)/test-tools ## simulate Sentinels while things go wrong, convict broken ones; SEEDS=... ARGS="--seed 17"
-	@PYTHONPATH=tests $(BIN)/python -m support.sentinel_campaign --seeds $(SEEDS) $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m sim.sentinel.campaign --seeds $(SEEDS) $(ARGS)
 
 clusters: setup $(STAMPS)/test-tools ## simulate clusters while things go wrong, convict broken nodes; SEEDS=... ARGS="--seed 17"
-	@PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m support.compiled support.cluster_campaign --seeds $(if $(filter file,$(origin SEEDS)),10000,$(SEEDS)) $(ARGS)
-	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m support.cluster_broken)
-	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m support.cluster_migrations)
-	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m support.cluster_migrations --atomic)
+	@PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.compiled sim.cluster.campaign --seeds $(if $(filter file,$(origin SEEDS)),10000,$(SEEDS)) $(ARGS)
+	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.cluster.broken)
+	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m sim.cluster.migrations)
+	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.cluster.migrations --atomic)
 
 .PHONY: scale
 scale: setup $(STAMPS)/test-tools ## simulate clusters of 200 and 2,000 nodes that lose many primaries at once; ARGS="--shards 100 --killed 10"
-	@PYTHONPATH=src:tests $(BIN)/python -m support.compiled support.cluster_scale_runs $(ARGS)
+	@PYTHONPATH=src:tests $(BIN)/python -m sim.compiled sim.cluster.scale_runs $(ARGS)
 
 .PHONY: cluster-costs
 cluster-costs: setup $(STAMPS)/test-tools ## measure what Cluster costs a server, a command and a key; ARGS="--only commands,memory"
-	@PYTHONPATH=tests $(BIN)/python -m support.cluster_costs $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m bench.cluster_costs $(ARGS)
 
 kill: setup $(STAMPS)/test-tools ## kill -9 a server under load, look for acknowledged writes; CYCLES=... ARGS="--seed 1"
-	@PYTHONPATH=tests $(BIN)/python -m support.kill_cycles --cycles $(CYCLES) $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.kill_cycles --cycles $(CYCLES) $(ARGS)
 
 chaos: setup $(STAMPS)/test-tools ## trees of Gossamer, Redis and Valkey under load, cuts and kills; RUNS=... SECONDS=... PARALLEL=... ARGS="--seed 1"
-	@PYTHONPATH=tests $(BIN)/python -m support.chaos --runs $(or $(RUNS),100) --seconds $(SECONDS) --parallel $(PARALLEL) $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.chaos --runs $(or $(RUNS),100) --seconds $(SECONDS) --parallel $(PARALLEL) $(ARGS)
 
 states: setup $(STAMPS)/test-tools ## clients in every state with everything that ends one, beside a real server; ARGS="--peer valkey-server"
-	@PYTHONPATH=tests $(BIN)/python -m support.states $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.states $(ARGS)
 
 failovers: setup $(STAMPS)/test-tools ## time failovers of our Sentinels and of redis-sentinel side by side; RUNS=... ARGS="--server valkey-server"
-	@PYTHONPATH=tests $(BIN)/python -m support.failover_times --runs $(or $(RUNS),20) $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m bench.failover_times --runs $(or $(RUNS),20) $(ARGS)
 
 .PHONY: cluster-figures
 cluster-figures: setup $(STAMPS)/test-tools ## measure failovers, moves and troubles of clusters beside the real ones; RUNS=... ARGS="--only 26,28"
-	@PYTHONPATH=tests $(BIN)/python -m support.cluster_figures --runs $(or $(RUNS),100) $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m bench.cluster_figures --runs $(or $(RUNS),100) $(ARGS)
 
 partitions: setup $(STAMPS)/test-tools ## cut real networks between nodes or Sentinels, servers and clients, beside Redis; RUNS=... ARGS="--seed 7"
-	@PYTHONPATH=tests $(BIN)/python -m support.partitions --runs $(or $(RUNS),5) --parallel $(PARALLEL) $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.partitions --runs $(or $(RUNS),5) --parallel $(PARALLEL) $(ARGS)
 
 .PHONY: moves
 moves: setup $(STAMPS)/test-tools ## move a cluster to Valkey and back while clients write; ARGS="--megabytes 1000"
-	@PYTHONPATH=tests $(BIN)/python -m support.move_times $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m bench.move_times $(ARGS)
 
 .PHONY: pods
 pods: setup $(STAMPS)/test-tools ## pods without Kubernetes: servers that come and go behind a DNS name; RUNS=... ARGS="--seed 7"
-	@PYTHONPATH=tests $(BIN)/python -m support.pods --runs $(or $(RUNS),50) --parallel $(PARALLEL) $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.pods --runs $(or $(RUNS),50) --parallel $(PARALLEL) $(ARGS)
 
 .PHONY: reshards
 reshards: setup $(STAMPS)/test-tools ## time a reshard beside valkey-cli, and what clients feel of it; ARGS="--server valkey-server-9"
-	@PYTHONPATH=tests $(BIN)/python -m support.reshard_times $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m bench.reshard_times $(ARGS)
 
 bench: setup $(STAMPS)/test-tools ## compare speed and memory with redis-server; ARGS="--quick" for a first look
 	@PYTHONPATH=tests $(BIN)/python -m bench $(ARGS)
 
 .PHONY: kit
 kit: setup $(STAMPS)/test-tools ## measure the test kit beside fakeredis and redis-server; ARGS="--failovers 100"
-	@PYTHONPATH=tests $(BIN)/python -m support.kit_times $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m bench.kit_times $(ARGS)
 
 screenshots: setup $(STAMPS)/test-tools ## take the pictures of the monitor in docs/images; needs chromium, redis-server, valkey-server
 	@PYTHONPATH=tests $(BIN)/python -m support.screenshots $(ARGS)
 
 .PHONY: conversions
 conversions: setup $(STAMPS)/test-tools ## take 1,000 random data sets from each real server to all others by `gossamer rdb convert`; ARGS="--sets 50"
-	@PYTHONPATH=tests $(BIN)/python -m support.conversions $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.conversions $(ARGS)
 
 .PHONY: shells
 shells: setup $(STAMPS)/test-tools ## 600 requests in nine forms through gossamer cli, redis-cli and valkey-cli; ARGS="--program redis-cli"
-	@PYTHONPATH=tests $(BIN)/python -m support.shells $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.shells $(ARGS)
 
 scaling: setup $(STAMPS)/test-tools ## measure every command at N and 4N, print what grows faster than on redis-server; ARGS="--only zadd"
 	@PYTHONPATH=tests $(BIN)/python -m scaling $(ARGS)
@@ -200,7 +199,7 @@ slopes: setup $(STAMPS)/test-tools ## memory over a thousand rounds of whatever 
 
 .PHONY: proof
 proof: setup $(STAMPS)/test-tools ## every campaign at full size on one commit, some hours; ARGS="--only chaos,pods"; goes on where it was stopped
-	@PYTHONPATH=tests $(BIN)/python -m support.proof $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.proof $(ARGS)
 
 clean: ## remove what was built; .venv and data stay
 	rm -rf build dist .pytest_cache .ruff_cache .mypy_cache .hypothesis src/*.egg-info

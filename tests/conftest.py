@@ -14,6 +14,7 @@ from hypothesis import settings
 
 from gossamer.base import build
 from gossamer.base.compat import Compat
+from support.servers import ServerAbsent
 
 pytest_plugins = ["support.fixtures"]
 
@@ -66,8 +67,13 @@ def directory_left_as_found() -> Iterator[None]:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+def pytest_runtest_makereport(
+    item: pytest.Item, call: pytest.CallInfo[None]
+) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     report = yield
+    if call.excinfo is not None and call.excinfo.errisinstance(ServerAbsent) and not peers_required():
+        report.outcome = "skipped"
+        report.longrepr = (str(item.path), item.location[1] or 0, f"{call.excinfo.value} is not installed")
     skipped = report.skipped and not hasattr(report, "wasxfail")
     if skipped and peers_required() and item.get_closest_marker("peers"):
         report.outcome = "failed"

@@ -34,7 +34,6 @@ LAYERS = {
     "web": 9,
     "testing": 9,
     "fakeredis": 10,
-    "sim": 9,
     "cli": 10,
     "__main__": 11,
 }
@@ -211,7 +210,7 @@ PLANTED = [
     ("upward", "resp/parser.py", "from ..engine import dispatch"),
     ("upward", "cluster/gossip.py", "import gossamer.sentinel.monitor"),
     ("upward", "keyspace/database.py", "from gossamer.rdb import strings"),
-    ("upward", "ops/monitor.py", "from gossamer.server.main import main"),
+    ("upward", "ops/monitor/monitor.py", "from gossamer.server.main import main"),
     ("io", "engine/dispatch.py", "import time"),
     ("io", "cluster/gossip.py", "from asyncio import sleep"),
     ("io", "cluster/gossip.py", "import os.path"),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossamer.cli.cluster import Usage, Words, cluster
-from gossamer.ops.targets import Address
+from gossamer.ops.common.targets import Address
 
 
 def options(*words: str) -> dict[str, object]:

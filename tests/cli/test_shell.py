@@ -8,10 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from gossamer.cli.shell import cli
-from support.clusters import ClusterOfProcesses
-from support.servers import PACKAGE_ROOT, ServerAbsent
-from support.shells import (
+from campaigns.shells import (
     FORMS,
     REQUESTS,
     SERVERS,
@@ -23,6 +20,9 @@ from support.shells import (
     theirs,
     words_of,
 )
+from gossamer.cli.shell import cli
+from support.clusters import ClusterOfProcesses
+from support.servers import PACKAGE_ROOT, ServerAbsent
 
 DOCUMENT = Path(__file__).resolve().parents[2] / "docs" / "cli.md"
 OTHERS = [

@@ -7,9 +7,9 @@ import sys
 
 import pytest
 
+from campaigns.shells import theirs
 from support.certificates import make_certificates, openssl
 from support.servers import PACKAGE_ROOT, ServerAbsent, ServerProcess, free_port
-from support.shells import theirs
 
 SUITE = "TLS_AES_256_GCM_SHA384"
 OPTIONS = [

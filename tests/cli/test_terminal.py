@@ -13,13 +13,13 @@ pytest.importorskip("prompt_toolkit")
 from prompt_toolkit.completion import CompleteEvent
 from prompt_toolkit.document import Document
 
-from gossamer.ops.shell import ShellOptions
-from gossamer.ops.targets import Address, Target
-from gossamer.ops.terminal import CommandCompleter, LineHistory
-from gossamer.ops.terminal_shell import TerminalShell
-from gossamer.ops.value_view import explain
+from campaigns.shells import Person, resize, run_here
+from gossamer.ops.common.targets import Address, Target
+from gossamer.ops.shell.shell import ShellOptions
+from gossamer.ops.shell.terminal import CommandCompleter, LineHistory
+from gossamer.ops.shell.terminal_shell import TerminalShell
+from gossamer.ops.shell.value_view import explain
 from support.servers import ServerProcess, wait_until
-from support.shells import Person, resize, run_here
 from support.wire import WireClient
 
 
@@ -105,7 +105,7 @@ def at_terminal(shell, history, gate=-1):
         os.environ.update(TERM="xterm", REDISCLI_HISTFILE=str(history))
         if gate >= 0:
             for name in [
-                name for name in sys.modules if name.startswith(("prompt_toolkit", "gossamer.ops.term"))
+                name for name in sys.modules if name.startswith(("prompt_toolkit", "gossamer.ops.shell.term"))
             ]:
                 del sys.modules[name]
             sys.meta_path.insert(0, Gate(gate))
@@ -128,7 +128,7 @@ def test_the_first_prompt_is_there_before_the_editor_and_keys_typed_meanwhile_co
 
 
 def test_without_the_editor_there_is_a_prompt_all_the_same(shell, tmp_path, monkeypatch):
-    monkeypatch.setitem(sys.modules, "gossamer.ops.terminal", None)
+    monkeypatch.setitem(sys.modules, "gossamer.ops.shell.terminal", None)
     person = at_terminal(shell, tmp_path / "history")
     person.wait_for("need prompt_toolkit")
     person.type("echo plain\r")

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import os
 
-from support.cluster_routes import read_cached
+from bench.cluster_routes import read_cached
 
 READS = int(os.environ.get("GOSSAMER_EXAMPLES", "0")) * 100 or 600
 

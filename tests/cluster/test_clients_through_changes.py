@@ -6,10 +6,9 @@ import random
 
 import pytest
 
-from support.cluster_load import tag_of
-from support.cluster_measures import OURS
-from support.cluster_routes import channels_of, demotions, race, waits
-from support.cluster_successions import (
+from bench.cluster_measures import OURS
+from bench.cluster_routes import channels_of, demotions, race, waits
+from bench.cluster_successions import (
     PAIRINGS,
     Load,
     by_hand,
@@ -19,6 +18,7 @@ from support.cluster_successions import (
     reshard,
     terminate,
 )
+from support.cluster_load import tag_of
 from support.clusters import ClusterOfProcesses
 from support.servers import wait_until
 

@@ -6,10 +6,10 @@ from functools import partial
 
 import pytest
 
+from fuzz.bus_fuzz import settled_world
 from gossamer.base.compat import REDIS_70
 from gossamer.cluster import membership, roles
-from support.bus_fuzz import settled_world
-from support.cluster_world import Process, World
+from sim.cluster.world import Process, World
 from support.clusters import ClusterOfProcesses
 from support.servers import ServerAbsent, wait_until
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from fuzz.bus_fuzz import fuzz, settled_world
 from gossamer.cluster import handing_over, manual_failover, membership
 from gossamer.cluster.nodes import Link, Node
 from gossamer.cluster.slot_commands import set_slot
 from gossamer.cluster.wire import MEET, PING, PONG, PRIMARY, Message
-from support.bus_fuzz import fuzz, settled_world
-from support.cluster_world import Process, World
+from sim.cluster.world import Process, World
 
 
 @pytest.fixture

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from support.cluster_scale import ScaleWorld
-from support.cluster_scale_runs import Recovery
+from sim.cluster.scale import ScaleWorld
+from sim.cluster.scale_runs import Recovery
 
 
 def test_hearsay_spares_pings() -> None:

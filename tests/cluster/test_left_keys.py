@@ -6,8 +6,8 @@ import pytest
 
 from gossamer.base import build
 from gossamer.cluster import epochs, gossip, left_keys, manual_failover
-from support.cluster_moves import Moves, holds
-from support.cluster_world import Observer, World
+from sim.cluster.moves import Moves, holds
+from sim.cluster.world import Observer, World
 
 pytestmark = pytest.mark.skipif(build.compiled(), reason="the simulator runs interpreted")
 SLOT = 7

@@ -7,8 +7,8 @@ import pytest
 from gossamer.base.compat import REDIS_70
 from gossamer.cluster import gossip, membership, roles
 from gossamer.cluster.replies import shards_of
-from support.cluster_run import Run
-from support.cluster_world import BUS_PORT, PORT, SLOTS, Observer, Process, World
+from sim.cluster.run import Run
+from sim.cluster.world import BUS_PORT, PORT, SLOTS, Observer, Process, World
 
 
 @pytest.fixture

@@ -8,14 +8,14 @@ from __future__ import annotations
 import pytest
 
 from gossamer.base import build
-from support.cluster_broken import STAGED, VARIANTS, convict
-from support.cluster_campaign import REPLAY
-from support.cluster_exports import STATES
-from support.cluster_migrations import AtomicRun, MigrationRun
-from support.cluster_moves import Moves
-from support.cluster_run import Run
-from support.cluster_scenes import SCENES, Scene, Stage
-from support.cluster_world import Observer, World, WorldDoor
+from sim.cluster.broken import STAGED, VARIANTS, convict
+from sim.cluster.campaign import REPLAY
+from sim.cluster.exports import STATES
+from sim.cluster.migrations import AtomicRun, MigrationRun
+from sim.cluster.moves import Moves
+from sim.cluster.run import Run
+from sim.cluster.scenes import SCENES, Scene, Stage
+from sim.cluster.world import Observer, World, WorldDoor
 
 SEEDS = 25
 QUICKLY_CONVICTED = ("needs one vote", "does not save", "does not learn addresses")

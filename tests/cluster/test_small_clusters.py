@@ -6,7 +6,7 @@ import pytest
 
 from gossamer.cluster import manual_failover, roles, voters
 from gossamer.cluster.nodes import slots_of
-from support.cluster_world import Observer, World
+from sim.cluster.world import Observer, World
 from support.clusters import ClusterOfProcesses
 from support.servers import ServerAbsent, wait_until
 

@@ -8,10 +8,10 @@ from gossamer.base import build
 from gossamer.base.errors import ConfigError
 from gossamer.cluster import membership, slot_jobs, unheard
 from gossamer.cluster.nodes_file import file_text, read_file
-from support.cluster_exports import Exports
-from support.cluster_moves import holds
-from support.cluster_rules import Rules
-from support.cluster_world import Process, World
+from sim.cluster.exports import Exports
+from sim.cluster.moves import holds
+from sim.cluster.rules import Rules
+from sim.cluster.world import Process, World
 
 pytestmark = pytest.mark.skipif(build.compiled(), reason="the simulator runs interpreted")
 SOURCE, TARGET, THIRD, SOURCES_REPLICA, TARGETS_REPLICA = range(5)

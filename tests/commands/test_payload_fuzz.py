@@ -1,8 +1,8 @@
-"""RESTORE of hostile bytes: a little of the campaign of support/payload_fuzz.py."""
+"""RESTORE of hostile bytes: a little of the campaign of fuzz/payload_fuzz.py."""
 
 import random
 
-from support.payload_fuzz import Fuzzer, campaign, real_bodies
+from fuzz.payload_fuzz import Fuzzer, campaign, real_bodies
 
 
 def test_damaged_payloads_are_refused_or_make_sound_values() -> None:

@@ -11,7 +11,7 @@ import pytest
 
 from conformance.conftest import Pair
 from conformance.differential import Target
-from support.parser_fuzz import mutate
+from fuzz.parser_fuzz import mutate
 from support.wire import Reply, encode
 
 pytestmark = pytest.mark.peers

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from campaigns.conversions import Campaign, Content, differences
 from gossamer.cli.main import main
-from support.conversions import Campaign, Content, differences
 from support.data_set import content, fill
 from support.servers import ServerProcess
 

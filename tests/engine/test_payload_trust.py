@@ -6,12 +6,12 @@ import random
 
 import pytest
 
+from fuzz.payload_fuzz import doubled_bodies, sealed
 from gossamer.base.limits import SANITIZE_ALWAYS, SANITIZE_CLIENTS, SANITIZE_NOBODY
 from gossamer.datatypes import listpack
 from gossamer.rdb.output import Output
 from gossamer.rdb.plain import write_as_ziplist
 from support.engines import EngineClient, new_engine
-from support.payload_fuzz import doubled_bodies, sealed
 
 DOUBLED = next(body for body in doubled_bodies(random.Random(5)) if body[0] == 20 and b"x" * 70 not in body)
 

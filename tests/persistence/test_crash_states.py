@@ -2,9 +2,9 @@
 
 import pytest
 
-from support.broken_servers import VARIANTS, convict
-from support.crash_histories import SCENARIOS, campaign
-from support.crash_machine import MachineDisk
+from sim.disk.broken_servers import VARIANTS, convict
+from sim.disk.crash_histories import SCENARIOS, campaign
+from sim.disk.crash_machine import MachineDisk
 
 STATES = 300
 

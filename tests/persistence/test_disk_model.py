@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from support.disk_model import ENOSPC, Fault, Image, ModelDisk, Replay
+from sim.disk.disk_model import ENOSPC, Fault, Image, ModelDisk, Replay
 
 
 def states(disk: ModelDisk, limit: int = 2000, holes: bool = False) -> set[tuple[tuple[str, bytes], ...]]:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.fault_campaign import SCENARIOS, try_all
+from sim.disk.fault_campaign import SCENARIOS, try_all
 
 EVERY = 7  # of the operations; a full campaign takes each
 

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from gossamer.ops.check_aof import Options
-from gossamer.ops.check_aof import run as check_aof
-from gossamer.ops.check_rdb import run as check_rdb
+from gossamer.ops.files.check_aof import Options
+from gossamer.ops.files.check_aof import run as check_aof
+from gossamer.ops.files.check_rdb import run as check_rdb
 from support.data_set import change, content, digest, fill
 from support.servers import ServerAbsent, ServerProcess, wait_until
 from support.wire import WireClient

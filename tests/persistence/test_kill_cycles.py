@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.kill_cycles import run
+from campaigns.kill_cycles import run
 from support.servers import ServerAbsent
 
 

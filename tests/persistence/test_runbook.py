@@ -4,9 +4,9 @@ import shutil
 import time
 from pathlib import Path
 
-from gossamer.ops.check_aof import Options
-from gossamer.ops.check_aof import run as check_aof
-from gossamer.ops.check_rdb import run as check_rdb
+from gossamer.ops.files.check_aof import Options
+from gossamer.ops.files.check_aof import run as check_aof
+from gossamer.ops.files.check_rdb import run as check_rdb
 from support.servers import ServerProcess, wait_until
 from support.wire import WireClient
 

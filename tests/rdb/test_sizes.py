@@ -8,7 +8,7 @@ import pytest
 from librt.strings import BytesWriter
 
 from gossamer.base.limits import Limits
-from gossamer.ops.rdb_report import Report
+from gossamer.ops.files.rdb_report import Report
 from gossamer.rdb.input import Input
 from gossamer.rdb.measure import ENCODINGS, KINDS, Facts, FactsVisitor, Measurer
 from gossamer.rdb.memory import RadixTree, allocated, table_slots

@@ -24,8 +24,8 @@ from gossamer.engine.gates import (
 )
 from gossamer.replication.incoming_stream import IncomingStream
 from gossamer.replication.stream import Stream
+from sim.replication.world import Node, World
 from support.engines import EngineClient, new_engine
-from support.replication_world import Node, World
 from support.scripted_primary import ScriptedPrimary, full_answer, stream_of
 from support.servers import ServerProcess, wait_until
 from support.small_snapshot import snapshot

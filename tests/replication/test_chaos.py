@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from support.chaos import Plan, present_kinds, replay_command, run
-from support.tree_nodes import GOSSAMER, REDIS, VALKEY, Broken
+from campaigns.chaos import Plan, present_kinds, replay_command, run
+from campaigns.tree_nodes import GOSSAMER, REDIS, VALKEY, Broken
 
 pytestmark = pytest.mark.peers
 

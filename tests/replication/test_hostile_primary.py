@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from support.hostile_campaign import MODES as CAMPAIGN_MODES
-from support.hostile_campaign import Campaign
+from fuzz.hostile_campaign import MODES as CAMPAIGN_MODES
+from fuzz.hostile_campaign import Campaign
 from support.scripted_primary import REPLICATION_ID, ScriptedPrimary, full_answer, stream_of
 from support.servers import ServerProcess, wait_until
 from support.small_snapshot import snapshot

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from gossamer.base import build
-from support.replication_broken import VARIANTS
+from sim.replication.broken import VARIANTS
 
 WORLDS = 60
 QUICK_TO_CONVICT = (
@@ -20,7 +20,7 @@ QUICK_TO_CONVICT = (
 def run_campaign(*options: str) -> subprocess.CompletedProcess[str]:
     """In a process of its own, since hashes have to be the same in every run."""
     environment = {**os.environ, "PYTHONHASHSEED": "0", "PYTHONPATH": os.pathsep.join(filter(None, sys.path))}
-    command = [sys.executable, "-m", "support.replication_campaign", "--parallel", "1", *options]
+    command = [sys.executable, "-m", "sim.replication.campaign", "--parallel", "1", *options]
     return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=300, check=False)
 
 

@@ -2,9 +2,9 @@
 
 import pytest
 
+from fuzz.parser_fuzz import parse
 from gossamer.base.limits import Limits
 from gossamer.resp.parser import RequestParser
-from support.parser_fuzz import parse
 from support.wire import encode
 
 NAMES = ["AB", "GET", "PING", "RPUSH", "EXPIRE", "HGETALL", "GEOHASHX", "GEOSEARCH", "SDIFFSTORE"]

@@ -1,9 +1,9 @@
-"""A few thousand of the inputs that `python -m support.parser_fuzz` tries by the million."""
+"""A few thousand of the inputs that `python -m fuzz.parser_fuzz` tries by the million."""
 
 import pytest
 
+from fuzz.parser_fuzz import LARGE, campaign, check
 from gossamer.base.limits import Limits
-from support.parser_fuzz import LARGE, campaign, check
 
 
 @pytest.mark.parametrize("seed", range(4))

@@ -46,5 +46,5 @@ def test_a_cut_is_one_way_ends_with_its_last_cause_and_leaves_nothing() -> None:
     "make", ["gossamer", "our cluster", pytest.param("mixed cluster", marks=pytest.mark.peers)]
 )
 def test_an_isolated_primary_is_replaced_and_follows_when_the_network_heals(make: str) -> None:
-    told = run("support.partitions", "--runs", "1", "--make", make, "--fault", "isolated primary")
+    told = run("campaigns.partitions", "--runs", "1", "--make", make, "--fault", "isolated primary")
     assert "1 failovers" in told and "BROKEN" not in told

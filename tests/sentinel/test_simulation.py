@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import pytest
 
-from support.sentinel_broken import VARIANTS, convict
-from support.sentinel_campaign import REPLAY
-from support.sentinel_run import Run
+from sim.sentinel.broken import VARIANTS, convict
+from sim.sentinel.campaign import REPLAY
+from sim.sentinel.run import Run
 
 SEEDS = 150
 QUICKLY_CONVICTED = (

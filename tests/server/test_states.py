@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from campaigns.states import CONDITIONS, EVENTS, STATES, Cast, Scene, all_pairs
 from conformance.in_process import InProcessClient, InProcessTarget
-from support.states import CONDITIONS, EVENTS, STATES, Cast, Scene, all_pairs
 
 SEED = 7
 SCENES = 40  # of each condition, out of all; `make states` plays them all

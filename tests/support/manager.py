@@ -16,8 +16,8 @@ from contextlib import redirect_stderr, redirect_stdout
 from unittest import mock
 
 from gossamer.cli.main import main
-from gossamer.ops import cluster_session
-from gossamer.ops.client import Connection, Reply
+from gossamer.ops.cluster import session as cluster_session
+from gossamer.ops.common.client import Connection, Reply
 
 ID = re.compile(r"\b[0-9a-f]{40}\b")
 

@@ -10,8 +10,8 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from gossamer.ops.stat import Options, open_feed
-from gossamer.ops.targets import Address, Target
+from gossamer.ops.common.targets import Address, Target
+from gossamer.ops.monitor.stat import Options, open_feed
 from gossamer.web.monitor import Page, PageOptions
 from support.browser import Browser
 from support.servers import ServerProcess

@@ -18,9 +18,9 @@ from pathlib import Path
 from redis.cluster import RedisCluster
 from redis.exceptions import RedisError
 
-from gossamer.ops.stat import Options
-from gossamer.ops.stat_screen import StatScreen
-from gossamer.ops.targets import Address, Target
+from gossamer.ops.common.targets import Address, Target
+from gossamer.ops.monitor.stat import Options
+from gossamer.ops.monitor.stat_screen import StatScreen
 from support.browser import Browser
 from support.clusters import ClusterOfProcesses
 from support.pages import open_page, served

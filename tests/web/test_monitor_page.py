@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from gossamer.ops.client import info_fields
-from gossamer.ops.metrics import COUNTERS, GAUGES
+from gossamer.ops.common.client import info_fields
+from gossamer.ops.monitor.metrics import COUNTERS, GAUGES
 from gossamer.web.monitor import Page, PageError, PageOptions
 from support.pages import LOGIN, served
 from support.servers import ServerProcess, wait_until

@@ -59,7 +59,7 @@ def run_job(
 
 
 def guarded(program: str, tool: Callable[[], int | None], failures: tuple[type[Exception], ...]) -> int:
-    from gossamer.ops.console import complain, drop_output
+    from gossamer.ops.common.console import complain, drop_output
 
     try:
         status = tool()

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from gossamer.cli.arguments import ArgumentParser, add_progress, run_job
 
 if TYPE_CHECKING:
-    from gossamer.ops.targets import Access
+    from gossamer.ops.common.targets import Access
 
 SOURCE_HELP: Final = (
     "a server, one of a replication group or cluster, or a Sentinel: HOST:PORT, redis://..., @NAME"
@@ -50,7 +50,7 @@ def moment_ms(text: str) -> int:
 
 
 def keep_rules(text: str) -> dict[str, int]:
-    from gossamer.ops.backup_records import parse_keep
+    from gossamer.ops.backup.records import parse_keep
 
     try:
         return parse_keep(text)
@@ -102,7 +102,7 @@ def add_keep(parser: ArgumentParser) -> None:
 
 
 def access_of(arguments: argparse.Namespace) -> Access:
-    from gossamer.ops.targets import Access, Tls, access_from_environment
+    from gossamer.ops.common.targets import Access, Tls, access_from_environment
 
     wants_tls = arguments.tls or arguments.cacert or arguments.cert
     tls = Tls(arguments.cacert, arguments.cert, arguments.key) if wants_tls else None
@@ -110,7 +110,7 @@ def access_of(arguments: argparse.Namespace) -> Access:
 
 
 def key_of(arguments: argparse.Namespace) -> bytes | None:
-    from gossamer.ops.sealing import read_key
+    from gossamer.ops.stores.encryption import read_key
 
     return read_key(arguments.key_file) if arguments.key_file else None
 
@@ -124,7 +124,7 @@ def stop_event() -> threading.Event:
 
 
 def failures() -> tuple[type[Exception], ...]:
-    from gossamer.ops.backup_jobs import FAILURES
+    from gossamer.ops.backup.jobs import FAILURES
 
     return FAILURES
 
@@ -150,8 +150,8 @@ def take(words: list[str]) -> int:
     add_access(parser)
 
     def tool(arguments: argparse.Namespace) -> int:
-        from gossamer.ops.backup import Options
-        from gossamer.ops.backup_jobs import take
+        from gossamer.ops.backup.create import Options
+        from gossamer.ops.backup.jobs import take
 
         options = Options(key_of(arguments), arguments.keep, arguments.scan)
         return take(arguments.source, arguments.store, access_of(arguments), options)
@@ -167,7 +167,7 @@ def check(words: list[str]) -> int:
     add_access(parser)
 
     def tool(arguments: argparse.Namespace) -> int:
-        from gossamer.ops.backup_jobs import check
+        from gossamer.ops.backup.jobs import check
 
         return check(arguments.source, arguments.store, access_of(arguments), key_of(arguments))
 
@@ -194,8 +194,8 @@ def follow(words: list[str]) -> int:
     add_access(parser)
 
     def tool(arguments: argparse.Namespace) -> int:
-        from gossamer.ops.backup import Options
-        from gossamer.ops.backup_jobs import follow_until
+        from gossamer.ops.backup.create import Options
+        from gossamer.ops.backup.jobs import follow_until
 
         stop = stop_event()
         options = Options(key_of(arguments), arguments.keep)
@@ -221,7 +221,7 @@ def list_backups(words: list[str]) -> int:
     add_key_file(parser)
 
     def tool(arguments: argparse.Namespace) -> int:
-        from gossamer.ops.backup_jobs import list_all
+        from gossamer.ops.backup.jobs import list_all
 
         form = "json" if arguments.json else "metrics" if arguments.metrics else "text"
         return list_all(arguments.store, key_of(arguments), arguments.max_age, form)
@@ -239,7 +239,7 @@ def verify(words: list[str]) -> int:
     add_progress(parser)
 
     def tool(arguments: argparse.Namespace) -> int:
-        from gossamer.ops.backup_jobs import prove
+        from gossamer.ops.backup.jobs import prove
 
         return prove(arguments.store, key_of(arguments), arguments.progress)
 
@@ -283,8 +283,8 @@ def restore(words: list[str]) -> int:
     add_access(parser)
 
     def tool(arguments: argparse.Namespace) -> int:
-        from gossamer.ops.backup_jobs import bring_back, copy_live
-        from gossamer.ops.restore import Options
+        from gossamer.ops.backup.jobs import bring_back, copy_live
+        from gossamer.ops.backup.restore import Options
 
         if arguments.follow:
             stop, switch = stop_event(), threading.Event()

@@ -29,7 +29,7 @@ def check_rdb(words: list[str]) -> int:
     if arguments.salvage and len(arguments.files) > 1:
         print("gossamer check-rdb: --salvage takes one file", file=sys.stderr)
         return 1
-    from gossamer.ops import check_rdb as tool
+    from gossamer.ops.files import check_rdb as tool
 
     return interruptible(lambda: tool.run(arguments.files, arguments.salvage, arguments.progress))
 
@@ -81,7 +81,7 @@ def check_aof(words: list[str]) -> int:
     arguments = arguments_of(parser, words)
     if isinstance(arguments, int):
         return arguments
-    from gossamer.ops import check_aof as tool
+    from gossamer.ops.files import check_aof as tool
 
     options = tool.Options(
         arguments.fix,

@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Final
 
 from gossamer.cli.arguments import interruptible
-from gossamer.ops.cluster_plan import refusal
-from gossamer.ops.cluster_session import Options, Session, Stop
-from gossamer.ops.targets import (
+from gossamer.ops.cluster.plan import refusal
+from gossamer.ops.cluster.session import Options, Session, Stop
+from gossamer.ops.common.targets import (
     Access,
     Address,
     TargetError,
@@ -276,7 +276,7 @@ def cluster(words: list[str], valkey: bool = False) -> int:
 
 
 def run(session: Session, function: Callable[[Session], int]) -> int:
-    from gossamer.ops.client import Refused, Unreachable
+    from gossamer.ops.common.client import Refused, Unreachable
 
     try:
         return function(session)
@@ -302,7 +302,7 @@ def verb_of(verb: str, line: Words) -> Callable[[Session], int] | None:
     if verb == "join":
         return join_verb(line)
     if verb == "create":
-        from gossamer.ops.cluster_create import run_create
+        from gossamer.ops.cluster.create import run_create
 
         line.exactly(-1)
         line.options.seeds = [address for word in line.rest for address in line.place(word)]
@@ -318,7 +318,7 @@ def verb_of(verb: str, line: Words) -> Callable[[Session], int] | None:
 
 
 def member_verb(verb: str, line: Words) -> Callable[[Session], int]:
-    from gossamer.ops import cluster_members
+    from gossamer.ops.cluster import members as cluster_members
 
     if verb == "add-node":
         new, existing = [line.place(word)[0] for word in line.exactly(2)]
@@ -334,9 +334,9 @@ def member_verb(verb: str, line: Words) -> Callable[[Session], int]:
 
 
 def join_verb(line: Words) -> Callable[[Session], int]:
-    from gossamer.ops.cluster_agent import Joining, run_join
-    from gossamer.ops.cluster_joining import Wanted
-    from gossamer.ops.dns_lookup import Lookup
+    from gossamer.ops.cluster.agent import Joining, run_join
+    from gossamer.ops.cluster.dns_lookup import Lookup
+    from gossamer.ops.cluster.joining import Wanted
 
     line.exactly(0)
     options = line.options
@@ -354,7 +354,7 @@ def join_verb(line: Words) -> Callable[[Session], int]:
 
 
 def local_verb(verb: str, line: Words) -> Callable[[Session], int]:
-    from gossamer.ops import cluster_local
+    from gossamer.ops.cluster import local as cluster_local
 
     line.exactly(0)
     directory = Path(line.local["dir"])
@@ -371,35 +371,35 @@ def local_verb(verb: str, line: Words) -> Callable[[Session], int]:
 
 
 def verb_check(line: Words) -> Callable[[Session], int]:
-    from gossamer.ops.cluster_check import run_check
+    from gossamer.ops.cluster.check import run_check
 
     line.exactly(0)
     return run_check
 
 
 def verb_info(line: Words) -> Callable[[Session], int]:
-    from gossamer.ops.cluster_check import run_info
+    from gossamer.ops.cluster.check import run_info
 
     line.exactly(0)
     return run_info
 
 
 def verb_fix(line: Words) -> Callable[[Session], int]:
-    from gossamer.ops.cluster_fix import run_fix
+    from gossamer.ops.cluster.fix import run_fix
 
     line.exactly(0)
     return run_fix
 
 
 def verb_reshard(line: Words) -> Callable[[Session], int]:
-    from gossamer.ops.cluster_reshard import run_reshard
+    from gossamer.ops.cluster.reshard import run_reshard
 
     line.exactly(0)
     return run_reshard
 
 
 def verb_rebalance(line: Words) -> Callable[[Session], int]:
-    from gossamer.ops.cluster_rebalance import MEASURES, run_rebalance
+    from gossamer.ops.cluster.rebalance import MEASURES, run_rebalance
 
     line.exactly(0)
     if line.options.by not in MEASURES:
@@ -408,14 +408,14 @@ def verb_rebalance(line: Words) -> Callable[[Session], int]:
 
 
 def verb_del_node(line: Words) -> Callable[[Session], int]:
-    from gossamer.ops.cluster_members import run_del_node
+    from gossamer.ops.cluster.members import run_del_node
 
     node_id = line.exactly(1)[0]
     return lambda session: run_del_node(session, node_id)
 
 
 def verb_move(line: Words) -> Callable[[Session], int]:
-    from gossamer.ops.cluster_move import run_move
+    from gossamer.ops.cluster.replace_nodes import run_move
 
     line.exactly(0)
     if not line.destinations:
@@ -425,7 +425,7 @@ def verb_move(line: Words) -> Callable[[Session], int]:
 
 
 def verb_rolling(line: Words) -> Callable[[Session], int]:
-    from gossamer.ops.cluster_rolling import run_rolling
+    from gossamer.ops.cluster.rolling import run_rolling
 
     line.exactly(0)
     if not line.options.restart_command:
@@ -434,14 +434,14 @@ def verb_rolling(line: Words) -> Callable[[Session], int]:
 
 
 def verb_call(line: Words) -> Callable[[Session], int]:
-    from gossamer.ops.cluster_data import run_call
+    from gossamer.ops.cluster.data import run_call
 
     words = line.exactly(-1)
     return lambda session: run_call(session, words)
 
 
 def verb_set_timeout(line: Words) -> Callable[[Session], int]:
-    from gossamer.ops.cluster_data import run_set_timeout
+    from gossamer.ops.cluster.data import run_set_timeout
 
     text = line.exactly(1)[0]
     timeout_ms = int(text) if text.isascii() and text.isdigit() and len(text) < 12 else 0
@@ -449,7 +449,7 @@ def verb_set_timeout(line: Words) -> Callable[[Session], int]:
 
 
 def verb_import(line: Words) -> Callable[[Session], int]:
-    from gossamer.ops.cluster_data import run_import
+    from gossamer.ops.cluster.data import run_import
 
     line.exactly(0)
     if not line.source:
@@ -459,14 +459,14 @@ def verb_import(line: Words) -> Callable[[Session], int]:
 
 
 def verb_backup(line: Words) -> Callable[[Session], int]:
-    from gossamer.ops.cluster_data import run_backup
+    from gossamer.ops.cluster.data import run_backup
 
     directory = Path(line.exactly(1)[0])
     return lambda session: run_backup(session, directory)
 
 
 def verb_where(line: Words) -> Callable[[Session], int]:
-    from gossamer.ops.cluster_data import run_where
+    from gossamer.ops.cluster.data import run_where
 
     keys = line.exactly(-1)
     return lambda session: run_where(session, keys)

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable
 from typing import Final
 
-from gossamer.ops.console import drop_output
+from gossamer.ops.common.console import drop_output
 
 SERVE_HELP: Final = "start a server; takes what redis-server takes: [file.conf] [--directive value ...] [-]"
 

@@ -1,4 +1,4 @@
-"""`gossamer rdb`: its arguments, including those of rdbtools. What it does is in `ops/rdb_tool.py`."""
+"""`gossamer rdb`: its arguments, including those of rdbtools. What it does is in `ops/files/rdb_tool.py`."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 from gossamer.cli.arguments import ArgumentParser, add_progress, run_job
 
 if TYPE_CHECKING:
-    from gossamer.ops.rdb_reading import Selection
-    from gossamer.ops.sources import Source
+    from gossamer.ops.data.sources import Source
+    from gossamer.ops.files.rdb_reading import Selection
 
 TYPES: Final = ("string", "list", "set", "sortedset", "hash", "stream", "module")  # as in rdb/measure.py
 SOURCE_HELP: Final = (
@@ -78,8 +78,8 @@ def parser_of(name: str, description: str, epilog: str = "") -> ArgumentParser:
 
 
 def failures() -> tuple[type[Exception], ...]:
-    from gossamer.ops.rdb_reading import ToolError
-    from gossamer.ops.sources import SourceError
+    from gossamer.ops.data.sources import SourceError
+    from gossamer.ops.files.rdb_reading import ToolError
 
     return ToolError, SourceError, OSError
 
@@ -98,7 +98,7 @@ def rdb(words: list[str]) -> int:
 
 
 def selection_of(arguments: argparse.Namespace) -> Selection:
-    from gossamer.ops.rdb_reading import Selection
+    from gossamer.ops.files.rdb_reading import Selection
 
     kinds = tuple(TYPES.index(name) for name in arguments.type)
     return Selection(tuple(arguments.db), kinds, arguments.key, arguments.not_key)
@@ -164,10 +164,10 @@ def report(words: list[str]) -> int:
 
 
 def do_report(arguments: argparse.Namespace) -> None:
-    from gossamer.ops import rdb_tool
-    from gossamer.ops.progress import Progress
-    from gossamer.ops.rdb_report import SHOWN_BY_DEFAULT
-    from gossamer.ops.rdb_summary import Wish
+    from gossamer.ops.common.progress import Progress
+    from gossamer.ops.files import rdb_tool
+    from gossamer.ops.files.rdb_report import SHOWN_BY_DEFAULT
+    from gossamer.ops.files.rdb_summary import Wish
 
     sources = find(arguments.sources)
     progress = Progress(sys.stderr, arguments.progress)
@@ -196,8 +196,8 @@ def do_report(arguments: argparse.Namespace) -> None:
 
 def find(words: list[str]) -> list[Source]:
     """The sources, with the password from the environment."""
-    from gossamer.ops.sources import sources_of
-    from gossamer.ops.targets import Access, access_from_environment
+    from gossamer.ops.common.targets import Access, access_from_environment
+    from gossamer.ops.data.sources import sources_of
 
     return sources_of(words, access_from_environment(Access()))
 
@@ -219,8 +219,8 @@ def diff(words: list[str]) -> int:
     add_progress(parser)
 
     def tool(arguments: argparse.Namespace) -> None:
-        from gossamer.ops import rdb_tool
-        from gossamer.ops.progress import Progress
+        from gossamer.ops.common.progress import Progress
+        from gossamer.ops.files import rdb_tool
 
         selection = selection_of(arguments)
         rdb_tool.diff(
@@ -251,7 +251,7 @@ def add_output(parser: ArgumentParser, needs_target: bool = False) -> None:
 
 def say_all(lines: list[str]) -> None:
     """Print the lines on standard error: standard output may be the file that is written."""
-    from gossamer.ops.console import complain
+    from gossamer.ops.common.console import complain
 
     for line in lines:
         complain(line)
@@ -267,9 +267,9 @@ def convert(words: list[str]) -> int:
     add_output(parser, True)
 
     def tool(arguments: argparse.Namespace) -> None:
-        from gossamer.ops import rdb_files
-        from gossamer.ops.progress import Progress
-        from gossamer.ops.rdb_reading import ToolError
+        from gossamer.ops.common.progress import Progress
+        from gossamer.ops.files import rdb_files
+        from gossamer.ops.files.rdb_reading import ToolError
 
         sources = find([arguments.source])
         if len(sources) != 1:
@@ -299,8 +299,8 @@ def merge(words: list[str]) -> int:
     add_output(parser)
 
     def tool(arguments: argparse.Namespace) -> None:
-        from gossamer.ops import rdb_files
-        from gossamer.ops.progress import Progress
+        from gossamer.ops.common.progress import Progress
+        from gossamer.ops.files import rdb_files
 
         say_all(
             rdb_files.merge(
@@ -354,9 +354,9 @@ def split(words: list[str]) -> int:
     add_output(parser)
 
     def tool(arguments: argparse.Namespace) -> None:
-        from gossamer.ops import rdb_files
-        from gossamer.ops.progress import Progress
-        from gossamer.ops.rdb_reading import ToolError
+        from gossamer.ops.common.progress import Progress
+        from gossamer.ops.files import rdb_files
+        from gossamer.ops.files.rdb_reading import ToolError
 
         ranges = arguments.slots or rdb_files.equal_ranges(arguments.into)
         if arguments.like:

@@ -1,6 +1,6 @@
 """`gossamer cli`: its arguments, the same as redis-cli 7.0 and valkey-cli 8.0 take.
 
-Owns: options, environment variables, the help. What they do is in `ops/shell.py` and `ops/shell_modes.py`.
+Owns: options, environment variables, the help. What they do is in `ops/shell/shell.py` and `ops/shell/modes.py`.
 """
 
 from __future__ import annotations
@@ -12,11 +12,9 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.base.quoting import split_arguments
-from gossamer.ops import reply_text
-from gossamer.ops.client import Connection, Refused, Unreachable
-from gossamer.ops.console import drop_output
-from gossamer.ops.shell import Failed, Shell, ShellOptions, complain, leading_number, run_lines
-from gossamer.ops.targets import (
+from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.console import drop_output
+from gossamer.ops.common.targets import (
     Access,
     Address,
     Target,
@@ -25,6 +23,8 @@ from gossamer.ops.targets import (
     access_from_environment,
     parse_target,
 )
+from gossamer.ops.shell import reply_text
+from gossamer.ops.shell.shell import Failed, Shell, ShellOptions, complain, leading_number, run_lines
 
 HELP: Final = """\
 Usage: gossamer cli [OPTIONS] [@NAME] [command [argument ...]]
@@ -260,7 +260,7 @@ def cli(words: list[str], program: str = "Redis") -> int:
         if given.mode:
             return run_mode(given, options)
         if "--eval" in given.values:
-            from gossamer.ops.shell_modes import evaluate
+            from gossamer.ops.shell.modes import evaluate
 
             return evaluate(Shell(options), given.values["--eval"], given.request())
         if given.rest or "-x" in given.flags or "-X" in given.values:
@@ -291,7 +291,7 @@ def request(given: Words, options: ShellOptions) -> int:
 def read_lines(options: ShellOptions) -> int:
     """Read requests line by line, from a pipe or from the keyboard."""
     if sys.stdin.isatty() and sys.stdout.isatty():
-        from gossamer.ops.terminal_shell import run_terminal
+        from gossamer.ops.shell.terminal_shell import run_terminal
 
         return run_terminal(options)
     return run_lines(Shell(options, True))
@@ -329,7 +329,7 @@ def mode_of(given: Words) -> Mode:
 
 
 def pipe(connection: Connection, given: Words, options: ShellOptions) -> int:
-    from gossamer.ops.mass_load import load
+    from gossamer.ops.shell.mass_load import load
 
     if options.target.read_only:
         raise Failed("this target is read-only (file of names)")
@@ -341,7 +341,7 @@ def pattern_of(given: Words) -> bytes:
 
 
 def sample_keys(connection: Connection, given: Words, options: ShellOptions) -> int:
-    from gossamer.ops.key_sampling import biggest_keys, hottest_keys
+    from gossamer.ops.shell.key_sampling import biggest_keys, hottest_keys
 
     def say(text: str) -> None:
         print(text, flush=True)
@@ -354,7 +354,7 @@ def sample_keys(connection: Connection, given: Words, options: ShellOptions) -> 
 
 
 def look(connection: Connection, given: Words, options: ShellOptions) -> int:
-    from gossamer.ops import shell_modes
+    from gossamer.ops.shell import modes as shell_modes
 
     if given.mode == "--scan":
         count = given.number("--count")

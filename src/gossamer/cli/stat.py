@@ -11,10 +11,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from gossamer.cli.arguments import ArgumentParser, UsageError, interruptible
-from gossamer.ops.targets import Access, Target, TargetError, Tls, access_from_environment, parse_target
+from gossamer.ops.common.targets import (
+    Access,
+    Target,
+    TargetError,
+    Tls,
+    access_from_environment,
+    parse_target,
+)
 
 if TYPE_CHECKING:
-    from gossamer.ops.stat import Options
+    from gossamer.ops.monitor.stat import Options
 
 DEFAULT_PORT: Final = 63790
 NUMBER: Final = re.compile(r"[0-9]+(\.[0-9]+)?|\.[0-9]+")  # bare numbers: the interval, then the count
@@ -110,7 +117,7 @@ def stat(words: list[str]) -> int:
     except (UsageError, TargetError) as error:
         print(f"gossamer stat: {error}\n\n{parser.format_usage().rstrip()}", file=sys.stderr)
         return 1
-    from gossamer.ops import stat as tool
+    from gossamer.ops.monitor import stat as tool
 
     if arguments.server is not None:
         from gossamer.web.monitor import Page, PageOptions
@@ -121,7 +128,7 @@ def stat(words: list[str]) -> int:
     wants_lines = arguments.lines or options.count or options.csv_output or options.csv_file is not None
     if not wants_lines and sys.stdin.isatty() and sys.stdout.isatty():
         try:
-            from gossamer.ops import stat_screen
+            from gossamer.ops.monitor import stat_screen
         except ImportError:
             print("Lines only: the full screen needs pip install 'gossamer[ops]'", file=sys.stderr)
         else:
@@ -148,7 +155,7 @@ def port_of(text: str) -> int:
 
 def options_of(arguments: argparse.Namespace) -> Options:
     """The tool's options, from the parsed arguments. Raises UsageError and TargetError."""
-    from gossamer.ops.stat import Options
+    from gossamer.ops.monitor.stat import Options
 
     numbers = [float(word) for word in arguments.words if NUMBER.fullmatch(word)]
     places = [word for word in arguments.words if not NUMBER.fullmatch(word)]

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final
 from gossamer.cli.arguments import USAGE, ArgumentParser, UsageError, arguments_of, interruptible
 
 if TYPE_CHECKING:
-    from gossamer.ops.cluster_session import Session
-    from gossamer.ops.targets import Target
+    from gossamer.ops.cluster.session import Session
+    from gossamer.ops.common.targets import Target
 
 Tool = Callable[["Session"], int]
 
@@ -49,8 +49,8 @@ def run(parser: ArgumentParser, words: list[str], tool_of: Callable[[argparse.Na
     if isinstance(arguments, int):
         return arguments
     from gossamer.cli.cluster import run as run_session
-    from gossamer.ops.cluster_session import Options, Session
-    from gossamer.ops.targets import TargetError
+    from gossamer.ops.cluster.session import Options, Session
+    from gossamer.ops.common.targets import TargetError
 
     try:
         tool = tool_of(arguments)
@@ -70,7 +70,7 @@ def target_of(text: str, arguments: argparse.Namespace) -> Target:
     """The target, with user, password and TLS from the options and the environment."""
     from dataclasses import replace
 
-    from gossamer.ops.targets import Access, Tls, access_from_environment, parse_target
+    from gossamer.ops.common.targets import Access, Tls, access_from_environment, parse_target
 
     wants_tls = arguments.tls or arguments.cacert or arguments.cert
     tls = Tls(arguments.cacert, arguments.cert, arguments.key) if wants_tls else None
@@ -111,8 +111,8 @@ def failover(words: list[str]) -> int:
     )
 
     def tool_of(arguments: argparse.Namespace) -> Tool:
-        from gossamer.ops.failover import Wish, run_failover
-        from gossamer.ops.targets import parse_address
+        from gossamer.ops.admin.failover import Wish, run_failover
+        from gossamer.ops.common.targets import parse_address
 
         target = changeable(target_of(arguments.target, arguments))
         to = parse_address(arguments.to) if arguments.to else None
@@ -145,7 +145,7 @@ def config_get(words: list[str]) -> int:
     parser.add_argument("patterns", metavar="PATTERN", nargs="+", help="such as maxmemory or 'repl-*'")
 
     def tool_of(arguments: argparse.Namespace) -> Tool:
-        from gossamer.ops.config import run_get
+        from gossamer.ops.admin.config import run_get
 
         target = target_of(arguments.target, arguments)
         return lambda session: run_get(session, target, arguments.patterns)
@@ -163,7 +163,7 @@ def config_set(words: list[str]) -> int:
     parser.add_argument("settings", metavar="NAME VALUE", nargs="+")
 
     def tool_of(arguments: argparse.Namespace) -> Tool:
-        from gossamer.ops.config import run_set
+        from gossamer.ops.admin.config import run_set
 
         names, values = arguments.settings[::2], arguments.settings[1::2]
         if len(names) != len(values):
@@ -186,7 +186,7 @@ def config_diff(words: list[str]) -> int:
     )
 
     def tool_of(arguments: argparse.Namespace) -> Tool:
-        from gossamer.ops.config import run_diff
+        from gossamer.ops.admin.config import run_diff
 
         targets = [target_of(text, arguments) for text in arguments.targets]
         return lambda session: run_diff(session, targets, arguments.all)
@@ -208,7 +208,7 @@ def doctor(words: list[str]) -> int:
     add("--quiet", action="store_true", help="print nothing where nothing is to be mended: for cron")
 
     def tool_of(arguments: argparse.Namespace) -> Tool:
-        from gossamer.ops.doctor import run_doctor
+        from gossamer.ops.admin.doctor import run_doctor
 
         targets = [target_of(text, arguments) for text in arguments.targets]
         ignored = [kind for kind in arguments.ignore.split(",") if kind]
@@ -249,7 +249,7 @@ def keys(words: list[str]) -> int:
         parser.add_argument("--in", dest="ttl", metavar="TIME", required=True, help="90s, 15m, 12h, 7d")
 
     def tool_of(arguments: argparse.Namespace) -> Tool:
-        from gossamer.ops.keys import Job, run_keys
+        from gossamer.ops.admin.keys import Job, run_keys
 
         if len(arguments.words) > 2:
             raise UsageError(
@@ -279,7 +279,7 @@ def duration_ms(text: str) -> int:
 
 
 def acl(words: list[str]) -> int:
-    from gossamer.ops.acl import TOOLS, user_for
+    from gossamer.ops.admin.acl import TOOLS, user_for
 
     parser = ArgumentParser(
         prog="gossamer acl",

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, NoReturn, Self, cast
 
 from gossamer.base.errors import CommandError
 from gossamer.engine.scripts.debugger_door import DebuggerDoor
-from gossamer.ops.client import Connection
-from gossamer.ops.targets import Address
+from gossamer.ops.common.client import Connection
+from gossamer.ops.common.targets import Address
 from gossamer.replication.primary_link import CONNECTED
 from gossamer.resp.reply_reader import ErrorReply, ReplyReader
 from gossamer.testing.clock import TestClock

@@ -37,15 +37,15 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import parse_qs, urlsplit
 
-from gossamer.ops import node_actions
-from gossamer.ops.console import complain, say
-from gossamer.ops.feed import Feed
-from gossamer.ops.metrics import exposition
-from gossamer.ops.monitor import Monitor
-from gossamer.ops.node_actions import ActionError
-from gossamer.ops.readings import Reading
-from gossamer.ops.stat import Options, open_feed
-from gossamer.ops.stat import run as run_lines
+from gossamer.ops.common.console import complain, say
+from gossamer.ops.monitor import node_actions
+from gossamer.ops.monitor.feed import Feed
+from gossamer.ops.monitor.metrics import exposition
+from gossamer.ops.monitor.monitor import Monitor
+from gossamer.ops.monitor.node_actions import ActionError
+from gossamer.ops.monitor.readings import Reading
+from gossamer.ops.monitor.stat import Options, open_feed
+from gossamer.ops.monitor.stat import run as run_lines
 
 PASSWORD_VARIABLE: Final = "GOSSAMER_STAT_PASSWORD"
 WATCHERS_MAX: Final = 64

@@ -1,0 +1,1 @@
+"""`gossamer doctor`, `failover`, `config`, `keys` and `acl`."""

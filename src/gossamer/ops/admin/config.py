@@ -1,0 +1,229 @@
+"""`gossamer config`: shows and changes the configuration of all servers of a system together.
+
+Owns: the values of each server, their differences, and changes that either all servers accept or none. With
+`appendonly yes`, the append only file is written before the configuration file is changed: a server that
+restarted in between would start empty.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from fnmatch import fnmatchcase
+from typing import Final
+
+from gossamer.base.quoting import quote
+from gossamer.ops.admin.system_nodes import OpenSystem, Server, open_system
+from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.view import wait_for
+from gossamer.ops.common.client import Refused, Unreachable, pairs, text_of
+from gossamer.ops.common.targets import Target
+
+SECRETS: Final = frozenset(
+    ("requirepass", "masterauth", "primaryauth", "tls-key-file-pass", "tls-client-key-file-pass")
+)
+# Directives that are meant to differ from server to server.
+OWN: Final = (
+    "port", "tls-port", "bind", "bind-source-addr", "unixsocket", "dir", "dbfilename", "logfile", "pidfile", "aclfile",
+    "appendfilename", "appenddirname", "slaveof", "replicaof", "cluster-config-file", "cluster-port", "*announce*",
+    "syslog-ident", "server_cpulist", "server-cpulist", "availability-zone", "tls-cert-file", "tls-key-file",
+)  # fmt: skip
+UNHEALTHY: Final = 3
+UNITS: Final = {"": 1, "b": 1, "k": 1000, "kb": 1 << 10, "m": 10**6, "mb": 1 << 20, "g": 10**9, "gb": 1 << 30}
+Settings = dict[str, str]
+
+
+def settings_of(server: Server, pattern: str = "*") -> Settings:
+    """The reply to CONFIG GET, by name. Raises Refused."""
+    return {name: text_of(value) for name, value in pairs(server.call("CONFIG", "GET", pattern)).items()}
+
+
+def shown(name: str, value: str) -> str:
+    """A value as people see it. Passwords are never shown."""
+    if name in SECRETS:
+        return "(set)" if value else "(not set)"
+    return value if value and value.isprintable() and " " not in value else quote(value.encode()).decode()
+
+
+def differences(settings: dict[str, Settings], with_own: bool = False) -> dict[str, dict[str, list[str]]]:
+    """The directives that differ between servers: for each value, the servers that have it."""
+    found: dict[str, dict[str, list[str]]] = {}
+    for name in sorted({name for known in settings.values() for name in known}):
+        if not with_own and any(fnmatchcase(name, pattern) for pattern in OWN):
+            continue
+        values: dict[str, list[str]] = {}
+        for server, known in settings.items():
+            if name in known:  # another kind or version of server may not have it
+                values.setdefault(known[name], []).append(server)
+        if len(values) > 1:
+            found[name] = values
+    return found
+
+
+def run_get(session: Session, target: Target, patterns: Sequence[str]) -> int:
+    with open_system(target, session.connect) as opened:
+        tell_absent(session, opened)
+        settings: dict[str, Settings] = {}
+        for server in opened.servers:
+            known: Settings = {}
+            for pattern in patterns:
+                known.update(settings_of(server, pattern))
+            settings[str(server)] = known
+        names = sorted({name for known in settings.values() for name in known})
+        if not names:
+            raise Stop(f"[ERR] No directive matches {' '.join(patterns)}.")
+        differing = differences(settings, with_own=True)
+        session.document["settings"] = {
+            server: {name: value if name not in SECRETS else bool(value) for name, value in known.items()}
+            for server, known in settings.items()
+        }
+        for name in names:
+            if name not in differing:
+                value = next(known[name] for known in settings.values() if name in known)
+                session.say(f"{name} {shown(name, value)}")
+            else:
+                tell_values(session, name, differing[name])
+        return 1 if opened.absent else 0
+
+
+def tell_values(session: Session, name: str, values: dict[str, list[str]]) -> None:
+    session.say(f"{name}:")
+    for value, servers in values.items():
+        session.say(f"  {shown(name, value)}  {', '.join(servers)}")
+
+
+def amount(text: str) -> int | str:
+    """The bytes of a size, so that 1gb equals 1073741824; any other text stays as it is."""
+    number = text.rstrip("kmgbKMGB")
+    factor = UNITS.get(text[len(number) :].lower())
+    return int(number) * factor if factor and number.isascii() and number.isdigit() else text
+
+
+def tell_absent(session: Session, opened: OpenSystem) -> None:
+    for node, reason in opened.absent:
+        session.complain(f"{node.address} does not answer: {reason}")
+
+
+def run_diff(session: Session, targets: Sequence[Target], with_own: bool) -> int:
+    """Print the differences between the servers of one or several systems."""
+    settings: dict[str, Settings] = {}
+    is_whole = True
+    for target in targets:
+        with open_system(target, session.connect) as opened:
+            tell_absent(session, opened)
+            is_whole = is_whole and not opened.absent
+            settings.update({str(server): settings_of(server) for server in opened.servers})
+    found = differences(settings, with_own)
+    for name, values in found.items():
+        tell_values(session, name, values)
+    session.document["differences"] = {
+        name: {shown(name, value): servers for value, servers in values.items()}
+        for name, values in found.items()
+    }
+    if not found:
+        session.say(f"[OK] {len(settings)} servers have the same configuration.")
+    return UNHEALTHY if found else 0 if is_whole else 1
+
+
+# -- a change -----------------------------------------------------------------------------------------------
+
+
+def run_set(session: Session, target: Target, wanted: Settings) -> int:
+    with open_system(target, session.connect) as opened:
+        opened.refuse_absent()
+        before = {str(server): current(server, wanted) for server in opened.servers}
+        changed = [server for server in opened.servers if tell_change(session, server, before, wanted)]
+        session.document["changes"] = [str(server) for server in changed]
+        if changed:
+            if session.options.dry_run:
+                return 0
+            if not session.agreed("Change it? (type 'yes' to accept): "):
+                return 1
+            change_all(session, changed, before, wanted)
+        elif session.options.dry_run:
+            return 0
+        status = 0
+        for server in opened.servers:  # even without a change: an earlier run may have been killed here
+            status |= write_file(session, server, wanted)
+        session.say(f"[OK] {len(opened.servers)} servers have it.")
+        return status
+
+
+def current(server: Server, wanted: Settings) -> Settings:
+    known: Settings = {}
+    for name in wanted:
+        found = settings_of(server, name)
+        if name not in found:
+            raise Stop(f"[ERR] {server} has no directive {name}.")
+        known[name] = found[name]
+    return known
+
+
+def tell_change(session: Session, server: Server, before: dict[str, Settings], wanted: Settings) -> bool:
+    known = before[str(server)]
+    parts = [
+        f"{name} {shown(name, known[name])} -> {shown(name, value)}"
+        for name, value in wanted.items()
+        if known[name] != value and amount(known[name]) != amount(value)
+    ]
+    if parts:
+        session.say(f"{server}: {', '.join(parts)}")
+    return bool(parts)
+
+
+def change_all(
+    session: Session, servers: Sequence[Server], before: dict[str, Settings], wanted: Settings
+) -> None:
+    """Change all servers. If one refuses, undo the change on the others."""
+    touched: list[Server] = []
+    for server in servers:
+        touched.append(server)
+        try:
+            for name, value in wanted.items():
+                server.call("CONFIG", "SET", name, value)
+        except (Refused, Unreachable) as error:
+            for other in touched:
+                undo(session, other, before)
+            raise Stop(f"[ERR] {error}; nothing was changed") from None
+
+
+def undo(session: Session, server: Server, before: dict[str, Settings]) -> None:
+    for name, value in before[str(server)].items():
+        try:
+            server.call("CONFIG", "SET", name, value)
+        except (Refused, Unreachable) as error:
+            session.complain(f"{error}: {name} may have its new value there")
+
+
+def write_file(session: Session, server: Server, wanted: Settings) -> int:
+    """Write the change to the configuration file, for the next start. Returns 1 if that fails, else 0."""
+    if wanted.get("appendonly") == "yes":
+        wait_for_append_only_file(session, server)
+    try:
+        server.call("CONFIG", "REWRITE")
+    except Refused as error:
+        session.say(f"*** {server} keeps it until its next start only: {error.error.message.decode()}")
+        return 1
+    return 0
+
+
+def wait_for_append_only_file(session: Session, server: Server) -> None:
+    """Wait until the file holds all keys. Raises Stop if it is not written: the server would start empty."""
+    fields = server.info("persistence")
+
+    def is_written() -> bool:
+        nonlocal fields
+        fields = server.info("persistence")
+        is_busy = "1" in (fields.get("aof_rewrite_in_progress"), fields.get("aof_rewrite_scheduled"))
+        return not is_busy
+
+    def tell() -> None:
+        session.put(".")
+
+    is_done = wait_for(is_written, session.options.wait_s, tell)
+    if not is_done or fields.get("aof_last_bgrewrite_status") != "ok":
+        why = "failed" if is_done else f"is not written after {session.options.wait_s:.0f} s (--wait)"
+        raise Stop(
+            f"[ERR] The append only file of {server} {why}: its configuration file still says appendonly no. "
+            "The same command goes on."
+        )
+    session.say(f">>> {server} has written its append only file.")

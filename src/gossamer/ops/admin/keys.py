@@ -1,0 +1,126 @@
+"""`gossamer keys`: counts, deletes or expires the keys of a pattern on all primaries, at a gentle pace.
+
+Owns the pace: after each batch the tool rests, so that it never uses more than a fixed share of a server's
+time. Keys are removed with UNLINK, which frees large ones in the background. Each key has its own request, so
+that slots do not matter.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from gossamer.ops.admin.system_nodes import OpenSystem, Server, open_system
+from gossamer.ops.cluster.session import Session
+from gossamer.ops.common.client import Word
+from gossamer.ops.common.targets import Target
+from gossamer.ops.shell.key_sampling import key_text, scan
+from gossamer.resp.reply_reader import ErrorReply
+
+SCAN_COUNT: Final = 500
+SHARE: Final = 0.25  # of a server's time
+REST_MAX_S: Final = 1.0
+EXAMPLES: Final = 5
+TELL_EACH_S: Final = 5.0
+
+
+@dataclass(frozen=True)
+class Job:
+    """What to do with which keys: `count`, `delete` or `expire`."""
+
+    verb: str
+    pattern: bytes
+    ttl_ms: int = 0
+    at_full_speed: bool = False
+
+
+@dataclass
+class Found:
+    keys: int = 0
+    by_server: dict[str, int] = field(default_factory=dict)
+    examples: list[str] = field(default_factory=list)
+
+
+def run_keys(session: Session, target: Target, job: Job) -> int:
+    with open_system(target, session.connect, only_primaries=True) as opened:
+        opened.refuse_absent()
+        if target.database:
+            for server in opened.servers:
+                server.call("SELECT", target.database)
+        found = count(session, opened, job)
+        session.document.update(
+            pattern=job.pattern.decode("utf-8", "backslashreplace"), keys=found.keys, servers=found.by_server
+        )
+        tell(session, found, job)
+        if job.verb == "count" or not found.keys or session.options.dry_run:
+            return 0
+        what = "Delete them" if job.verb == "delete" else f"Let them expire in {job.ttl_ms / 1000:g} s"
+        if not session.agreed(f"{what}? (type 'yes' to accept): "):
+            return 1
+        return change(session, opened, job)
+
+
+def batches(server: Server, job: Job) -> Iterator[list[bytes]]:
+    """The keys in batches, with rests in between. The longer a server worked, the longer the rest."""
+    begun_s = time.monotonic()
+    for keys in scan(server.connection, job.pattern, SCAN_COUNT):
+        yield keys
+        took_s = time.monotonic() - begun_s
+        if not job.at_full_speed:
+            time.sleep(min(took_s * (1 / SHARE - 1), REST_MAX_S))
+        begun_s = time.monotonic()
+
+
+def count(session: Session, opened: OpenSystem, job: Job) -> Found:
+    found = Found()
+    for server in opened.servers:
+        seen = 0
+        for keys in batches(server, job):
+            seen += len(keys)
+            if keys and len(found.examples) < EXAMPLES:
+                found.examples += [key_text(key) for key in keys[: EXAMPLES - len(found.examples)]]
+        found.by_server[str(server)] = seen
+        found.keys += seen
+    return found
+
+
+def tell(session: Session, found: Found, job: Job) -> None:
+    pattern = key_text(job.pattern)
+    for server, keys in found.by_server.items():
+        session.say(f"{server}: {keys} keys")
+    session.say(f"[OK] {found.keys} keys match {pattern}.")
+    if found.keys and job.verb != "count":
+        session.say(f"    Such as {', '.join(found.examples)}")
+
+
+def request_of(job: Job) -> Callable[[bytes], Sequence[Word]]:
+    if job.verb == "delete":
+        return lambda key: ["UNLINK", key]
+    return lambda key: ["PEXPIRE", key, job.ttl_ms]
+
+
+def change(session: Session, opened: OpenSystem, job: Job) -> int:
+    """Change each key. Returns 1 if a server refused some, else 0."""
+    request = request_of(job)
+    done, refused = 0, dict[str, int]()
+    told_s = time.monotonic()
+    for server in opened.servers:
+        for keys in batches(server, job):
+            for reply in server.connection.call_each([request(key) for key in keys]):
+                if isinstance(reply, ErrorReply):
+                    code = reply.message.decode("utf-8", "replace").partition(" ")[0]
+                    refused[code] = refused.get(code, 0) + 1
+                elif isinstance(reply, int):
+                    done += reply
+            if time.monotonic() - told_s > TELL_EACH_S:
+                told_s = time.monotonic()
+                session.complain(f"{done} keys so far")
+    word = "deleted" if job.verb == "delete" else "will expire"
+    session.say(f"[OK] {done} keys {word}.")
+    session.document.update(done=done, refused=refused)
+    for code, times in refused.items():
+        hint = ": slots are moving; the same command takes the rest" if code in ("MOVED", "ASK") else ""
+        session.say(f"[ERR] {times} were refused with {code}{hint}")
+    return 1 if refused else 0

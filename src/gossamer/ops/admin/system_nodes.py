@@ -1,0 +1,110 @@
+"""A whole system of any topology, with a connection to each server that answers.
+
+Owns: opening all connections, and finding a server by the name that a user typed. `discovery.py` finds the
+system. Must not know what the tools do with it.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from types import TracebackType
+
+from gossamer.ops.cluster.session import Stop
+from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, info_fields, text_of
+from gossamer.ops.common.discovery import Connect, Node, SeveralPrimaries, System, discover
+from gossamer.ops.common.targets import Access, Address, Target
+from gossamer.ops.monitor.monitor import NO_PASSWORD_SET
+
+
+@dataclass
+class Server:
+    """A server that answers, with its connection."""
+
+    node: Node
+    connection: Connection
+
+    @property
+    def is_primary(self) -> bool:
+        return self.node.role == "primary"
+
+    def __str__(self) -> str:
+        return str(self.node.address)
+
+    def call(self, *words: Word) -> Reply:
+        return self.connection.call(*words)
+
+    def info(self, section: str) -> dict[str, str]:
+        return info_fields(text_of(self.call("INFO", section)))
+
+
+@dataclass
+class OpenSystem:
+    """A system with open connections. Close it, or use it in a `with`."""
+
+    system: System
+    servers: list[Server] = field(default_factory=list)
+    absent: list[tuple[Node, str]] = field(default_factory=list)  # with the reason for each
+
+    def __enter__(self) -> OpenSystem:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        for server in self.servers:
+            server.connection.close()
+
+    def primaries(self) -> list[Server]:
+        return [server for server in self.servers if server.is_primary]
+
+    def find(self, address: Address) -> Server | None:
+        return next((server for server in self.servers if server.node.address == address), None)
+
+    def refuse_absent(self) -> None:
+        """Raise Stop if a server does not answer: for jobs that need every server."""
+        if self.absent:
+            lines = [f"[ERR] {node.address} does not answer: {reason}" for node, reason in self.absent]
+            raise Stop("\n".join(lines))
+
+
+def forgiving(connect: Connect) -> Connect:
+    """Log in only if the server has a password: Sentinels often have none, even if their servers have one."""
+
+    def connect_to(address: Address, access: Access) -> Connection:
+        try:
+            return connect(address, access)
+        except Refused as error:
+            if access.user or not any(text in error.error.message for text in NO_PASSWORD_SET):
+                raise
+        return connect(address, access.without_login())
+
+    return connect_to
+
+
+def find_system(target: Target, connect: Connect = Connection) -> System:
+    """Like `discover`, but raises Stop if the user has to name one of several primaries."""
+    try:
+        return discover(target, forgiving(connect))
+    except SeveralPrimaries as error:
+        raise Stop(f"[ERR] {error}") from None
+
+
+def open_system(target: Target, connect: Connect = Connection, only_primaries: bool = False) -> OpenSystem:
+    """Connect to all servers except Sentinels. Raises Unreachable if no seed answers, and Stop."""
+    opened = OpenSystem(find_system(target, connect))
+    try:
+        for node in opened.system.nodes():
+            if only_primaries and node.role != "primary":
+                continue
+            try:
+                server = Server(node, connect(node.address, target.access))
+                opened.servers.append(server)
+                server.info("replication")  # even a server that hangs accepts connections
+            except (Unreachable, Refused) as error:
+                opened.servers = [each for each in opened.servers if each.node is not node]
+                reason = error.reason if isinstance(error, Unreachable) else str(error)
+                opened.absent.append((node, reason))
+    except BaseException:
+        opened.__exit__(None, None, None)
+        raise
+    return opened

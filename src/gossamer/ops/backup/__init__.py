@@ -1,0 +1,1 @@
+"""`gossamer backup` and `gossamer restore`."""

@@ -1,0 +1,1 @@
+"""`gossamer cluster`: create, check, fix, reshard and join clusters."""

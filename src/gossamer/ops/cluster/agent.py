@@ -1,0 +1,314 @@
+"""`gossamer cluster join`: makes the servers behind a DNS name one healthy cluster, and keeps it healthy.
+
+Owns the rounds: ask DNS, ask all nodes, take the next step, look again. `cluster_joining.py` decides what the
+next step is. The agent keeps no files, and needs no rights except those of a client of the servers.
+
+Several agents may run, but only one makes changes at a time. An agent that wants to make a change first sets
+its own client name on its connections to all nodes. Then it checks whether another agent has done the same.
+Of two agents, the one with the smaller name goes on, and the other one waits. The names vanish with the
+connections, so a killed agent leaves nothing behind.
+"""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Iterable
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final, TypeVar
+
+from gossamer.ops.cluster.create import strangers
+from gossamer.ops.cluster.dns_lookup import Lookup, NoAnswer
+from gossamer.ops.cluster.joining import (
+    Attach,
+    Carry,
+    Deal,
+    Forget,
+    Meet,
+    Release,
+    State,
+    Step,
+    Wait,
+    Wanted,
+    absent_nodes,
+    next_step,
+)
+from gossamer.ops.cluster.members import forget_everywhere
+from gossamer.ops.cluster.plan import refusal
+from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.slot_mover import Mover
+from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member
+from gossamer.ops.common.client import Refused, Unreachable, text_of
+from gossamer.ops.common.targets import Address
+
+ANSWER_S: Final = 2.0  # a node that needs longer counts as absent for now
+STEP_S: Final = 30.0
+ROUND_S: Final = 0.3  # between rounds while there is something to do
+NEW_ANSWER_S: Final = 0.3
+THREADS: Final = 32  # most of them wait for addresses where no node is any more
+REASONS_TOLD: Final = 3
+NAME: Final = "gossamer-join"
+T = TypeVar("T")
+TRANSLATED_S: Final = 20.0  # if nodes need longer to meet, they use addresses that we cannot check
+ASTRAY_S: Final = 1.0
+COMPLAIN_S: Final = 30.0  # nodes that are not connected after this time cannot reach each other
+
+
+@dataclass(frozen=True)
+class Joining:
+    """The options of the agent."""
+
+    lookup: Lookup
+    wanted: Wanted
+    once: bool = False
+    interval_s: float = 2.0
+
+
+class Agent:
+    """Holds everything that is remembered between rounds."""
+
+    def __init__(self, session: Session, joining: Joining) -> None:
+        self.session = session
+        self.joining = joining
+        self.token = secrets.token_hex(8)
+        self.pool = ThreadPoolExecutor(THREADS, "ask")
+        self.asked: dict[Address, Future[Member | None]] = {}
+        self.listed: set[Address] = set()
+        self.silence = ""  # the error text while DNS does not answer
+        self.members: dict[Address, Member] = {}
+        self.state = State([])
+        self.since: dict[tuple[str, object], float] = {}  # since when a condition has been true
+        self.told = ""
+        self.has_complained = False  # about nodes that cannot reach each other
+        self.problems: dict[Address, str] = {}  # why an address from DNS did not answer
+
+    # -- looking --------------------------------------------------------------------------------------------
+
+    def look(self) -> None:
+        """Ask DNS, then every node that is known from any source."""
+        try:
+            self.listed = self.joining.lookup.addresses()
+            self.silence = ""
+        except NoAnswer as error:  # keep the last answer: the nodes are not gone because DNS is
+            self.silence = f"; DNS does not answer: {error}"
+        heard_of = {
+            node.address
+            for member in self.members.values()
+            for node in member.known
+            if node.address.port and not node.flags & {"noaddr", "handshake"}
+        }
+        self.members = self.answers(self.listed | heard_of | set(self.members))
+        members: dict[str, Member] = {}
+        for place, member in self.members.items():
+            if member.node_id not in members or place in self.listed:
+                members[member.node_id] = member  # one node may have two addresses
+        self.state.members = list(members.values())
+        self.state.places = {place: member.node_id for place, member in self.members.items()}
+        self.state.with_keys = frozenset(m.node_id for m in members.values() if is_stranger_with_keys(m))
+        self.state.has_lived = self.state.has_lived or any(
+            node.slots for m in members.values() for node in m.known
+        )
+        self.remember()
+        astray = self.lasting("astray", [m.node_id for m in members.values() if self.is_astray(m)])
+        self.state.astray = frozenset(node_id for node_id, for_s in astray.items() if for_s > ASTRAY_S)
+
+    def is_astray(self, member: Member) -> bool:
+        """Whether a replica looks for its primary at an address where the primary no longer is.
+
+        Redis learns the new address by gossip, but does not pass it on to its own replication.
+        """
+        if member.is_primary or self.state.is_translated:
+            return False
+        fields = member.info("replication")
+        if fields.get("master_link_status") == "up":
+            return False
+        place = Address(fields.get("master_host", ""), int(fields.get("master_port", 0)))
+        return self.state.places.get(place) != member.me.primary
+
+    def answers(self, places: Iterable[Address]) -> dict[Address, Member]:
+        """The nodes that answer in time. New addresses get less time: the next round takes their answers."""
+        for place in places:
+            if place not in self.asked:
+                self.asked[place] = self.pool.submit(self.ask, place)
+        wait([future for place, future in self.asked.items() if place in self.members], ANSWER_S)
+        wait(self.asked.values(), NEW_ANSWER_S)
+        done = [place for place, future in self.asked.items() if future.done()]
+        found = {place: self.asked.pop(place).result() for place in done}
+        return {place: member for place, member in found.items() if member is not None}
+
+    def ask(self, place: Address) -> Member | None:
+        """Ask a node how it sees the cluster; None if no cluster node answers there."""
+        member = self.members.get(place)
+        try:
+            if member is None:
+                member = join_member(place, self.session.options.access, self.session.connect)
+                member.call("CLIENT", "SETNAME", NAME)
+            else:
+                member.read()
+            member.connection.set_timeout(ANSWER_S)
+            return member
+        except (Unreachable, Refused, NoCluster, StopIteration, ValueError) as error:
+            self.problems[place] = "is no cluster node" if isinstance(error, NoCluster) else reason_of(error)
+            if member is not None:
+                member.connection.close()
+            return None
+
+    def remember(self) -> None:
+        """Record how long nodes have been absent, and slots open."""
+        grace_s = self.joining.wanted.grace_s
+        silent = self.lasting("silent", [place for place in self.listed if place not in self.members])
+        self.state.silent = [place for place, for_s in silent.items() if for_s < grace_s]
+        self.state.absent_s = self.lasting("absent", absent_nodes(self.state.members))
+        for node_id in self.state.absent_s:  # the nodes have known it for longer than a new agent
+            heard_ms = max(n.heard_ms for m in self.state.members for n in m.known if n.node_id == node_id)
+            if heard_ms:
+                self.state.absent_s[node_id] = time.time() - heard_ms / 1000
+        open_slots = {slot for m in self.state.members for slot in [*m.me.migrating, *m.me.importing]}
+        self.state.open_s = self.lasting("open", open_slots)
+
+    def lasting(self, what: str, now: Iterable[T]) -> dict[T, float]:
+        """For each item of `now`, how many seconds `what` has been true of it without a break."""
+        current = set(now)
+        now_s = time.monotonic()
+        for key in [key for key in self.since if key[0] == what and key[1] not in current]:
+            del self.since[key]
+        return {item: now_s - self.since.setdefault((what, item), now_s) for item in current}
+
+    # -- one agent at a time --------------------------------------------------------------------------------
+
+    def may_act(self) -> bool:
+        """Try to get the right to make changes. Only one agent can have it."""
+        mine = f"{NAME}:{self.token}"
+        for member in self.state.members:
+            member.call("CLIENT", "SETNAME", mine)
+        others = set()
+        for member in self.state.members:
+            for line in text_of(member.call("CLIENT", "LIST")).splitlines():
+                name = next((word[5:] for word in line.split(" ") if word.startswith("name=")), "")
+                if name.startswith(f"{NAME}:") and name != mine:
+                    others.add(name)
+        if others and min(others) < mine:
+            self.let_others()
+        return not others
+
+    def let_others(self) -> None:
+        for member in self.state.members:
+            with suppress(Unreachable, Refused):  # a lost connection has lost its name too
+                member.call("CLIENT", "SETNAME", NAME)
+
+    # -- doing ----------------------------------------------------------------------------------------------
+
+    def act(self, step: Step) -> None:
+        """Take a step. Raises Refused, Unreachable and Stop; the next round then looks at the result."""
+        members = self.state.members
+        by_id = {member.node_id: member for member in members}
+        view = ClusterView(members, self.session.options.access, self.session.connect)
+        for member in members:
+            member.connection.set_timeout(STEP_S)
+        if isinstance(step, Meet):
+            if step.is_new_cluster:
+                self.number(members)
+            for one, other in step.pairs:
+                by_id[one].cluster("MEET", *by_id[other].bus())
+        elif isinstance(step, Deal):
+            for node_id, slots in step.slots.items():
+                by_id[node_id].cluster("ADDSLOTS", *slots)
+        elif isinstance(step, Carry):
+            Mover(self.session, view).carry_out(step.moves)
+        elif isinstance(step, Attach):
+            by_id[step.replica].cluster("REPLICATE", step.primary)
+        elif isinstance(step, Release):
+            by_id[step.replica].cluster("RESET", "SOFT")
+        elif isinstance(step, Forget):
+            forget_everywhere(view, step.node_id)
+
+    def number(self, members: Iterable[Member]) -> None:
+        """Give new nodes different config epochs, so that they need not resolve collisions."""
+        for epoch, member in enumerate(sorted(members, key=lambda member: member.node_id), 1):
+            if len(member.known) == 1 and member.me.config_epoch == 0:
+                member.cluster("SET-CONFIG-EPOCH", epoch)
+
+    def reasons(self) -> str:
+        """Why nodes from DNS are missing. Else a wrong password would look like a pod that is not ready."""
+        missing = sorted(
+            place for place in self.listed if place not in self.members and place in self.problems
+        )
+        return self.silence + "".join(
+            f"; {place}: {self.problems[place]}" for place in missing[:REASONS_TOLD]
+        )
+
+    def tell(self, text: str) -> None:
+        """Print a line, unless it repeats the last one."""
+        if text != self.told:
+            self.told = text
+            self.session.say(text)
+            self.session.put("")
+
+    def round(self) -> bool:
+        """Look at the nodes, and take one step. Returns whether everything is as wanted."""
+        self.look()
+        step = next_step(self.state, self.joining.wanted)
+        self.state.is_balancing = isinstance(step, Carry)
+        if (
+            self.lasting("meeting", ["nodes"] if isinstance(step, Meet) else []).get("nodes", 0.0)
+            > TRANSLATED_S
+        ):
+            self.state.is_translated = True
+        linking = ["links"] if isinstance(step, Wait) and step.is_for_links else []
+        linking_s = self.lasting("linking", linking).get("links", 0.0)
+        if step is None:
+            if not ClusterView(
+                self.state.members, self.session.options.access, self.session.connect
+            ).serves():
+                self.tell(">>> All nodes are in their places; the cluster is about to serve.")
+                return False
+            shards = sum(bool(member.me.slots) for member in self.state.members)
+            self.tell(f"[OK] {len(self.state.members)} nodes in {shards} shards{self.reasons()}.")
+            return True
+        if isinstance(step, Wait):
+            self.tell(f"*** Waiting: {step.why}{self.reasons()}")
+            if linking_s > COMPLAIN_S and not self.has_complained:
+                self.has_complained = True
+                for line in strangers(self.state.members):
+                    self.session.say(f"[ERR] {line}")
+            return False
+        if self.may_act():
+            try:
+                self.look()  # another agent may have done all or half of it meanwhile
+                step = next_step(self.state, self.joining.wanted)
+                if step is not None and not isinstance(step, Wait):
+                    self.tell(f">>> {type(step).__name__}: {step.why}")
+                    self.act(step)
+            finally:
+                self.let_others()
+        return False
+
+
+def reason_of(error: Exception) -> str:
+    if isinstance(error, Unreachable):
+        return error.reason
+    return refusal(error) if isinstance(error, Refused) else "gives no sense"
+
+
+def is_stranger_with_keys(member: Member) -> bool:
+    """Whether a node belongs to no cluster but has keys: the agent must not add it on its own."""
+    return len(member.known) == 1 and not member.me.slots and "db0" in member.info("keyspace")
+
+
+def run_join(session: Session, joining: Joining) -> int:
+    """Run rounds until everything is as wanted, or for ever."""
+    agent = Agent(session, joining)
+    end_s = time.monotonic() + session.options.wait_s
+    while True:
+        is_well = False
+        try:
+            is_well = agent.round()
+        except (Unreachable, Refused, Stop) as error:
+            agent.tell(f"*** {str(error).strip()}")
+        if joining.once and is_well:
+            return 0
+        if joining.once and time.monotonic() > end_s:
+            raise Stop(f"[ERR] Not done within {session.options.wait_s:.0f} s. {agent.told}")
+        time.sleep(joining.interval_s if is_well else ROUND_S)

@@ -1,0 +1,243 @@
+"""`check` and `info`: what the nodes report, and where they disagree.
+
+Owns the lines that scripts search for: `M:` and `S:` lines, [OK], [ERR], [WARNING]. Changes nothing.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from gossamer.ops.cluster.session import Session
+from gossamer.ops.cluster.view import ClusterView, Member, ranges_of, ranges_text, slots_of
+from gossamer.ops.common.client import Refused
+from gossamer.ops.common.discovery import SLOTS, Node
+
+SKEW_S: Final = 1.0  # a larger difference between clocks is reported
+
+
+@dataclass
+class Findings:
+    """What a check found. As with redis-cli, only `errors` make the exit status 1, not other differences."""
+
+    errors: list[str] = field(default_factory=list)
+    differences: list[str] = field(default_factory=list)
+
+    def is_healthy(self) -> bool:
+        return not self.errors
+
+
+def run_check(session: Session) -> int:
+    with session.view() as view:
+        tell_keys(session, view)
+        findings = check(session, view)
+        if session.options.search_multiple_owners:
+            tell_multiple_owners(session, view, findings)
+        session.document.update(
+            healthy=findings.is_healthy(),
+            errors=findings.errors,
+            differences=findings.differences,
+            nodes=[node_json(view, member) for member in view.members],
+            absent=[f"{node.node_id} {node.address}" for node in view.absent],
+        )
+        return 0 if findings.is_healthy() else 1
+
+
+def run_info(session: Session) -> int:
+    with session.view() as view:
+        session.document["keys"] = tell_keys(session, view)
+        session.document["nodes"] = [node_json(view, member) for member in view.members]
+        return 0
+
+
+def tell_keys(session: Session, view: ClusterView) -> int:
+    """Print a line for each primary, and the sum. Returns the number of keys."""
+    for member in view.members:
+        if not member.is_primary and all(member.me.primary != other.node_id for other in view.members):
+            session.say(f"*** WARNING: {member} claims to be slave of unknown node ID {member.me.primary}.")
+    total = 0
+    for member in view.primaries():
+        keys = member.call("DBSIZE")
+        assert isinstance(keys, int)
+        total += keys
+        session.say(
+            f"{member} ({member.node_id[:8]}...) -> {keys} keys | {member.me.slot_count()} slots | "
+            f"{len(view.replicas_of(member.node_id))} {session.replicas}."
+        )
+    session.say(f"[OK] {total} keys in {len(view.primaries())} {session.primaries}.")
+    session.say(f"{total / SLOTS:.2f} keys per slot on average.")
+    return total
+
+
+def describe(view: ClusterView, member: Member) -> list[str]:
+    """The lines about a node, as redis-cli prints them."""
+    node = member.me
+    kind = "master" if member.is_primary else "slave"
+    ranges = ",".join(f"[{a}]" if a == b else f"[{a}-{b}]" for a, b in ranges_of(slots_of(node)))
+    lines = [
+        f"{'M' if member.is_primary else 'S'}: {node.node_id} {member}",
+        f"   slots:{ranges} ({node.slot_count()} slots) {kind}",
+    ]
+    if not member.is_primary:
+        lines.append(f"   replicates {node.primary}")
+    replicas = len(view.replicas_of(node.node_id))
+    if replicas:
+        lines.append(f"   {replicas} additional replica(s)")
+    return lines
+
+
+def node_json(view: ClusterView, member: Member) -> dict[str, object]:
+    return {
+        "id": member.node_id,
+        "address": str(member),
+        "role": member.me.role,
+        "primary": member.me.primary or None,
+        "slots": ranges_text(slots_of(member.me)),
+        "slot_count": member.me.slot_count(),
+        "replicas": len(view.replicas_of(member.node_id)),
+        "epoch": member.me.config_epoch,
+    }
+
+
+def check(session: Session, view: ClusterView, quiet: bool = False) -> Findings:
+    """Run the whole check. `quiet` omits the list of nodes."""
+    findings = Findings()
+    session.say(f">>> Performing Cluster Check (using node {view.members[0]})")
+    if not quiet:
+        for member in view.members:
+            for line in describe(view, member):
+                session.say(line)
+    if view.agrees():
+        session.say("[OK] All nodes agree about slots configuration.")
+    else:
+        error(session, findings, "Nodes don't agree about configuration!")
+    findings.differences = [*slot_differences(view), *member_differences(view), *clock_differences(view)]
+    for line in findings.differences:
+        session.say(f"    {line}")
+    session.say(">>> Check for open slots...")
+    tell_open_slots(session, view, findings)
+    session.say(">>> Check slots coverage...")
+    if view.uncovered():
+        error(session, findings, f"Not all {SLOTS} slots are covered by nodes.")
+        session.say()
+    else:
+        session.say(f"[OK] All {SLOTS} slots covered.")
+    return findings
+
+
+def error(session: Session, findings: Findings, text: str) -> None:
+    findings.errors.append(text)
+    session.say(f"[ERR] {text}")
+
+
+def tell_open_slots(session: Session, view: ClusterView, findings: Findings) -> None:
+    for member in view.members:
+        for state, slots in (("migrating", member.me.migrating), ("importing", member.me.importing)):
+            if slots:
+                listed = ",".join(str(slot) for slot in sorted(slots))
+                session.say(f"[WARNING] Node {member} has slots in {state} state {listed}.")
+    open_slots = view.open_slots()
+    if open_slots:
+        text = f"The following slots are open: {','.join(map(str, open_slots))}."
+        findings.errors.append(text)
+        session.say(f"[WARNING] {text}")
+
+
+def tell_multiple_owners(session: Session, view: ClusterView, findings: Findings) -> None:
+    session.say(">>> Check for multiple slot owners...")
+    several = {slot: owners for slot, owners in view.owners().items() if len(owners) > 1}
+    for slot, owners in several.items():
+        text = f"Slot {slot} has {len(owners)} owners:"
+        findings.errors.append(f"{text} {', '.join(map(str, owners))}")
+        session.say(f"[WARNING] {text}")
+        for owner in owners:
+            session.say(f"    {owner}")
+    if not several:
+        session.say("[OK] No multiple owners found.")
+
+
+# -- disagreements ------------------------------------------------------------------------------------------
+
+
+def slot_differences(view: ClusterView) -> list[str]:
+    """The ranges of slots for which the nodes name different owners, and which node names which owner."""
+    if view.agrees():
+        return []
+    opinions = [owner_table(member) for member in view.members]
+    lines: list[str] = []
+    groups: dict[tuple[str, ...], list[int]] = {}
+    for slot in range(SLOTS):
+        said = tuple(opinion[slot] for opinion in opinions)
+        if len(set(said)) > 1:
+            groups.setdefault(said, []).append(slot)
+    for said, slots in groups.items():
+        parts = []
+        for owner in sorted(set(said)):
+            who = [str(member) for member, word in zip(view.members, said, strict=True) if word == owner]
+            parts.append(f"{name_of(view, owner)} according to {listing(who)}")
+        lines.append(f"slots {ranges_text(slots)}: {'; '.join(parts)}")
+    return lines
+
+
+def owner_table(member: Member) -> list[str]:
+    table = [""] * SLOTS
+    for node in member.known:
+        for slot in slots_of(node):
+            table[slot] = node.node_id
+    return table
+
+
+def name_of(view: ClusterView, node_id: str) -> str:
+    if not node_id:
+        return "nobody's"
+    member = view.find(node_id)
+    return f"of {member or node_id}"
+
+
+def listing(names: Sequence[str]) -> str:
+    return ", ".join(names) if len(names) <= 4 else f"{', '.join(names[:3])} and {len(names) - 3} others"
+
+
+def member_differences(view: ClusterView) -> list[str]:
+    """Nodes that do not know another node, or see it as failed or in another role."""
+    lines: list[str] = []
+    everybody: dict[str, Node] = {}
+    for member in view.members:
+        for node in member.known:
+            if "handshake" not in node.flags:
+                everybody.setdefault(node.node_id, node)
+    for node_id, node in everybody.items():
+        seen = [
+            (member, next((n for n in member.known if n.node_id == node_id), None)) for member in view.members
+        ]
+        ignorant = [str(member) for member, found in seen if found is None]
+        failing = [str(member) for member, found in seen if found is not None and found.is_failing()]
+        roles = {found.role for _, found in seen if found is not None}
+        if ignorant:
+            lines.append(f"{node.address} ({node_id[:8]}...) is not known to {listing(ignorant)}")
+        if failing:
+            lines.append(f"{node.address} ({node_id[:8]}...) is failing according to {listing(failing)}")
+        if len(roles) > 1:
+            lines.append(f"{node.address} ({node_id[:8]}...) is a primary to some and a replica to others")
+    return lines
+
+
+def clock_differences(view: ClusterView) -> list[str]:
+    """Clocks that differ from the first node's: expire times shift when such a replica takes over."""
+    offsets = []
+    for member in view.members:
+        begun_s = time.time()
+        try:
+            reply = member.call("TIME")
+        except Refused:
+            return []
+        assert isinstance(reply, list)
+        offsets.append(int(reply[0]) + int(reply[1]) / 1e6 - (begun_s + time.time()) / 2)
+    return [
+        f"the clock of {member} is {abs(offset - offsets[0]):.1f} s "
+        f"{'ahead of' if offset > offsets[0] else 'behind'} that of {view.members[0]}"
+        for member, offset in zip(view.members, offsets, strict=True)
+        if abs(offset - offsets[0]) > SKEW_S
+    ]

@@ -1,0 +1,351 @@
+"""`create`: makes one cluster of empty nodes.
+
+Owns the division of the slots, the spread of replicas over hosts and zones, and the wait until all nodes know
+each other. This wait has a time limit; then the pairs of nodes that cannot reach each other are named. After
+a killed run, the same command uses the journal to finish the work.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from gossamer.ops.cluster.check import check
+from gossamer.ops.cluster.plan import Journal, refusal
+from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, place, wait_for
+from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.discovery import SLOTS
+
+PRIMARIES_MIN: Final = 3
+MEET_AGAIN_S: Final = 1
+MEETS_AT_ONCE: Final = 100
+SAME_HOST: Final = 1000  # the cost of a replica on the same host as its primary
+SAME_ZONE: Final = 100  # ... in the same zone as its primary
+SAME_HOST_AS_SISTER: Final = 10  # ... on the same host as another replica of this primary
+NOT_EMPTY: Final = (
+    "is not empty. Either the node already knows other nodes (check with CLUSTER NODES) or contains some "
+    "key in database 0."
+)
+
+
+class Design:
+    """The role of each node in the new cluster."""
+
+    def __init__(self) -> None:
+        self.slots: dict[str, tuple[int, int]] = {}  # first and last slot, by the primary's id
+        self.primary_of: dict[str, str] = {}  # the primary's id, by the replica's id
+
+
+def run_create(session: Session) -> int:
+    options = session.options
+    journal = Journal("create", [*map(str, options.seeds), str(options.replicas)], options.journal)
+    with ClusterView([], options.access, session.connect) as view:
+        begun = journal.read()
+        for seed in options.seeds:
+            member = connect_node(session, view, place_of=str(seed), index=len(view.members))
+            known = begun.get("ids")
+            is_ours = isinstance(known, dict) and known.get(str(member)) == member.node_id
+            if not is_ours and not is_empty(member):
+                raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
+        design = design_of(begun, view)
+        if design is not None:
+            session.say(f">>> Going on with what was begun at {begun.get('begun')}")
+        else:
+            design = design_cluster(session, view)
+            tell_design(session, view, design)
+            if options.dry_run or not session.agreed(
+                "Can I set the above configuration? (type 'yes' to accept): "
+            ):
+                return 0
+            problem = journal.write(
+                {
+                    "ids": {str(member): member.node_id for member in view.members},
+                    "slots": design.slots,
+                    "primary_of": design.primary_of,
+                }
+            )
+            if problem:
+                session.complain(problem)
+        build(session, view, design)
+        journal.end()
+        return 0 if check(session, view).is_healthy() else 1
+
+
+def connect_node(session: Session, view: ClusterView, place_of: str, index: int) -> Member:
+    """Connect to one of the nodes on the command line, and add it to the view."""
+    address = session.options.seeds[index]
+    try:
+        member = join_member(address, session.options.access, session.connect)
+    except Unreachable as error:
+        session.complain_of(error)
+        raise Stop() from None
+    except NoCluster:
+        raise Stop(f"[ERR] Node {place(address)} is not configured as a cluster node.") from None
+    except Refused as error:
+        raise Stop(f"[ERR] {place_of}: {refusal(error)}") from None
+    view.members.append(member)
+    return member
+
+
+def is_empty(member: Member) -> bool:
+    return len(member.known) == 1 and "db0" not in member.info("keyspace")
+
+
+def design_of(begun: dict[str, object], view: ClusterView) -> Design | None:
+    """The design of an earlier run, if that run had exactly the same nodes."""
+    slots, primary_of = begun.get("slots"), begun.get("primary_of")
+    if not isinstance(slots, dict) or not isinstance(primary_of, dict):
+        return None
+    if {*slots, *primary_of} != {member.node_id for member in view.members}:
+        return None
+    design = Design()
+    design.slots = {node_id: (int(first), int(last)) for node_id, (first, last) in slots.items()}
+    design.primary_of = dict(primary_of)
+    return design
+
+
+# -- the design ---------------------------------------------------------------------------------------------
+
+
+def design_cluster(session: Session, view: ClusterView) -> Design:
+    """Choose primaries on as many hosts as possible, and replicas on other hosts than their primaries."""
+    replicas = session.options.replicas
+    count = len(view.members) // (replicas + 1)
+    if count < PRIMARIES_MIN:
+        raise Stop(
+            "*** ERROR: Invalid configuration for cluster creation.\n"
+            f"*** {session.product} Cluster requires at least {PRIMARIES_MIN} {session.primary} nodes.\n"
+            f"*** This is not possible with {len(view.members)} nodes and {replicas} replicas per node.\n"
+            f"*** At least {PRIMARIES_MIN * (replicas + 1)} nodes are required."
+        )
+    session.say(f">>> Performing hash slots allocation on {len(view.members)} nodes...")
+    ordered = over_hosts(view.members)
+    primaries, others = ordered[:count], ordered[count:]
+    design = Design()
+    first = 0
+    for index, member in enumerate(primaries):
+        last = SLOTS - 1 if index == count - 1 else round(SLOTS / count * (index + 1) - 1)
+        design.slots[member.node_id] = (first, last)
+        session.say(f"{session.primary.capitalize()}[{index}] -> Slots {first} - {last}")
+        first = last + 1
+    zones = {member.node_id: zone_of(session, member) for member in view.members}
+    attached = spread(primaries, others, zones)
+    for replica, primary in attached:
+        session.say(f"Adding replica {replica} to {primary}")
+        design.primary_of[replica.node_id] = primary.node_id
+    tell_spread(session, attached)
+    return design
+
+
+def over_hosts(members: Sequence[Member]) -> list[Member]:
+    """Order the nodes: first one of each host, then a second one of each host, and so on."""
+    hosts: dict[str, list[Member]] = {}
+    for member in members:
+        hosts.setdefault(member.address.host, []).append(member)
+    rounds = max(len(nodes) for nodes in hosts.values())
+    return [nodes[i] for i in range(rounds) for nodes in hosts.values() if i < len(nodes)]
+
+
+def zone_of(session: Session, member: Member) -> str:
+    """The zone of a node, from --zones, or from a Valkey server's own configuration."""
+    zones = session.options.zones
+    return (
+        zones.get(str(member))
+        or zones.get(member.address.host)
+        or member.info("server").get("availability_zone", "")
+    )
+
+
+def spread(
+    primaries: Sequence[Member], others: Sequence[Member], zones: dict[str, str]
+) -> list[tuple[Member, Member]]:
+    """Give each primary equally many of the other nodes, on other hosts and in other zones if possible."""
+    places = [(other, primaries[index % len(primaries)]) for index, other in enumerate(others)]
+
+    def cost(index: int, replica: Member) -> int:
+        primary = places[index][1]
+        host = replica.address.host
+        near = SAME_HOST if host == primary.address.host else 0
+        zone = zones[replica.node_id]
+        near += SAME_ZONE if zone and zone == zones[primary.node_id] else 0
+        sisters = [r for i, (r, p) in enumerate(places) if p is primary and i != index]
+        return near + SAME_HOST_AS_SISTER * sum(sister.address.host == host for sister in sisters)
+
+    for _ in range(len(places)):
+        improved = False
+        for a in range(len(places)):
+            for b in range(a):
+                one, other = places[a][0], places[b][0]
+                before = cost(a, one) + cost(b, other)
+                places[a], places[b] = (other, places[a][1]), (one, places[b][1])
+                if cost(a, other) + cost(b, one) < before:
+                    improved = True
+                else:
+                    places[a], places[b] = (one, places[a][1]), (other, places[b][1])
+        if not improved:
+            break
+    return places
+
+
+def tell_spread(session: Session, attached: Sequence[tuple[Member, Member]]) -> None:
+    if not attached:
+        return
+    beside = sum(replica.address.host == primary.address.host for replica, primary in attached)
+    sisters = len(attached) - len({(replica.address.host, primary.node_id) for replica, primary in attached})
+    if not beside and not sisters:
+        return
+    session.say(f">>> Trying to optimize {session.replicas} allocation for anti-affinity")
+    if beside:
+        session.say(f"[WARNING] Some {session.replicas} are in the same host as their {session.primary}")
+    else:
+        session.say(f"[WARNING] Some {session.replicas} of the same {session.primary} are in the same host")
+
+
+def tell_design(session: Session, view: ClusterView, design: Design) -> None:
+    plan = []
+    for member in view.members:
+        node_id = member.node_id
+        if node_id in design.slots:
+            first, last = design.slots[node_id]
+            session.say(f"M: {node_id} {member}")
+            session.say(f"   slots:[{first}-{last}] ({last - first + 1} slots) master")
+            plan.append({"address": str(member), "id": node_id, "slots": f"{first}-{last}"})
+        else:
+            session.say(f"S: {node_id} {member}")
+            session.say(f"   replicates {design.primary_of[node_id]}")
+            plan.append({"address": str(member), "id": node_id, "primary": design.primary_of[node_id]})
+    session.document["plan"] = plan
+
+
+# -- the building -------------------------------------------------------------------------------------------
+
+
+def build(session: Session, view: ClusterView, design: Design) -> None:
+    """Carry out the design. An earlier run may already have taken any of the steps."""
+    try:
+        for node_id, (first, last) in design.slots.items():
+            member = view.find(node_id)
+            assert member is not None
+            lacking = sorted(set(range(first, last + 1)) - member.slots())
+            if lacking and len(member.known) == 1:
+                member.cluster("ADDSLOTS", *lacking)
+        session.say(">>> Nodes configuration updated")
+        session.say(">>> Assign a different config epoch to each node")
+        for epoch, member in enumerate(view.members, 1):
+            try:
+                member.cluster("SET-CONFIG-EPOCH", epoch)
+            except Refused:
+                if member.me.config_epoch == 0 and len(member.known) == 1:
+                    raise
+        introduce(session, view.members[0], view.members[1:], view.members)
+        for replica_id, primary_id in design.primary_of.items():
+            replica = view.find(replica_id)
+            assert replica is not None
+            replicate(session, replica, primary_id)
+        roles = len(design.primary_of)
+
+        def is_whole() -> bool:
+            return view.settled() and all(replicas_known(m) == roles for m in view.members) and view.serves()
+
+        wait_for(is_whole, session.options.wait_s)
+    except (Refused, Unreachable) as error:
+        raise Stop(f"[ERR] {error}") from None
+
+
+def replicas_known(member: Member) -> int:
+    return sum(node.role == "replica" for node in member.known)
+
+
+def introduce(
+    session: Session, first: Member, others: Sequence[Member], all_members: Sequence[Member]
+) -> None:
+    """Introduce the other nodes to the first one, and wait. Raises Stop with the pairs that cannot meet."""
+    session.say(">>> Sending CLUSTER MEET messages to join the cluster")
+    for member in others:
+        member.cluster("MEET", *first.bus())
+    session.say("Waiting for the cluster to join")
+    wait_to_join(session, others, all_members, session.put)
+    session.say()
+
+
+def wait_to_join(
+    session: Session,
+    newcomers: Sequence[Member],
+    everybody: Sequence[Member],
+    put: Callable[[str], None] | None = None,
+) -> None:
+    """Wait until all nodes know each other; `put` gets a dot each second. Raises Stop as `introduce`."""
+    seconds = 0
+
+    def each_second() -> None:
+        nonlocal seconds
+        seconds += 1
+        if put is not None:
+            put(".")
+        if seconds % MEET_AGAIN_S == 0:
+            acquaint(newcomers, everybody)
+
+    def all_know_all() -> bool:
+        for member in everybody:
+            member.read()
+        return all(knows_all(member, everybody) for member in everybody)
+
+    if not wait_for(all_know_all, session.options.wait_s, each_second):
+        lines = "\n".join(f"[ERR] {line}" for line in strangers(everybody))
+        raise Stop(
+            f"\n{lines}\n[ERR] The nodes do not come together; with the way open, the same command goes on."
+        )
+
+
+def acquaint(newcomers: Sequence[Member], everybody: Sequence[Member]) -> None:
+    """Repeat CLUSTER MEET: nodes give up after a while, and refuse a node that they forgot for a minute."""
+    pairs = [
+        (new, member)
+        for new in newcomers
+        for member in everybody
+        if new is not member and not (knows_all(new, [member]) and knows_all(member, [new]))
+    ]
+    for new, member in pairs[:MEETS_AT_ONCE]:
+        new.cluster("MEET", *member.bus())
+
+
+def knows_all(member: Member, others: Sequence[Member]) -> bool:
+    """Whether a node is connected to all others."""
+    linked = {node.node_id for node in member.known if node.is_connected and "handshake" not in node.flags}
+    return all(other.node_id in linked or other is member for other in others)
+
+
+def strangers(members: Sequence[Member]) -> list[str]:
+    """Each node that cannot reach another one's bus port. Nodes that only wait for gossip are left out."""
+    lines = []
+    for member in members:
+        for node in member.known:
+            if node.is_connected and "handshake" not in node.flags:
+                continue
+            bus = node.bus_port or node.address.port + 10000
+            lines.append(f"{member} cannot reach {node.address} on its bus port {bus}")
+    if not lines:
+        for member in members:
+            missing = [str(other) for other in members if not knows_all(member, [other])]
+            if missing:
+                lines.append(f"{member} does not know {', '.join(missing)}")
+    return lines
+
+
+def replicate(session: Session, replica: Member, primary_id: str) -> None:
+    """Make a node the replica of another one, as soon as it knows that one."""
+    problem: list[Refused] = []
+
+    def attached() -> bool:
+        try:
+            replica.cluster("REPLICATE", primary_id)
+        except Refused as error:
+            if "nknown node" not in refusal(error):
+                raise
+            problem[:] = [error]
+            return False
+        return True
+
+    if not wait_for(attached, session.options.wait_s):
+        raise problem[0]

@@ -1,0 +1,255 @@
+"""`call`, `set-timeout`, `import`, `backup` and `where`: one request to all nodes, and keys in and out.
+
+Owns the output of these verbs. The snapshots of a backup are transferred as to a replica.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Sequence
+from pathlib import Path
+
+from gossamer.base.crc16 import key_slot
+from gossamer.ops.cluster.check import check
+from gossamer.ops.cluster.plan import refusal
+from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.slot_mover import migrate_words
+from gossamer.ops.cluster.view import ClusterView, Member, place
+from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, info_fields, text_of
+from gossamer.ops.common.targets import Address
+from gossamer.ops.common.whole_file import WholeFile
+from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
+from gossamer.resp.reply_reader import ErrorReply
+
+NODE_TIMEOUT_MIN_MS = 100
+SCAN_KEYS = 1000
+READ_BYTES = 1 << 18
+
+
+# -- call and set-timeout -----------------------------------------------------------------------------------
+
+
+def run_call(session: Session, words: Sequence[str]) -> int:
+    """Run a command on all nodes. An error counts as an answer too."""
+    with session.view() as view:
+        session.say(f">>> Calling {' '.join(words)}")
+        answers: dict[str, object] = {}
+        for member in view.members:
+            if session.options.only and session.options.only != (
+                "primaries" if member.is_primary else "replicas"
+            ):
+                continue
+            reply = member.connection.call_each([list(words)])[0]
+            session.say(f"{member}: {raw_text(reply)}")
+            answers[str(member)] = plain(reply)
+        session.document["answers"] = answers
+        return 0
+
+
+def raw_text(reply: Reply) -> str:
+    """A reply as redis-cli writes it to a pipe."""
+    if isinstance(reply, ErrorReply):
+        return f"{text_of(reply.message)}\n"
+    if isinstance(reply, list):
+        return "\n".join(raw_text(item) for item in reply)
+    return "" if reply is None else text_of(reply)
+
+
+def plain(reply: Reply) -> object:
+    """A reply as values for JSON."""
+    if isinstance(reply, ErrorReply):
+        return {"error": refusal_text(reply)}
+    if isinstance(reply, list):
+        return [plain(item) for item in reply]
+    return reply.decode("utf-8", "backslashreplace") if isinstance(reply, bytes) else reply
+
+
+def refusal_text(reply: ErrorReply) -> str:
+    return reply.message.decode("utf-8", "replace")
+
+
+def run_set_timeout(session: Session, timeout_ms: int) -> int:
+    """Set cluster-node-timeout on all nodes, and in their configuration files."""
+    if timeout_ms < NODE_TIMEOUT_MIN_MS:
+        raise Stop(
+            f"Setting a node timeout of less than {NODE_TIMEOUT_MIN_MS} milliseconds is a bad idea.",
+            to_stderr=True,
+        )
+    with session.view() as view:
+        session.say(">>> Reconfiguring node timeout in every cluster node...")
+        done = 0
+        for member in view.members:
+            try:
+                if not session.options.dry_run:
+                    member.call("CONFIG", "SET", "cluster-node-timeout", timeout_ms)
+                    member.call("CONFIG", "REWRITE")
+            except Refused as error:
+                session.say(f"ERR setting node-timeout for {member}: {refusal(error)}")
+                continue
+            done += 1
+            session.say(f"*** New timeout set for {member}")
+        session.say(f">>> New node timeout set. {done} OK, {len(view.members) - done} ERR.")
+        session.document.update(ok=done, errors=len(view.members) - done)
+        return 0
+
+
+# -- import -------------------------------------------------------------------------------------------------
+
+
+def run_import(session: Session, source_at: Address) -> int:
+    """Bring the keys of a single server into the cluster. Keys from an earlier run are no conflict."""
+    session.say(f">>> Importing data from {place(source_at)} to cluster {place(session.options.seeds[0])}")
+    with session.view() as view:
+        if not check(session, view).is_healthy():
+            return 1
+        try:
+            source = session.connect(source_at, session.options.source_access)
+        except Unreachable as error:
+            session.complain_of(error)
+            return 1
+        with source:
+            if info_fields(text_of(source.call("INFO", "cluster"))).get("cluster_enabled") == "1":
+                raise Stop("[ERR] The source node should not be a cluster node.")
+            total = source.call("DBSIZE")
+            session.say(f"*** Importing {total} keys from DB 0")
+            session.document["keys"] = total
+            if session.options.dry_run:
+                return 0
+            source.set_timeout(session.options.timeout_ms / 1000 * 2 + 5)
+            import_keys(session, view, source)
+        return 0
+
+
+def import_keys(session: Session, view: ClusterView, source: Connection) -> None:
+    owners = {slot: members[0] for slot, members in view.owners().items()}
+    cursor: Reply = b"0"
+    while True:
+        reply = source.call("SCAN", text_of(cursor), "COUNT", SCAN_KEYS)
+        assert isinstance(reply, list)
+        cursor, keys = reply
+        groups: dict[str, list[bytes]] = {}
+        for key in keys:
+            groups.setdefault(owners[key_slot(key)].node_id, []).append(key)
+        for node_id, group in groups.items():
+            target = view.find(node_id)
+            assert target is not None
+            import_group(session, source, target, group)
+        if cursor == b"0":
+            return
+
+
+def import_group(session: Session, source: Connection, target: Member, keys: list[bytes]) -> None:
+    """Send some keys to their owner together. If that fails, send them one by one to find the cause."""
+    options = session.options
+
+    def send(group: list[bytes], replaces: bool) -> None:
+        host, port = target.address.host, target.address.port
+        words = migrate_words(host, port, options.timeout_ms, options.access, replaces, options.copy)
+        source.call(*words, "KEYS", *group)
+
+    try:
+        send(keys, options.replace)
+        for key in keys:
+            session.say(f"Migrating {text_of(key)} to {target}: OK")
+        return
+    except Refused as error:
+        if "BUSYKEY" not in refusal(error):
+            raise Stop(f"Source {place(source.address)} replied with error:\n{refusal(error)}") from None
+    for key in keys:
+        try:
+            send([key], options.replace)
+        except Refused as error:
+            ours, theirs = target.call("DUMP", key), source.call("DUMP", key)
+            is_same = isinstance(ours, bytes) and isinstance(theirs, bytes) and ours[:-10] == theirs[:-10]
+            if not is_same:
+                raise Stop(
+                    f"Migrating {text_of(key)} to {target}: Source {place(source.address)} replied with error:\n"
+                    f"{refusal(error)}"
+                ) from None
+            send([key], True)
+        session.say(f"Migrating {text_of(key)} to {target}: OK")
+
+
+# -- backup -------------------------------------------------------------------------------------------------
+
+
+def run_backup(session: Session, directory: Path) -> int:
+    """Save a snapshot of each primary, and the description of the cluster."""
+    with session.view() as view:
+        findings = check(session, view)
+        if session.options.dry_run:
+            return 0
+        for member in view.primaries():
+            session.say(f">>> Node {member} -> Saving RDB...")
+            name = f"{session.product.lower()}-node-{member.address.host}-{member.address.port}-{member.node_id}.rdb"
+            save_snapshot(session, member, directory / name)
+        path = directory / "nodes.json"
+        session.say(f"Saving cluster configuration to: {path}")
+        try:
+            path.write_text(nodes_document(view), encoding="utf-8")
+        except OSError as error:
+            raise Stop(f"Could not save nodes to: {path}: {error.strerror}") from None
+        if not findings.is_healthy():
+            session.say("[WARNING] The cluster has errors: the backup may lack keys.")
+        session.say(f"[OK] Backup created into: {directory}")
+        return 0
+
+
+def save_snapshot(session: Session, member: Member, path: Path) -> None:
+    """Save a complete snapshot or none: it has another name until it is safely on disk."""
+    try:
+        snapshot = ReplicaSnapshot(session.connect(member.address, session.options.access))
+        size = f"{snapshot.size_bytes} bytes" if snapshot.size_bytes >= 0 else "its data set"
+        session.say(f"SYNC sent to {session.primary}, writing {size} to '{path}'")
+        with WholeFile(path) as file:
+            while data := snapshot.read(READ_BYTES):
+                file.write(data)
+    except OSError as error:
+        raise Stop(f"Error opening '{path}': {error.strerror}", to_stderr=True) from None
+    except (SnapshotRefused, Unreachable, Refused) as error:
+        raise Stop(f"[ERR] {error}") from None
+    session.say("Transfer finished with success.")
+
+
+def nodes_document(view: ClusterView) -> str:
+    """The description of the nodes, in redis-cli's format."""
+    entries = []
+    for member in view.members:
+        node = member.me
+        slots = ",".join(f"[{first},{last}]" for first, last in node.slots)
+        fields = {
+            "name": json.dumps(node.node_id),
+            "host": json.dumps(member.address.host),
+            "port": str(member.address.port),
+            "replicate": json.dumps(node.primary or None),
+            "slots": f"[{slots}]",
+            "slots_count": str(node.slot_count()),
+            "flags": json.dumps("master" if member.is_primary else "slave"),
+            "current_epoch": str(node.config_epoch),
+        }
+        entries.append(
+            "  {\n" + ",\n".join(f'    "{name}": {value}' for name, value in fields.items()) + "\n  }"
+        )
+    return "[\n" + ",\n".join(entries) + "\n]"
+
+
+# -- where --------------------------------------------------------------------------------------------------
+
+
+def run_where(session: Session, keys: Sequence[str]) -> int:
+    """Print the slot of each key, its primary and its replicas."""
+    with session.view() as view:
+        owners = view.owners()
+        found = []
+        for key in keys:
+            slot = int(key_slot(os.fsencode(key)))
+            owner = owners.get(slot, [None])[0]
+            replicas = [str(member) for member in view.replicas_of(owner.node_id)] if owner else []
+            found.append(
+                {"key": key, "slot": slot, "primary": str(owner) if owner else None, "replicas": replicas}
+            )
+            where = f"{owner} ({owner.node_id})" if owner else "nobody's"
+            session.say(f"{key}: slot {slot}, {where}, replicas: {', '.join(replicas) or 'none'}")
+        session.document["keys"] = found
+        return 0 if all(entry["primary"] for entry in found) else 1

@@ -1,0 +1,89 @@
+"""Finds the addresses of all servers behind a DNS name: A, AAAA and SRV records.
+
+Owns the DNS queries. Must not know what the addresses are for. For a name like `_redis._tcp.redis.example`,
+the SRV records are read, with their ports; for any other name, the addresses. Queries go to the system's
+resolver, or to the given one.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+from typing import TYPE_CHECKING, Final
+
+from gossamer.ops.common.targets import DEFAULT_PORT, Address, TargetError, parse_address
+
+if TYPE_CHECKING:
+    from dns.resolver import Resolver
+
+LIFETIME_S: Final = 3.0
+DNS_PORT: Final = 53
+
+
+class NoAnswer(Exception):
+    """DNS gave no answer. This is different from the answer that there are no records."""
+
+
+class Lookup:
+    """One name, which is looked up again and again."""
+
+    def __init__(self, name: str, resolver: str = "") -> None:
+        self.place = parse_address(name, DEFAULT_PORT)
+        self.is_srv = self.place.host.startswith("_")
+        self.resolver = self.make_resolver(resolver) if resolver or self.is_srv else None
+
+    def make_resolver(self, given: str) -> Resolver:
+        try:
+            from dns.resolver import Resolver
+        except ImportError:
+            raise TargetError("SRV records and --resolver need pip install 'gossamer[ops]'") from None
+        resolver = Resolver(configure=not given)
+        resolver.lifetime = LIFETIME_S
+        if given:
+            place = parse_address(given, DNS_PORT)
+            try:
+                resolver.nameservers = [str(ipaddress.ip_address(place.host))]
+            except ValueError:
+                raise TargetError(f"--resolver {given}: an IP address is needed") from None
+            resolver.port = place.port
+        return resolver
+
+    def addresses(self) -> set[Address]:
+        """All current addresses; none if the name has no records. Raises NoAnswer."""
+        if self.resolver is None:
+            return self.ask_system()
+        if not self.is_srv:
+            return {Address(host, self.place.port) for host in self.ask(self.place.host, "A", "AAAA")}
+        found = set()
+        for record in self.ask(self.place.host, "SRV"):
+            _, _, port, target = record.split(" ")
+            found |= {Address(host, int(port)) for host in self.ask(target, "A", "AAAA")}
+        return found
+
+    def ask_system(self) -> set[Address]:
+        try:
+            answers = socket.getaddrinfo(self.place.host, self.place.port, type=socket.SOCK_STREAM)
+        except socket.gaierror as error:
+            if error.errno in (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)):
+                return set()
+            raise NoAnswer(f"{self.place.host}: {error.strerror}") from None
+        return {Address(str(answer[4][0]), self.place.port) for answer in answers}
+
+    def ask(self, name: str, *kinds: str) -> set[str]:
+        """The records of these kinds, as texts. Some DNS servers refuse a kind that a name does not have."""
+        import dns.exception
+        import dns.resolver
+
+        assert self.resolver is not None
+        found: set[str] = set()
+        problems = []
+        for kind in kinds:
+            try:
+                found |= {record.to_text() for record in self.resolver.resolve(name, kind, search=True)}
+            except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+                continue
+            except dns.exception.DNSException as error:
+                problems.append(error)
+        if len(problems) == len(kinds) or (problems and not found):
+            raise NoAnswer(f"{name}: {problems[0]}")
+        return found

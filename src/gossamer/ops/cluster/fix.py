@@ -1,0 +1,277 @@
+"""`fix`: closes slots that an interrupted move left open, and covers slots that no node serves.
+
+Owns the decisions, and prints each with its reason. No key is ever discarded: if two nodes have different
+values for a key, the owner's value stays in the cluster, and the other one is written to a file
+(`cluster_migration.keep`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from gossamer.ops.cluster.check import check, tell_keys
+from gossamer.ops.cluster.plan import Move, refusal
+from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.slot_mover import Mover, asking, keep
+from gossamer.ops.cluster.view import ClusterView, Member, counts, ranges_of, slots_of, wait_for
+from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.discovery import Node
+
+HEAL_TIMEOUT_S = 15.0
+
+
+def run_fix(session: Session) -> int:
+    with session.settled_view() as view:
+        tell_keys(session, view)
+        check(session, view)
+        fixer = Fixer(session, view)
+        try:
+            for slot in view.open_slots():
+                fixer.close_slot(slot)
+            fixer.view.reread()
+            if view.uncovered():
+                fixer.cover()
+            if session.options.search_multiple_owners:
+                fixer.settle_owners()
+        except (Refused, Unreachable) as error:
+            raise Stop(f"[ERR] {error}") from None
+        session.document["actions"] = fixer.actions
+        if session.options.dry_run:
+            return 0
+        wait_for(view.settled, HEAL_TIMEOUT_S if fixer.actions else 0)
+        return 0 if view.agrees() and not view.open_slots() and not view.uncovered() else 1
+
+
+class Fixer:
+    """Makes the decisions, prints them and carries them out."""
+
+    def __init__(self, session: Session, view: ClusterView) -> None:
+        self.session = session
+        self.view = view
+        self.actions: list[str] = []
+
+    def act(self, text: str, reason: str) -> bool:
+        """Print a decision. Returns whether to carry it out: not in a dry run."""
+        self.session.say(f">>> {text}")
+        self.session.say(f"    because {reason}")
+        self.actions.append(f"{text}: {reason}")
+        return not self.session.options.dry_run
+
+    # -- open slots -----------------------------------------------------------------------------------------
+
+    def close_slot(self, slot: int) -> None:
+        """Finish the interrupted move or undo it, depending on the state of the nodes."""
+        session, primaries = self.session, self.view.primaries()
+        session.say(f">>> Fixing open slot {slot}")
+        keys = {member.node_id: counts(member, [slot]).get(slot, 0) for member in primaries}
+        migrating = [member for member in primaries if slot in member.me.migrating]
+        importing = [member for member in primaries if slot in member.me.importing]
+        for state, members in (("migrating", migrating), ("importing", importing)):
+            if members:
+                session.say(f"Set as {state} in: {','.join(map(str, members))}")
+        owner = self.owner_of(slot, keys, migrating, importing)
+        strays = [member for member in primaries if member is not owner and keys[member.node_id]]
+        for member in strays:
+            if member not in importing:
+                session.say(f"*** Found keys about slot {slot} in non-owner node {member}!")
+        if migrating == [owner] and len(importing) == 1 and all(stray is importing[0] for stray in strays):
+            target = importing[0]
+            if owner.me.migrating[slot] == target.node_id and target.me.importing[slot] == owner.node_id:
+                reason = "both nodes still expect this move, which was broken off"
+                if self.act(f"Case 1: Moving slot {slot} from {owner} to {target}", reason):
+                    Mover(session, self.view, "lines").carry_out([Move(slot, owner.node_id, target.node_id)])
+                return
+        if strays or importing:
+            total = sum(keys[member.node_id] for member in strays)
+            reason = f"{owner} owns the slot, and no node is set to give it away to one that expects it"
+            if self.act(f"Case 2: Moving all the {total} slot keys to its owner {owner}", reason):
+                self.bring_home(slot, owner, strays)
+                self.stabilise(slot, [*migrating, *importing, *strays])
+            return
+        reason = "no other node expects the slot or has keys of it: the move never began"
+        if self.act(f"Case 4: Closing slot {slot} on {', '.join(map(str, migrating))}", reason):
+            self.stabilise(slot, migrating)
+
+    def owner_of(
+        self, slot: int, keys: dict[str, int], migrating: Sequence[Member], importing: Sequence[Member]
+    ) -> Member:
+        """The only owner of an open slot; without one, the node with most of its keys is made the owner."""
+        owners = self.view.owners().get(slot, [])
+        if len(owners) == 1:
+            return owners[0]
+        if not owners:
+            self.session.say(">>> Nobody claims ownership, selecting an owner...")
+        candidates = owners or [*migrating, *importing] or self.view.primaries()
+        holders = [member for member in self.view.primaries() if keys[member.node_id]]
+        owner = max(
+            holders or candidates, key=lambda m: (keys[m.node_id], m in candidates, -m.me.slot_count())
+        )
+        self.session.say(f"*** Configuring {owner} as the slot owner")
+        reason = f"it has {keys[owner.node_id]} keys of the slot, and no other node has more"
+        if self.act(f"Making {owner} the owner of slot {slot}", reason):
+            self.take(slot, owner)
+        return owner
+
+    def stabilise(self, slot: int, members: Sequence[Member]) -> None:
+        for member in members:
+            member.cluster("SETSLOT", slot, "STABLE")
+
+    def take(self, slot: int, owner: Member) -> None:
+        """Make a node the owner of a slot with a new config epoch, against all other claims."""
+        for member in self.view.primaries():
+            ignoring(member, "already unassigned", "DELSLOTS", slot)
+        owner.cluster("ADDSLOTS", slot)
+        owner.cluster("SETSLOT", slot, "STABLE")
+        owner.cluster("BUMPEPOCH")
+        for member in self.view.primaries():
+            if member is not owner:
+                ignoring(member, "", "SETSLOT", slot, "NODE", owner.node_id)
+
+    def bring_home(self, slot: int, owner: Member, strays: Sequence[Member]) -> None:
+        """Move all keys of the slot from other nodes to its owner."""
+        owner.cluster("SETSLOT", slot, "STABLE")  # else it redirects requests for missing keys
+        mover = Mover(self.session, self.view)
+        for stray in strays:
+            stray.cluster("SETSLOT", slot, "IMPORTING", owner.node_id)  # else it refuses requests for it
+            while True:
+                keys = stray.cluster("GETKEYSINSLOT", slot, 100)
+                assert isinstance(keys, list)
+                if not keys:
+                    break
+                for key in keys:
+                    self.bring_key(slot, owner, stray, key, mover)
+
+    def bring_key(self, slot: int, owner: Member, stray: Member, key: bytes, mover: Mover) -> None:
+        """Move one key. If both nodes have it, the owner's copy stays: that is the one clients see."""
+        try:
+            mover.send_keys(stray, owner, [key], replaces=False)
+        except Refused as error:
+            if "BUSYKEY" not in refusal(error):
+                raise
+            ours, theirs = owner.call("DUMP", key), asking(stray.connection, "DUMP", key)
+            if isinstance(ours, bytes) and isinstance(theirs, bytes) and ours[:-10] != theirs[:-10]:
+                keep(self.session, slot, stray, key, theirs)
+            asking(stray.connection, "DEL", key)
+
+    # -- slots that nobody serves ---------------------------------------------------------------------------
+
+    def cover(self) -> None:
+        session, view = self.session, self.view
+        session.say(">>> Fixing slots coverage...")
+        for node in lost_primaries(view):
+            self.replace_lost(node)
+        uncovered = view.uncovered()
+        if not uncovered:
+            return
+        lost = lost_primaries(view)
+        if lost and not session.options.fix_unreachable:
+            twin = session.primaries
+            raise Stop(
+                f"*** Fixing slots coverage with {len(lost)} unreachable {twin} is dangerous: they may still have the "
+                f"keys of these slots: {', '.join(str(node.address) for node in lost)}.\n*** Bring them back, or say "
+                f"--cluster-fix-with-unreachable-{twin} to give their slots to other nodes without their keys."
+            )
+        holders: dict[int, list[tuple[int, Member]]] = {slot: [] for slot in uncovered}
+        for member in view.primaries():
+            for slot, count in counts(member, uncovered).items():
+                holders[slot].append((count, member))
+        groups = self.groups(holders)
+        texts = (
+            ("have no keys across the cluster", "covering with a random node"),
+            ("have keys in just one node", "covering with those nodes"),
+            ("have keys in multiple nodes", "moving keys into a single node"),
+        )
+        for slots, (state, remedy) in zip(groups, texts, strict=True):
+            if not slots:
+                continue
+            session.say(f"The following uncovered slots {state}:")
+            session.say(",".join(f"[{a}]" if a == b else f"[{a}-{b}]" for a, b in ranges_of(slots)))
+            if session.options.dry_run or session.agreed(
+                f"Fix these slots by {remedy}? (type 'yes' to accept): "
+            ):
+                for slot in slots:
+                    self.cover_slot(slot, holders[slot])
+
+    def groups(self, holders: dict[int, list[tuple[int, Member]]]) -> tuple[list[int], list[int], list[int]]:
+        """Sort the slots into three groups: no node, one node, or several nodes have keys of the slot."""
+        none = [slot for slot, found in holders.items() if not found]
+        one = [slot for slot, found in holders.items() if len(found) == 1]
+        return none, one, [slot for slot, found in holders.items() if len(found) > 1]
+
+    def cover_slot(self, slot: int, found: list[tuple[int, Member]]) -> None:
+        """Give the slot to the node with most of its keys; without keys, to the node with fewest slots."""
+        if found:
+            owner = max(found, key=lambda entry: entry[0])[1]
+        else:
+            owner = min(self.view.primaries(), key=lambda member: len(member.slots()) or 1 << 20)
+        strays = [member for _, member in found if member is not owner]
+        how = "moving keys to" if strays else "with"
+        self.session.say(f">>> Covering slot {slot} {how} {owner}")
+        self.actions.append(f"Covering slot {slot} {how} {owner}")
+        if not self.session.options.dry_run:
+            self.take(slot, owner)
+            owner.me.slots.append((slot, slot))
+            if strays:
+                self.bring_home(slot, owner, strays)
+                self.stabilise(slot, strays)
+
+    def replace_lost(self, node: Node) -> None:
+        """Promote a replica of a dead primary. This is the best way to cover the slots: it has the keys."""
+        replicas = self.view.replicas_of(node.node_id)
+        if not replicas:
+            return
+        offsets = {r.node_id: int(r.info("replication").get("slave_repl_offset", 0)) for r in replicas}
+        best = max(replicas, key=lambda replica: offsets[replica.node_id])
+        reason = f"{node.address} is dead by the word of the cluster, and this replica has its keys"
+        self.session.say(
+            f"*** {best} replicates {node.address}, which is dead and owns {node.slot_count()} slots."
+        )
+        if not self.session.options.dry_run and not self.session.agreed(
+            f"Promote {best}? (type 'yes' to accept): "
+        ):
+            return
+        if self.act(f"Promoting {best}", reason):
+            best.cluster("FAILOVER", "TAKEOVER")
+
+            def is_promoted() -> bool:
+                self.view.reread()
+                return best.is_primary and bool(best.me.slots)
+
+            wait_for(is_promoted, HEAL_TIMEOUT_S)
+
+    # -- slots with several owners --------------------------------------------------------------------------
+
+    def settle_owners(self) -> None:
+        self.session.say(">>> Check for multiple slot owners...")
+        several = {slot: owners for slot, owners in self.view.owners().items() if len(owners) > 1}
+        if not several:
+            self.session.say("[OK] No multiple owners found.")
+        for slot, owners in several.items():
+            self.session.say(f">>> Fixing multiple owners for slot {slot}...")
+            keys = {member.node_id: counts(member, [slot]).get(slot, 0) for member in owners}
+            owner = self.owner_of(
+                slot, keys | {m.node_id: 0 for m in self.view.primaries() if m not in owners}, [], []
+            )
+            if not self.session.options.dry_run:
+                strays = [member for member in owners if member is not owner and keys[member.node_id]]
+                self.bring_home(slot, owner, strays)
+                self.stabilise(slot, strays)
+
+
+def lost_primaries(view: ClusterView) -> list[Node]:
+    """Primaries that do not answer, and whose slots no other node serves now."""
+    owners = view.owners()
+    return [
+        node
+        for node in view.absent
+        if node.role == "primary" and any(slot not in owners for slot in slots_of(node))
+    ]
+
+
+def ignoring(member: Member, part: str, *words: str | int) -> None:
+    """Send a CLUSTER command, and ignore a refusal whose text contains `part`."""
+    try:
+        member.cluster(*words)
+    except Refused as error:
+        if part not in refusal(error):
+            raise

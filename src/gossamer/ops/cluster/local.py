@@ -1,0 +1,136 @@
+"""`up` and `down`: start and stop a whole cluster on this machine with one command.
+
+Owns the directory of the cluster, in which each node has a subdirectory named after its port. If the
+directory already has nodes, `up` starts these again with their data. Must not know the server's internals: it
+only starts programs.
+"""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from gossamer.ops.cluster.create import run_create
+from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.view import join_member, wait_for
+from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.targets import PORT_MAX, Address
+
+HOST: Final = "127.0.0.1"
+BUS_OFFSET: Final = 10000
+START_TIMEOUT_S: Final = 30.0
+STOP_TIMEOUT_S: Final = 60.0
+HEAL_TIMEOUT_S: Final = 60.0
+TRIES: Final = 3
+
+
+def run_up(session: Session, directory: Path, shards: int, first_port: int, server: str) -> int:
+    """Start `shards` primaries with replicas on consecutive ports, and join them if that is not yet done."""
+    options = session.options
+    ports = sorted(int(path.name) for path in directory.glob("*") if path.name.isdigit())
+    is_new = not ports
+    if is_new:
+        ports = list(range(first_port, first_port + shards * (1 + options.replicas)))
+    if ports[-1] > PORT_MAX:
+        raise Stop(f"[ERR] There are no {len(ports)} ports from {first_port} on.")
+    program = [server] if server else [sys.executable, "-m", "gossamer", "serve"]
+    session.say(f">>> {'Starting' if is_new else 'Starting again'} {len(ports)} nodes in {directory}")
+    for port in ports:
+        start_node(program, directory / str(port), port)
+    addresses = [Address(HOST, port) for port in ports]
+    for address in addresses:
+        if not wait_for(lambda a=address: process_at(a) != "", START_TIMEOUT_S):  # type: ignore[misc]
+            raise Stop(
+                f"[ERR] Port {address.port} does not answer; see {directory / str(address.port) / 'log'}"
+            )
+    options.seeds, options.yes = addresses, True
+    status = run_create(session) if is_lone(session, addresses[0]) else wait_until_ok(session)
+    nodes = " ".join(map(str, addresses[:shards]))
+    session.say(
+        f"[OK] Up: {nodes}\nconnect:  redis-cli -c -p {ports[0]}\nstop:     gossamer cluster down --dir {directory}"
+    )
+    return status
+
+
+def start_node(program: Sequence[str], directory: Path, port: int) -> None:
+    """Start one node in the background, unless it already runs."""
+    if process_at(Address(HOST, port)):
+        if process_at(Address(HOST, port)) != pid_in(directory):
+            raise Stop(f"[ERR] Port {port} is taken by another server; choose others with --port.")
+        return
+    directory.mkdir(parents=True, exist_ok=True)
+    bus = port + BUS_OFFSET if port + BUS_OFFSET <= PORT_MAX else port - BUS_OFFSET
+    path = directory.resolve()
+    words = ["--port", port, "--bind", HOST, "--dir", path, "--cluster-enabled", "yes", "--cluster-port", bus]
+    words += ["--daemonize", "yes", "--pidfile", path / "pid", "--logfile", path / "log"]
+    words += ["--repl-diskless-sync-delay", 0]
+    done = subprocess.run([*program, *map(str, words)], stdin=subprocess.DEVNULL, check=False)
+    if done.returncode != 0:
+        raise Stop(f"[ERR] The node for port {port} did not start; see {path / 'log'}")
+
+
+def process_at(address: Address) -> str:
+    """The process id of the server that answers at an address; empty if none does."""
+    try:
+        with Connection(address, timeout_s=1.0) as connection:
+            text = connection.call("INFO", "server")
+    except (Unreachable, Refused):
+        return ""
+    assert isinstance(text, bytes)
+    return next(
+        (line[11:] for line in text.decode().splitlines() if line.startswith("process_id:")), "unknown"
+    )
+
+
+def pid_in(directory: Path) -> str:
+    try:
+        return (directory / "pid").read_text(encoding="ascii").strip()
+    except OSError:
+        return ""
+
+
+def is_lone(session: Session, address: Address) -> bool:
+    member = join_member(address, session.options.access, session.connect)
+    member.connection.close()
+    return len(member.known) == 1
+
+
+def wait_until_ok(session: Session) -> int:
+    """Wait until restarted nodes have found each other: they do so by themselves."""
+
+    def is_whole() -> bool:
+        with session.view() as view:
+            return not view.absent and view.agrees() and view.serves()
+
+    return 0 if wait_for(is_whole, HEAL_TIMEOUT_S) else 1
+
+
+def ask_to_end(address: Address) -> None:
+    """Repeat SHUTDOWN until it succeeds: a primary waits for replicas, and may lose its role meanwhile."""
+    for _ in range(TRIES):
+        with suppress(Unreachable), Connection(address, timeout_s=STOP_TIMEOUT_S) as connection:
+            with suppress(Refused):
+                connection.call("SHUTDOWN")
+            continue
+        return  # the connection ended: SHUTDOWN succeeded
+
+
+def run_down(session: Session, directory: Path) -> int:
+    """Stop the nodes of a directory. They save their data first."""
+    ports = sorted(int(path.name) for path in directory.glob("*") if path.name.isdigit())
+    stopped = 0
+    for port in reversed(ports):  # replicas first, so that none of them takes over
+        address = Address(HOST, port)
+        pid = process_at(address)
+        if not pid or pid != pid_in(directory / str(port)):
+            continue
+        ask_to_end(address)
+        if not wait_for(lambda a=address: process_at(a) == "", STOP_TIMEOUT_S):  # type: ignore[misc]
+            raise Stop(f"[ERR] Port {port} still answers; see {directory / str(port) / 'log'}")
+        stopped += 1
+    session.say(f"[OK] {stopped} of {len(ports)} nodes stopped; their data stays in {directory}")
+    return 0

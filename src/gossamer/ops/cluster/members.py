@@ -1,0 +1,291 @@
+"""`add-node`, `del-node` and `forget`: which nodes belong to the cluster.
+
+Owns the order of the steps. Each step can be repeated, so the same command finishes a killed run. After a
+node was forgotten, the cluster is watched: gossip from a node that has not forgotten it yet would bring it
+back.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Final
+
+from gossamer.ops.cluster.check import check
+from gossamer.ops.cluster.create import NOT_EMPTY, is_empty, knows_all, replicate, wait_to_join
+from gossamer.ops.cluster.plan import Journal, refusal
+from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, address_at, join_member, place
+from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.discovery import Node
+from gossamer.ops.common.targets import Address
+from gossamer.resp.reply_reader import ErrorReply
+
+BANISHED_S: Final = 60.0  # how long nodes do not accept a forgotten node again
+QUIET_S: Final = 2.0  # long enough for gossip that was already on its way
+WATCH_POLL_S: Final = 0.2
+
+
+# -- add-node -----------------------------------------------------------------------------------------------
+
+
+def run_add_node(session: Session) -> int:
+    options = session.options
+    new, existing = options.seeds
+    journal = Journal("add-node", [str(new), str(existing), options.primary_id], options.journal)
+    session.say(f">>> Adding node {place(new)} to cluster {place(existing)}")
+    options.seeds = [existing]
+    with session.settled_view() as view:
+        begun = journal.read()
+        if not check(session, view).is_healthy() and not begun:
+            return 1
+        others = [member for member in view.members if place(member.address) != place(new)]
+        primary = chosen_primary(session, view, others, str(begun.get("primary") or ""))
+        member = connect_new(session, view, new)
+        try:
+            if not is_empty(member) and begun.get("id") != member.node_id:
+                raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
+            session.document["node"] = {"id": member.node_id, "address": str(member)}
+            if options.dry_run:
+                return 0
+            problem = journal.write({"id": member.node_id, "primary": primary.node_id if primary else ""})
+            if problem:
+                session.complain(problem)
+            take_in(session, others, member, primary)
+        except (Refused, Unreachable) as error:
+            raise Stop(f"[ERR] {error}") from None
+        finally:
+            member.connection.close()
+        journal.end()
+        session.say("[OK] New node added correctly.")
+        return 0
+
+
+def chosen_primary(session: Session, view: ClusterView, others: list[Member], begun: str) -> Member | None:
+    """The primary for a new replica: the one that was named, or the one with the fewest replicas; or None."""
+    options = session.options
+    if options.primary_id or begun:
+        member = view.find(options.primary_id or begun)
+        if member is None or not member.is_primary:
+            raise Stop(f"[ERR] No such {session.primary} ID {options.primary_id or begun}")
+        return member
+    if not options.as_replica:
+        return None
+    primaries = [member for member in others if member.is_primary]
+    chosen = min(primaries, key=lambda member: len(view.replicas_of(member.node_id)))
+    session.say(f"Automatically selected {session.primary} {chosen}")
+    return chosen
+
+
+def connect_new(session: Session, view: ClusterView, new: Address) -> Member:
+    try:
+        return join_member(new, view.access, view.connect)
+    except Unreachable as error:
+        session.complain_of(error)
+        raise Stop(f"[ERR] Sorry, can't connect to node {place(new)}") from None
+    except NoCluster:
+        raise Stop(f"[ERR] Node {place(new)} is not configured as a cluster node.") from None
+
+
+def take_in(session: Session, others: list[Member], new: Member, primary: Member | None) -> None:
+    """Introduce a node to the cluster. If a primary is given, the node becomes its replica."""
+    if primary is None:
+        give_functions(session, others[0], new)
+    session.say(f">>> Send CLUSTER MEET to node {new} to make it join the cluster.")
+    if not knows_all(new, others):
+        new.cluster("MEET", *others[0].bus())
+    if primary is None:
+        wait_to_join(session, [new], [*others, new])
+        return
+    session.say("Waiting for the cluster to join")
+    wait_to_join(session, [new], [*others, new], session.put)
+    session.say()
+    session.say(f">>> Configure node as replica of {primary}.")
+    replicate(session, new, primary.node_id)
+
+
+def give_functions(session: Session, member: Member, new: Member) -> None:
+    """Copy the functions to a new primary: all primaries need the same ones. Older servers have none."""
+    dump, listed = member.connection.call_each([["FUNCTION", "DUMP"], ["FUNCTION", "LIST"]])
+    if isinstance(dump, ErrorReply):
+        return
+    session.say(">>> Getting functions from cluster")
+    session.say(f">>> Send FUNCTION LIST to {new} to verify there is no functions in it")
+    there = new.call("FUNCTION", "LIST")
+    if there and there != listed:
+        raise Stop(f"[ERR] Node {new} has functions of its own; FUNCTION FLUSH removes them.")
+    session.say(f">>> Send FUNCTION RESTORE to {new}")
+    assert isinstance(dump, bytes)
+    new.call("FUNCTION", "RESTORE", dump, "REPLACE")
+
+
+# -- del-node -----------------------------------------------------------------------------------------------
+
+
+def run_del_node(session: Session, node_id: str) -> int:
+    options = session.options
+    session.say(f">>> Removing node {node_id} from cluster {place(options.seeds[0])}")
+    journal = Journal("del-node", [node_id], options.journal)
+    with session.settled_view() as view:
+        begun = journal.read()
+        member = view.find(node_id)
+        absent = next((node for node in view.absent if node.node_id == node_id), None)
+        if member is None and absent is None and not begun:
+            raise Stop(f"[ERR] No such node ID {node_id}")
+        if (member is not None and member.me.slots) or (absent is not None and absent.slots):
+            name = str(member) if member is not None else place(absent.address) if absent else node_id
+            raise Stop(f"[ERR] Node {name} is not empty! Reshard data away and try again.")
+        session.document["removed"] = node_id
+        if options.dry_run:
+            return 0
+        full_id = member.node_id if member is not None else str(begun.get("id") or node_id)
+        address = place(member.address) if member is not None else str(begun.get("address") or "")
+        problem = journal.write({"id": full_id, "address": address})
+        if problem:
+            session.complain(problem)
+        session.say(">>> Sending CLUSTER FORGET messages to the cluster...")
+        try:
+            move_replicas(session, view, full_id)
+            forget_everywhere(view, full_id)
+            reset_removed(session, view, full_id, member, address)
+            stay_away(session, view, [full_id])
+        except (Refused, Unreachable) as error:
+            raise Stop(f"[ERR] {error}") from None
+        journal.end()
+        return 0
+
+
+def move_replicas(session: Session, view: ClusterView, node_id: str) -> None:
+    """Attach the replicas of a leaving node to the primaries with the fewest replicas."""
+    for replica in view.replicas_of(node_id):
+        others = [member for member in view.primaries() if member.node_id != node_id]
+        chosen = min(others, key=lambda member: len(view.replicas_of(member.node_id)))
+        session.say(f">>> {replica} as replica of {chosen}")
+        replica.cluster("REPLICATE", chosen.node_id)
+        replica.me.primary = chosen.node_id
+
+
+def forget_everywhere(view: ClusterView, node_id: str) -> None:
+    for member in view.members:
+        if member.node_id == node_id:
+            continue
+        try:
+            member.cluster("FORGET", node_id)
+        except Refused as error:
+            if "nknown node" not in refusal(error):
+                raise
+
+
+def reset_removed(
+    session: Session,
+    view: ClusterView,
+    node_id: str,
+    member: Member | None,
+    address: str,
+    how: str = "SOFT",
+) -> None:
+    """Make the removed node forget the cluster, so that it does not come back by itself."""
+    opened = None
+    if member is None and address:
+        try:
+            member = opened = join_member(address_at(address), view.access, view.connect)
+        except (Unreachable, NoCluster):
+            return
+    if member is not None and member.node_id == node_id:
+        session.say(f">>> Sending CLUSTER RESET {how} to the deleted node.")
+        member.cluster("RESET", how)
+        view.members = [other for other in view.members if other is not member]
+    if opened is not None:
+        opened.connection.close()
+
+
+# -- forget -------------------------------------------------------------------------------------------------
+
+
+def run_forget(session: Session, node_ids: list[str]) -> int:
+    """Make all nodes forget the given nodes, or all dead ones, and watch that gossip brings none back."""
+    options = session.options
+    with session.settled_view() as view:
+        doomed = dead_nodes(view) if options.dead else [known_node(view, node_id) for node_id in node_ids]
+        for node in doomed:
+            refuse_needed(session, view, node)
+            session.say(f">>> Forgetting {node.node_id} {place(node.address)}")
+        session.document["forgotten"] = [node.node_id for node in doomed]
+        if not doomed:
+            session.say("[OK] There is no dead node.")
+            return 0
+        if options.dry_run:
+            return 0
+        if options.dead and not session.agreed("Forget these nodes? (type 'yes' to accept): "):
+            return 1
+        try:
+            for node in doomed:
+                forget_everywhere(view, node.node_id)
+                member = view.find(node.node_id)
+                if member is not None:
+                    reset_removed(session, view, node.node_id, member, "")
+            is_gone = stay_away(session, view, [node.node_id for node in doomed])
+        except (Refused, Unreachable) as error:
+            raise Stop(f"[ERR] {error}") from None
+        session.say("[OK] Forgotten by all nodes." if is_gone else "[ERR] Gossip brings a node back.")
+        return 0 if is_gone else 1
+
+
+def known_node(view: ClusterView, node_id: str) -> Node:
+    for member in view.members:
+        for node in member.known:
+            if node.node_id == node_id:
+                return node
+    raise Stop(f"[ERR] No such node ID {node_id}")
+
+
+def dead_nodes(view: ClusterView) -> list[Node]:
+    """Nodes that do not answer us, and that most members see as failed."""
+    dead = []
+    for node in view.absent:
+        words = [n for member in view.members for n in member.known if n.node_id == node.node_id]
+        if sum("fail" in word.flags or "noaddr" in word.flags for word in words) * 2 > len(view.members):
+            dead.append(node)
+    return dead
+
+
+def refuse_needed(session: Session, view: ClusterView, node: Node) -> None:
+    """Refuse to forget a node that is still needed: it has slots, or living replicas."""
+    if node.slots:
+        raise Stop(
+            f"[ERR] Node {place(node.address)} still owns {node.slot_count()} slots: gossamer cluster fix first"
+        )
+    if view.find(node.node_id) is None and view.replicas_of(node.node_id):
+        replicas = ", ".join(map(str, view.replicas_of(node.node_id)))
+        raise Stop(f"[ERR] Node {place(node.address)} is still the {session.primary} of {replicas}")
+
+
+def stay_away(session: Session, view: ClusterView, node_ids: list[str]) -> bool:
+    """Watch until gossip cannot bring the nodes back.
+
+    That takes a moment if all nodes were told to forget them, else until nodes would accept them again.
+    """
+    gone = set(node_ids)
+    untold = [node for node in view.absent if node.node_id not in gone and "noaddr" not in node.flags]
+    watch_s = session.options.watch_s
+    if watch_s < 0:
+        watch_s = BANISHED_S + QUIET_S if untold else QUIET_S
+    if untold and watch_s > QUIET_S:
+        names = ", ".join(place(node.address) for node in untold)
+        session.say(
+            f"*** {names} could not be told and may bring the node back: watching for {watch_s:.0f} s"
+        )
+    end_s = time.monotonic() + watch_s
+    is_gone = False
+    while time.monotonic() < end_s or not is_gone:
+        is_gone = True
+        for member in view.members:
+            member.read()
+            for node in member.known:
+                if node.node_id in gone:
+                    is_gone = False
+                    session.say(f"*** {member} heard of {node.node_id} again by gossip; it is told once more")
+                    forget_everywhere(view, node.node_id)
+        if time.monotonic() > end_s + BANISHED_S:
+            return False
+        time.sleep(WATCH_POLL_S)
+    return True

@@ -1,0 +1,159 @@
+"""A plan of slots to move, its cost, and the journal with which a command continues after a killed run.
+
+Owns the format of plan and journal. Must not know how a slot moves (`cluster_migration.py`), nor why.
+
+A journal is one small file for each command line: the same command line finds it again. It is written before
+the first change, and removed after the last one. If it cannot be written, the work is done without it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Final
+
+from gossamer.ops.cluster.view import ClusterView, Member, counts, ranges_text
+from gossamer.ops.common.client import Refused, text_of
+from gossamer.ops.common.progress import duration_text, size_text
+
+SAMPLE_KEYS: Final = 20000  # at most so many keys of a primary are measured
+KEYS_PER_S: Final = 50000.0  # roughly what one primary sends, for small keys
+BYTES_PER_S: Final = 60e6
+SLOTS_PER_S: Final = 1500.0
+HUGE_BYTES: Final = 10 << 20  # a key of this size blocks its server while it moves
+
+
+@dataclass(frozen=True)
+class Move:
+    """One slot, the id of the node that has it, and the id of the node that gets it."""
+
+    slot: int
+    source: str
+    target: str
+
+
+@dataclass
+class Cost:
+    """What a plan moves, and its largest keys. `size_bytes` is an estimate if not all keys were measured."""
+
+    keys: int = 0
+    size_bytes: int = 0
+    seconds: float = 0.0
+    huge: list[tuple[str, int]] = field(default_factory=list)
+
+    def text(self) -> str:
+        return (
+            f"{self.keys} keys, about {size_text(self.size_bytes)}; "
+            f"this takes about {duration_text(max(self.seconds, 1))}"
+        )
+
+
+def cost_of(view: ClusterView, moves: Sequence[Move]) -> Cost:
+    """Count the keys in the slots, and measure some of them, or all if there are few."""
+    cost = Cost(seconds=len(moves) / SLOTS_PER_S)
+    looked_at = looked_bytes = 0
+    for source in view.primaries():
+        slots = [move.slot for move in moves if move.source == source.node_id]
+        found = counts(source, slots)
+        total = sum(found.values())
+        cost.keys += total
+        share = SAMPLE_KEYS / total if total > SAMPLE_KEYS else 1.0
+        for slot, count in found.items():
+            sizes = key_sizes(source, slot, max(1, int(count * share)))
+            looked_at += len(sizes)
+            looked_bytes += sum(size for _, size in sizes)
+            cost.huge += [(name, size) for name, size in sizes if size >= HUGE_BYTES]
+    cost.size_bytes = looked_bytes * cost.keys // looked_at if looked_at else 0
+    cost.seconds += cost.keys / KEYS_PER_S + cost.size_bytes / BYTES_PER_S
+    cost.huge.sort(key=lambda entry: -entry[1])
+    return cost
+
+
+def key_sizes(member: Member, slot: int, limit: int) -> list[tuple[str, int]]:
+    """Names and sizes in bytes of some keys of a slot. Omits keys whose size the user may not ask for."""
+    keys = member.cluster("GETKEYSINSLOT", slot, limit)
+    assert isinstance(keys, list)
+    sizes = member.connection.call_each([["MEMORY", "USAGE", key] for key in keys])
+    return [(text_of(key), size) for key, size in zip(keys, sizes, strict=True) if isinstance(size, int)]
+
+
+def moves_json(moves: Sequence[Move]) -> list[dict[str, object]]:
+    """A plan for JSON: for each pair of nodes, the slots as ranges."""
+    pairs: dict[tuple[str, str], list[int]] = {}
+    for move in moves:
+        pairs.setdefault((move.source, move.target), []).append(move.slot)
+    return [
+        {"from": source, "to": target, "slots": ranges_text(slots), "count": len(slots)}
+        for (source, target), slots in pairs.items()
+    ]
+
+
+# -- the journal --------------------------------------------------------------------------------------------
+
+
+def journal_directory(given: str) -> Path:
+    state = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
+    return Path(given) if given else Path(state) / "gossamer"
+
+
+class Journal:
+    """What one command line intends to do. Runs with the same `words` share a journal."""
+
+    def __init__(self, verb: str, words: Sequence[str], directory: str = "") -> None:
+        key = hashlib.sha256("\0".join([verb, *words]).encode("utf-8", "surrogateescape")).hexdigest()[:16]
+        self.path = None if directory == "none" else journal_directory(directory) / f"{verb}-{key}.json"
+
+    def read(self) -> dict[str, object]:
+        """The content that the previous run left; empty if that run was completed."""
+        if self.path is None:
+            return {}
+        try:
+            content = json.loads(self.path.read_text(encoding="utf-8"))
+        except (OSError, ValueError):
+            return {}
+        return content if isinstance(content, dict) else {}
+
+    def write(self, content: dict[str, object]) -> str:
+        """Write the journal, completely or not at all. Returns the reason if that fails."""
+        if self.path is None:
+            return ""
+        new = self.path.with_suffix(f".{os.getpid()}")
+        try:
+            self.path.parent.mkdir(parents=True, exist_ok=True)
+            with new.open("w", encoding="utf-8") as file:
+                json.dump({"begun": time.strftime("%Y-%m-%d %H:%M:%S"), **content}, file)
+                file.flush()
+                os.fsync(file.fileno())
+            new.replace(self.path)
+        except OSError as error:
+            return f"no journal in {self.path.parent}: {error.strerror}; if this is killed it does not go on"
+        return ""
+
+    def end(self) -> None:
+        """Remove the journal: the work is done."""
+        if self.path is not None:
+            with suppress(OSError):
+                self.path.unlink(missing_ok=True)
+
+
+def moves_to_journal(moves: Sequence[Move]) -> list[dict[str, object]]:
+    return [asdict(move) for move in moves]
+
+
+def moves_from_journal(content: object) -> list[Move]:
+    """The moves in a journal; none if it is damaged."""
+    try:
+        return [Move(int(m["slot"]), str(m["source"]), str(m["target"])) for m in content]  # type: ignore[attr-defined]
+    except (TypeError, KeyError, ValueError):
+        return []
+
+
+def refusal(error: Refused) -> str:
+    """The server's error text, without its address."""
+    return error.error.message.decode("utf-8", "replace")

@@ -1,0 +1,216 @@
+"""`rebalance`: gives each primary its share of the slots, keys, bytes or processor time.
+
+Owns the shares and the choice of slots. With `--by slots` (the default) the moves are the same as
+redis-cli's. With another measure, the weight of a slot is what it holds, or the processor time that it used.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from gossamer.ops.cluster.check import check
+from gossamer.ops.cluster.plan import Journal, Move, cost_of, key_sizes, moves_json, moves_to_journal
+from gossamer.ops.cluster.reshard import carry_out, moves_left, tell_cost
+from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.slot_mover import Mover
+from gossamer.ops.cluster.view import ClusterView, Member, counts
+from gossamer.ops.common.client import Refused, pairs
+from gossamer.ops.common.discovery import SLOTS
+from gossamer.resp.reply_reader import ErrorReply
+
+MEASURES: Final = ("slots", "keys", "bytes", "cpu")
+SAMPLE_OF_SLOT: Final = 10  # how many keys of a slot are measured to estimate its size
+
+
+@dataclass
+class Share:
+    """A primary, how much it has, and how much it should have."""
+
+    member: Member
+    weight: float
+    has: float
+    wanted: float = 0.0
+
+    def surplus(self) -> float:
+        return self.has - self.wanted
+
+
+def run_rebalance(session: Session) -> int:
+    options = session.options
+    weights = [f"{name}={weight}" for name, weight in sorted(options.weights.items())]
+    journal = Journal("rebalance", [*map(str, options.seeds), *weights, options.by], options.journal)
+    with session.settled_view() as view:
+        left = moves_left(session, view, journal)
+        if left is not None:
+            status = carry_out(session, view, left, journal, "marks")
+            session.say()
+            return status
+        weighed = weights_of(session, view)
+        if not check(session, view, quiet=True).is_healthy():
+            session.say("*** Please fix your cluster problems before rebalancing")
+            return 1
+        loads = {} if options.by == "slots" else measure(session, view)
+        shares = shares_of(view, weighed, loads)
+        if not any(is_off(share, options.threshold, options.by == "slots") for share in shares):
+            session.say(
+                f"*** No rebalancing needed! All nodes are within the {options.threshold:.2f}% threshold."
+            )
+            return 0
+        total = sum(share.weight for share in shares)
+        session.say(f">>> Rebalancing across {len(shares)} nodes. Total weight = {total:.2f}")
+        batches = by_load(shares, loads) if loads else by_slots(shares)
+        return move_batches(session, view, batches, journal)
+
+
+def move_batches(session: Session, view: ClusterView, batches: list[list[Move]], journal: Journal) -> int:
+    """Print the plan and carry it out, one pair of nodes after the other."""
+    moves = [move for batch in batches for move in batch]
+    tell_cost(session, cost_of(view, moves))
+    session.document["plan"] = moves_json(moves)
+    if not session.options.dry_run:
+        problem = journal.write({"moves": moves_to_journal(moves)})
+        if problem:
+            session.complain(problem)
+    mover = Mover(session, view, "marks")
+    for batch in batches:
+        source, target = mover.ends(batch[0])
+        session.say(f"Moving {len(batch)} slots from {source} to {target}")
+        if session.options.dry_run:
+            session.put("#" * len(batch))
+        else:
+            mover.carry_out(batch)
+        session.say()
+    if not session.options.dry_run:
+        journal.end()
+    return 0
+
+
+def weights_of(session: Session, view: ClusterView) -> dict[str, float]:
+    """The weight of each primary that takes part in the rebalancing."""
+    given: dict[str, float] = {}
+    for name, weight in session.options.weights.items():
+        member = view.find(name)
+        if member is None or not member.is_primary:
+            raise Stop(f"*** No such {session.primary} node {name}")
+        given[member.node_id] = weight
+    return {
+        member.node_id: given.get(member.node_id, 1.0)
+        for member in view.primaries()
+        if member.me.slots or session.options.use_empty
+    }
+
+
+def shares_of(view: ClusterView, weights: dict[str, float], loads: dict[int, float]) -> list[Share]:
+    shares = []
+    for member in view.primaries():
+        if member.node_id in weights:
+            has = sum(loads.get(slot, 0.0) for slot in member.slots()) if loads else member.me.slot_count()
+            shares.append(Share(member, weights[member.node_id], has))
+    total_weight = sum(share.weight for share in shares)
+    if total_weight <= 0:
+        raise Stop("*** The weights leave no node for the slots.")
+    total = sum(share.has for share in shares) if loads else SLOTS
+    for share in shares:
+        wanted = total * share.weight / total_weight
+        share.wanted = wanted if loads else int(wanted)
+    return shares
+
+
+def is_off(share: Share, threshold: float, in_slots: bool) -> bool:
+    """Whether a node differs from its share by more than the threshold, in percent of what it has."""
+    if threshold <= 0 and in_slots:
+        return False  # as in redis-cli
+    if share.has <= 0:
+        return share.wanted > (1 if in_slots else 0)
+    return abs(100 - 100 * share.wanted / share.has) > threshold
+
+
+def by_slots(shares: list[Share]) -> list[list[Move]]:
+    """The fewest moves after which each node has its number of slots."""
+    rest = sum(int(share.surplus()) for share in shares)
+    takers = [share for share in shares if share.surplus() <= 0]
+    for index in range(rest if takers else 0):  # distribute what rounding left over
+        takers[index % len(takers)].wanted += 1
+    ordered = sorted(shares, key=Share.surplus)
+    takers = [share for share in ordered if share.surplus() < 0]
+    givers = [share for share in reversed(ordered) if share.surplus() > 0]
+    free = {giver.member.node_id: sorted(giver.member.slots()) for giver in givers}
+    batches = []
+    while takers and givers:
+        taker, giver = takers[0], givers[0]
+        count = int(min(-taker.surplus(), giver.surplus()))
+        slots = free[giver.member.node_id]
+        batches.append([Move(slot, giver.member.node_id, taker.member.node_id) for slot in slots[:count]])
+        del slots[:count]
+        taker.has += count
+        giver.has -= count
+        if taker.surplus() >= 0:
+            takers.pop(0)
+        if giver.surplus() <= 0:
+            givers.pop(0)
+    return [batch for batch in batches if batch]
+
+
+def by_load(shares: list[Share], loads: dict[int, float]) -> list[list[Move]]:
+    """Heavy slots first, each to the node that lacks most, while this brings both closer to their shares."""
+    moves: list[Move] = []
+    for giver in sorted(shares, key=lambda share: -share.surplus()):
+        for slot in sorted(giver.member.slots(), key=lambda slot: (-loads.get(slot, 0.0), slot)):
+            load = loads.get(slot, 0.0)
+            if load <= 0 and giver.weight > 0:
+                break  # slots without load stay, unless the node must become empty
+            taker = min(
+                (share for share in shares if share is not giver and share.weight > 0), key=Share.surplus
+            )
+            if giver.weight > 0 and not load <= min(giver.surplus(), -taker.surplus()) * 1.05:
+                continue
+            moves.append(Move(slot, giver.member.node_id, taker.member.node_id))
+            giver.has -= load
+            taker.has += load
+    batches: dict[tuple[str, str], list[Move]] = {}
+    for move in moves:
+        batches.setdefault((move.source, move.target), []).append(move)
+    return list(batches.values())
+
+
+# -- what a slot weighs -------------------------------------------------------------------------------------
+
+
+def measure(session: Session, view: ClusterView) -> dict[int, float]:
+    """The load of each slot, by the chosen measure."""
+    by = session.options.by
+    loads: dict[int, float] = {}
+    for member in view.primaries():
+        slots = sorted(member.slots())
+        if by == "cpu":
+            loads.update(cpu_of(member, slots))
+            continue
+        for slot, count in counts(member, slots).items():
+            loads[slot] = float(count)
+            if by == "bytes":
+                sizes = [size for _, size in key_sizes(member, slot, SAMPLE_OF_SLOT)]
+                loads[slot] = count * sum(sizes) / len(sizes) if sizes else 0.0
+    if not any(loads.values()):
+        raise Stop(f"*** No slot has any {by} yet: there is nothing to go by.")
+    return loads
+
+
+def cpu_of(member: Member, slots: Sequence[int]) -> dict[int, float]:
+    """The processor time that each slot used, in µs. Raises Stop if the server does not count it."""
+    if not slots:
+        return {}
+    try:
+        reply = member.cluster("SLOT-STATS", "SLOTSRANGE", slots[0], slots[-1])
+    except Refused as error:
+        raise Stop(
+            f"*** {member} does not count what its slots cost: {error.error.message.decode()}"
+        ) from None
+    assert not isinstance(reply, ErrorReply) and isinstance(reply, list)
+    loads = {int(slot): pairs(fields).get("cpu-usec") for slot, fields in reply}
+    if any(value is None for value in loads.values()):
+        raise Stop(
+            f"*** {member} does not count what its slots cost: CONFIG SET cluster-slot-stats-enabled yes"
+        )
+    return {slot: float(str(value)) for slot, value in loads.items()}

@@ -1,0 +1,268 @@
+"""`move`: replaces all nodes of a running cluster, shard by shard, by new ones, even another kind of server.
+
+Owns which new node replaces which old one, and the order of the steps. The new nodes join as replicas and get
+the data. In each shard, one of them takes over without losing a write. After the last shard, the old nodes
+are forgotten and reset; until then they redirect their clients. A journal records the pairs, so the same
+command continues after a killed run.
+
+If the new nodes could not load the data, this is reported before anything changes.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
+from typing import Final
+
+from gossamer.ops.cluster.check import check
+from gossamer.ops.cluster.create import (
+    NOT_EMPTY,
+    is_empty,
+    over_hosts,
+    replicate,
+    spread,
+    wait_to_join,
+    zone_of,
+)
+from gossamer.ops.cluster.members import connect_new, forget_everywhere, reset_removed, stay_away
+from gossamer.ops.cluster.plan import Journal
+from gossamer.ops.cluster.rolling import hand_over
+from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, place, wait_for
+from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.progress import size_text
+from gossamer.ops.common.targets import Address
+from gossamer.ops.files.rdb_files import TARGETS
+
+MAKES_OF_ONE_LINE: Final = 11  # the version that Valkey sends to older replicas and to Redis
+READS_ALL: Final = 1000
+
+
+@dataclass
+class Shard:
+    """The ids of a shard's current primary, of its new primary, and of the new replicas."""
+
+    old: str
+    heir: str
+    replicas: list[str]
+
+
+def run_move(session: Session, addresses: Sequence[Address]) -> int:
+    options = session.options
+    journal = Journal("move", sorted(map(str, addresses)), options.journal)
+    begun = journal.read()
+    if begun:
+        options.seeds = [living_seed(session, [*options.seeds, *addresses])]
+    with session.settled_view() as view:
+        if not begun and not check(session, view, quiet=True).is_healthy():
+            session.say("*** Please fix your cluster problems before moving it")
+            return 1
+        if not begun:  # on a later run, nodes that are still joining look absent
+            refuse_absent(view)
+        known = {member.address: member for member in view.members}
+        new = [known.get(address) or connect_new(session, view, address) for address in addresses]
+        try:
+            shards = shards_from(begun)
+            if not shards:
+                shards = plan(session, view, new)
+                if options.dry_run or not session.agreed("Can I do this? (type 'yes' to accept): "):
+                    return 0 if options.dry_run else 1
+                ids = {member.node_id: place(member.address) for member in view.members}
+                problem = journal.write({"shards": [asdict(shard) for shard in shards], "old": ids})
+                if problem:
+                    session.complain(problem)
+                begun = {"old": ids}
+            else:
+                session.say(">>> Going on with the move that was begun")
+            carry_out(session, view, new, shards, begun)
+        except (Refused, Unreachable) as error:
+            raise Stop(f"[ERR] {error}; the same command, given again, goes on from here") from None
+        finally:
+            for member in new:
+                member.connection.close()
+        journal.end()
+        names = ", ".join(map(str, new))
+        session.say(f"[OK] The cluster is at {names}. The old nodes are empty and can be stopped.")
+        return 0
+
+
+def living_seed(session: Session, seeds: Sequence[Address]) -> Address:
+    """An address whose node belongs to the cluster: old nodes may have left, and new ones not yet joined."""
+    for seed in seeds:
+        try:
+            member = join_member(seed, session.options.access, session.connect)
+        except (Unreachable, Refused, NoCluster):
+            continue
+        member.connection.close()
+        if any(node.slots for node in member.known):
+            return seed
+    raise Stop("[ERR] None of the nodes that were named belongs to the cluster.")
+
+
+def refuse_absent(view: ClusterView) -> None:
+    if view.absent:
+        absent = ", ".join(str(node.address) for node in view.absent)
+        raise Stop(f"[ERR] {absent} does not answer: mend or forget it first.")
+
+
+def shards_from(begun: dict[str, object]) -> list[Shard]:
+    listed = begun.get("shards")
+    return [Shard(**each) for each in listed] if isinstance(listed, list) else []
+
+
+# -- the plan -----------------------------------------------------------------------------------------------
+
+
+def plan(session: Session, view: ClusterView, new: Sequence[Member]) -> list[Shard]:
+    """Decide which new node replaces which old one. Raises Stop if that is impossible."""
+    primaries = [member for member in view.primaries() if member.me.slots]
+    for member in new:
+        if member in view.members or not is_empty(member):
+            raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
+    if len(new) < len(primaries):
+        raise Stop(f"[ERR] {len(primaries)} shards need as many new nodes at least; {len(new)} were named.")
+    problems = sorted({problem for old in primaries for one in new if (problem := cannot_load(old, one))})
+    if problems:
+        raise Stop("\n".join(f"[ERR] {problem}" for problem in problems))
+    ordered = over_hosts(new)
+    heirs, others = ordered[: len(primaries)], ordered[len(primaries) :]
+    zones = {member.node_id: zone_of(session, member) for member in new}
+    attached = spread(heirs, others, zones)
+    shards = []
+    for old, heir in zip(primaries, heirs, strict=True):
+        replicas = [replica for replica, primary in attached if primary is heir]
+        shards.append(Shard(old.node_id, heir.node_id, [replica.node_id for replica in replicas]))
+        used = size_text(int(old.info("memory").get("used_memory", 0)))
+        followers = f", replicas {', '.join(map(str, replicas))}" if replicas else ", WITHOUT a replica"
+        session.say(f"  {old} ({used}, {old.me.slot_count()} slots) -> {heir}{followers}")
+    session.document["plan"] = [asdict(shard) for shard in shards]
+    return shards
+
+
+def make_of(member: Member) -> tuple[str, str, int]:
+    """The kind of a server, its version, and the newest RDB version that it can load."""
+    fields = member.info("server")
+    if "gossamer_version" in fields:
+        return "gossamer", fields["gossamer_version"], READS_ALL
+    make = "valkey" if "valkey_version" in fields else "redis"
+    version = fields.get(f"{make}_version", "0")
+    major, minor = (version.split(".") + ["0"])[:2]
+    known = TARGETS.get(f"{make}-{major}.{minor}") or TARGETS.get(f"{make}-{major}")
+    return make, version, known or max(TARGETS[name] for name in TARGETS if name.startswith(make))
+
+
+def cannot_load(old: Member, new: Member) -> str:
+    """Why a replica could not load its primary's snapshot; else empty. Gossamer adapts to each replica."""
+    make, version, sent = make_of(old)
+    new_make, new_version, reads = make_of(new)
+    if make == "gossamer" or new_make == "gossamer":
+        return ""
+    if make == "valkey":
+        expiring = (
+            old.info("keyspace").get("db0", "").partition("keys_with_volatile_items=")[2].partition(",")[0]
+        )
+        if expiring not in ("", "0") and (new_make != "valkey" or reads < sent):
+            return f"{old} has {expiring} hashes whose fields expire, which {new_make} {new_version} does not know"
+        sent = min(sent, MAKES_OF_ONE_LINE)
+    if new_make == "valkey":
+        reads = min(reads, MAKES_OF_ONE_LINE)
+    if sent <= reads:
+        return ""
+    return (
+        f"{new_make} {new_version} reads snapshots up to version {reads}, and {make} {version} sends {sent}. "
+        "`gossamer restore --follow` copies into another cluster what both know."
+    )
+
+
+# -- the move -----------------------------------------------------------------------------------------------
+
+
+def carry_out(
+    session: Session,
+    view: ClusterView,
+    new: Sequence[Member],
+    shards: Sequence[Shard],
+    begun: dict[str, object],
+) -> None:
+    """Take all steps. An earlier run may already have taken any of them."""
+    by_id = {member.node_id: member for member in [*view.members, *new]}
+    joined = {member.node_id for member in view.members}
+    for member in new:
+        if member.node_id not in joined:
+            member.cluster("MEET", *view.members[0].bus())
+            view.members.append(member)
+    session.say(">>> The new nodes join")
+    wait_to_join(session, new, view.members)
+    for shard in shards:  # all at once: a primary sends one snapshot to several replicas
+        if not by_id[shard.heir].me.slots:
+            if shard.old not in by_id:
+                raise Stop(f"[ERR] {shard.old} has not handed over yet, and does not answer.")
+            for node_id in (shard.heir, *shard.replicas):
+                replicate(session, by_id[node_id], shard.old)
+    for shard in shards:
+        heir = by_id[shard.heir]
+        if not heir.me.slots:
+            for node_id in shard.replicas:  # one that still loads could not be told to follow the heir
+                wait_for_data(session, by_id[node_id])
+            replace_primary(session, view, by_id[shard.old], heir)
+        for node_id in shard.replicas:
+            replicate(session, by_id[node_id], heir.node_id)
+    for shard in shards:
+        for node_id in shard.replicas:
+            wait_for_data(session, by_id[node_id])
+    retire(session, view, begun, {member.node_id for member in new})
+
+
+def replace_primary(session: Session, view: ClusterView, old: Member, heir: Member) -> None:
+    """The old primary serves until the new one has all data, then hands over."""
+    wait_for_data(session, heir)
+    begun_s = time.monotonic()
+    hand_over(session, view, old, heir)
+    session.say(f">>> {heir} has taken over from {old}, in {time.monotonic() - begun_s:.1f} s")
+
+
+def wait_for_data(session: Session, replica: Member) -> None:
+    """Wait until a replica has caught up. There is no time limit while data arrives."""
+    before: tuple[str | None, ...] = ()
+    changed_s = time.monotonic()
+
+    def is_in_step() -> bool:
+        nonlocal before, changed_s
+        try:
+            fields = replica.info("replication")
+        except Refused:  # it is loading its data
+            changed_s = time.monotonic()
+            return False
+        now = tuple(
+            fields.get(name)
+            for name in ("master_sync_read_bytes", "master_sync_left_bytes", "slave_repl_offset")
+        )
+        if now != before:
+            before, changed_s = now, time.monotonic()
+        if time.monotonic() - changed_s > session.options.wait_s:
+            raise Stop(f"[ERR] {replica} gets no data: its log says why. The same command goes on.")
+        return fields.get("master_link_status") == "up"
+
+    while not wait_for(is_in_step, session.options.wait_s):
+        pass
+
+
+def retire(session: Session, view: ClusterView, begun: dict[str, object], new_ids: set[str]) -> None:
+    """Remove all old nodes at once: any one that stayed would bring the others back by gossip.
+
+    They get new ids, so that they could join again at once: nodes refuse a forgotten id for a minute.
+    """
+    old = begun.get("old")
+    assert isinstance(old, dict)
+    gone = [member for member in view.members if member.node_id not in new_ids]
+    view.members = [member for member in view.members if member.node_id in new_ids]
+    session.say(">>> The old nodes leave")
+    for node_id in old:
+        forget_everywhere(view, node_id)
+    for node_id, address in old.items():
+        member = next((member for member in gone if member.node_id == node_id), None)
+        reset_removed(session, view, node_id, member, str(address), "HARD")
+    stay_away(session, view, list(old))
+    for member in gone:
+        member.connection.close()

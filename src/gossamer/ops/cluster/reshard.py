@@ -1,0 +1,206 @@
+"""`reshard`: moves a number of slots to one node.
+
+Owns the questions about missing options, the choice of slots, and the plan, which is printed and kept in a
+journal: after a killed run, the same command makes only the remaining moves.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from gossamer.ops.cluster.check import check, describe
+from gossamer.ops.cluster.plan import (
+    Cost,
+    Journal,
+    Move,
+    cost_of,
+    moves_from_journal,
+    moves_json,
+    moves_to_journal,
+)
+from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.slot_mover import Mover
+from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.common.discovery import SLOTS
+from gossamer.ops.common.progress import size_text
+
+TRIES: Final = 10  # how often a question is repeated after an invalid answer
+
+
+def run_reshard(session: Session) -> int:
+    options = session.options
+    words = [*map(str, options.seeds), *options.sources, options.to, str(options.slots)]
+    journal = Journal("reshard", words, options.journal)
+    with session.settled_view() as view:
+        left = moves_left(session, view, journal)
+        if left is not None:
+            return carry_out(session, view, left, journal, "lines")
+        if not check(session, view).is_healthy():
+            session.complain("*** Please fix your cluster problems before resharding")
+            return 1
+        count = ask_count(session)
+        target = ask_target(session, view)
+        sources = ask_sources(session, view, target)
+        moves = choose_slots(sources, target, count)
+        tell_plan(session, view, sources, target, moves, count)
+        if options.dry_run:
+            return 0
+        if not session.agreed("Do you want to proceed with the proposed reshard plan (yes/no)? "):
+            return 1
+        return carry_out(session, view, moves, journal, "lines")
+
+
+def moves_left(session: Session, view: ClusterView, journal: Journal) -> list[Move] | None:
+    """The remaining moves of an earlier run of the same command.
+
+    None if there was no such run, or if its plan no longer fits the cluster.
+    """
+    content = journal.read()
+    moves = moves_from_journal(content.get("moves"))
+    if not moves or session.options.dry_run:
+        return None
+    known = {node.node_id for node in view.members[0].known}
+    if not all(move.source in known and move.target in known for move in moves):
+        session.say("*** An earlier run left a journal about nodes that are gone; beginning anew.")
+        return None
+    owners = view.owners()
+    left = [m for m in moves if [o.node_id for o in owners.get(m.slot, [])] != [m.target]]
+    open_slots = set(view.open_slots())
+    left += [m for m in moves if m.slot in open_slots and m not in left]
+    session.say(
+        f">>> Going on with what was begun at {content.get('begun')}: {len(left)} of {len(moves)} slots are left."
+    )
+    return left
+
+
+def carry_out(
+    session: Session, view: ClusterView, moves: Sequence[Move], journal: Journal, style: str
+) -> int:
+    """Make the moves, and keep them in the journal meanwhile."""
+    problem = "" if journal.read() else journal.write({"moves": moves_to_journal(moves)})
+    if problem:
+        session.complain(problem)
+    Mover(session, view, style).carry_out(moves)
+    journal.end()
+    session.document["moved"] = len(moves)
+    return 0
+
+
+# -- what to move -------------------------------------------------------------------------------------------
+
+
+def ask_count(session: Session) -> int:
+    count = session.options.slots
+    for _ in range(TRIES):
+        if 0 < count <= SLOTS:
+            return count
+        answer = session.ask(f"How many slots do you want to move (from 1 to {SLOTS})? ")
+        if answer is None:
+            break
+        count = int(answer) if answer.isascii() and answer.isdigit() and len(answer) < 6 else 0
+    raise Stop("\n[ERR] It is not said how many slots to move (--cluster-slots).")
+
+
+def primary_named(session: Session, view: ClusterView, name: str) -> Member | None:
+    """The primary with that id. If there is none, prints a line and returns None."""
+    member = view.find(name)
+    if member is None or not member.is_primary:
+        session.say(f"*** The specified node ({name}) is not known or not a {session.primary}, please retry.")
+        return None
+    return member
+
+
+def ask_target(session: Session, view: ClusterView) -> Member:
+    if session.options.to:
+        member = primary_named(session, view, session.options.to)
+        if member is None:
+            raise Stop()
+        return member
+    for _ in range(TRIES):
+        answer = session.ask("What is the receiving node ID? ")
+        if answer is None:
+            break
+        member = primary_named(session, view, answer)
+        if member is not None:
+            return member
+    raise Stop("\n[ERR] It is not said which node gets the slots (--cluster-to).")
+
+
+def ask_sources(session: Session, view: ClusterView, target: Member) -> list[Member]:
+    """Ask which nodes give slots: the named ones, or all others."""
+    names = session.options.sources
+    sources: list[Member] = []
+    if not names:
+        session.say("Please enter all the source node IDs.")
+        session.say("  Type 'all' to use all the nodes as source nodes for the hash slots.")
+        session.say("  Type 'done' once you entered all the source nodes IDs.")
+    given = list(names)
+    while True:
+        answer = (
+            (given.pop(0) if given else "done")
+            if names
+            else session.ask(f"Source node #{len(sources) + 1}: ")
+        )
+        if answer is None or answer == "done":
+            break
+        if answer == "all":
+            return [member for member in view.primaries() if member is not target and member.me.slots]
+        member = primary_named(session, view, answer)
+        if member is target:
+            session.say("*** It is not possible to use the target node as source node.")
+        elif member is not None and member not in sources:
+            sources.append(member)
+        elif member is None and names:
+            raise Stop()
+    if not sources:
+        raise Stop("*** No source nodes given, operation aborted.", to_stderr=True)
+    return sources
+
+
+def choose_slots(sources: Sequence[Member], target: Member, count: int) -> list[Move]:
+    """Take the first slots of each source, in proportion to how many slots the source has."""
+    ordered = sorted(sources, key=lambda member: -member.me.slot_count())
+    total = sum(member.me.slot_count() for member in ordered)
+    moves: list[Move] = []
+    for index, source in enumerate(ordered):
+        share = count * source.me.slot_count()
+        share = -(-share // total) if index == 0 else share // total
+        for slot in sorted(source.slots())[:share]:
+            if len(moves) < count:
+                moves.append(Move(slot, source.node_id, target.node_id))
+    return moves
+
+
+def tell_plan(
+    session: Session,
+    view: ClusterView,
+    sources: Sequence[Member],
+    target: Member,
+    moves: Sequence[Move],
+    count: int,
+) -> None:
+    session.say(f"\nReady to move {count} slots.")
+    for title, members in (("Source nodes", sources), ("Destination node", [target])):
+        session.say(f"  {title}:")
+        for member in members:
+            for line in describe(view, member):
+                session.say(f"    {line}")
+    session.say("  Resharding plan:")
+    for move in moves:
+        session.say(f"    Moving slot {move.slot} from {move.source}")
+    tell_cost(session, cost_of(view, moves))
+    session.document["plan"] = moves_json(moves)
+
+
+def tell_cost(session: Session, cost: Cost) -> None:
+    """Print how much data has to be moved, and which keys will block their server."""
+    session.say(f"  Cost: {cost.text()}")
+    for name, size_bytes in cost.huge[:10]:
+        session.say(f"  Huge key: {name} ({size_text(size_bytes)}): its server stands still while it moves")
+    session.document["cost"] = {
+        "keys": cost.keys,
+        "bytes": cost.size_bytes,
+        "seconds": round(cost.seconds, 1),
+        "huge": [{"key": name, "bytes": size} for name, size in cost.huge],
+    }

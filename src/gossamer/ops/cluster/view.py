@@ -1,0 +1,268 @@
+"""A cluster as all of its nodes see it, with a connection to each node that answers.
+
+Owns: finding all nodes from one of them, what each node reports about itself and the others, and which node
+owns which slot. Changes nothing. `discovery.py` shows the same system as only one node sees it; tools that
+change a cluster need the view of every node.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+import time
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, info_fields, text_of
+from gossamer.ops.common.discovery import SLOTS, Connect, Node, parse_nodes
+from gossamer.ops.common.targets import Access, Address
+from gossamer.resp.reply_reader import ErrorReply
+
+POLL_S: Final = 0.05
+REPLY_TIMEOUT_S: Final = 30.0  # before it replies about slots, a node writes to its disk, which may be slow
+ABSENT_FLAGS: Final = frozenset(("noaddr", "handshake", "fail"))
+
+
+class NoCluster(Exception):
+    """The server is not a cluster node."""
+
+
+def place(address: Address) -> str:
+    """An address as HOST:PORT, in redis-cli's form."""
+    return f"{address.host}:{address.port}"
+
+
+def address_at(text: str) -> Address:
+    """The reverse of `place`."""
+    host, _, port = text.rpartition(":")
+    return Address(host, int(port))
+
+
+def ip_of(address: Address) -> str:
+    """The IP address of a host: CLUSTER MEET accepts no names."""
+    try:
+        return str(ipaddress.ip_address(address.host))
+    except ValueError:
+        try:
+            return str(socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)[0][4][0])
+        except OSError as error:
+            raise Unreachable(address, error.strerror or str(error)) from None
+
+
+def slots_of(node: Node) -> list[int]:
+    return [slot for first, last in node.slots for slot in range(first, last + 1)]
+
+
+def ranges_of(slots: Iterable[int]) -> list[tuple[int, int]]:
+    """The ranges of sorted slots, each as its first and last slot."""
+    ranges: list[tuple[int, int]] = []
+    for slot in sorted(slots):
+        if ranges and ranges[-1][1] == slot - 1:
+            ranges[-1] = (ranges[-1][0], slot)
+        else:
+            ranges.append((slot, slot))
+    return ranges
+
+
+def ranges_text(slots: Iterable[int]) -> str:
+    """Slots as text: `0-5,7`."""
+    return ",".join(str(a) if a == b else f"{a}-{b}" for a, b in ranges_of(slots))
+
+
+@dataclass
+class Member:
+    """A cluster node that answers, with its connection."""
+
+    address: Address
+    connection: Connection
+    me: Node
+    known: list[Node] = field(default_factory=list)  # all nodes as this one sees them, itself included
+
+    @property
+    def node_id(self) -> str:
+        return self.me.node_id
+
+    @property
+    def is_primary(self) -> bool:
+        return self.me.role == "primary"
+
+    def __str__(self) -> str:
+        return place(self.address)
+
+    def call(self, *words: Word) -> Reply:
+        return self.connection.call(*words)
+
+    def cluster(self, *words: Word) -> Reply:
+        return self.connection.call("CLUSTER", *words)
+
+    def info(self, section: str) -> dict[str, str]:
+        return info_fields(text_of(self.call("INFO", section)))
+
+    def read(self) -> None:
+        """Ask the node again how it sees the cluster, and keep the answer."""
+        self.known = parse_nodes(text_of(self.cluster("NODES")), self.address)
+        self.me = next(node for node in self.known if "myself" in node.flags)
+
+    def slots(self) -> set[int]:
+        return set(slots_of(self.me))
+
+    def bus(self) -> list[Word]:
+        """The arguments with which CLUSTER MEET finds the node."""
+        words: list[Word] = [ip_of(self.address), self.address.port]
+        if self.me.bus_port not in (0, self.address.port + 10000):
+            words.append(self.me.bus_port)
+        return words
+
+    def signature(self) -> tuple[tuple[str, tuple[tuple[int, int], ...]], ...]:
+        """The owner of each slot as this node sees it, in a form that can be compared."""
+        return tuple(sorted((node.node_id, tuple(sorted(node.slots))) for node in self.known if node.slots))
+
+
+def join_member(address: Address, access: Access, connect: Connect) -> Member:
+    """Connect to a node. Raises Unreachable, Refused, and NoCluster."""
+    connection = connect(address, access)
+    try:
+        connection.set_timeout(REPLY_TIMEOUT_S)
+        if info_fields(text_of(connection.call("INFO", "cluster"))).get("cluster_enabled") != "1":
+            raise NoCluster(place(address))
+        member = Member(address, connection, Node(address))
+        member.read()
+    except BaseException:
+        connection.close()
+        raise
+    return member
+
+
+class ClusterView:
+    """The members: first the node that was asked first, the others in its order. `absent`: silent nodes."""
+
+    def __init__(self, members: Sequence[Member], access: Access, connect: Connect) -> None:
+        self.members = list(members)
+        self.access = access
+        self.connect = connect
+        self.absent: list[Node] = []
+        self.problems: list[Unreachable] = []
+
+    def __enter__(self) -> ClusterView:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        for member in self.members:
+            member.connection.close()
+
+    def find_others(self) -> None:
+        """Connect to all nodes that the first member knows. Does not wait for those it sees as failed."""
+        first = self.members[0]
+        for node in first.known:
+            if node.node_id == first.node_id:
+                continue
+            if node.flags & ABSENT_FLAGS or not node.is_connected:
+                self.absent.append(node)
+                continue
+            try:
+                self.members.append(join_member(node.address, self.access, self.connect))
+            except Unreachable as error:
+                self.problems.append(error)
+                self.absent.append(node)
+
+    def reread(self) -> None:
+        for member in self.members:
+            member.read()
+
+    # -- who is who -----------------------------------------------------------------------------------------
+
+    def primaries(self) -> list[Member]:
+        return [member for member in self.members if member.is_primary]
+
+    def replicas_of(self, node_id: str) -> list[Member]:
+        return [member for member in self.members if not member.is_primary and member.me.primary == node_id]
+
+    def find(self, name: str) -> Member | None:
+        """A member by its id, the beginning of its id (if no other begins so), or HOST:PORT."""
+        if not name:
+            return None
+        found = [member for member in self.members if member.node_id == name or str(member) == name]
+        if not found and len(name) >= 4:
+            found = [member for member in self.members if member.node_id.startswith(name.lower())]
+        return found[0] if len(found) == 1 else None
+
+    def owners(self) -> dict[int, list[Member]]:
+        """For each slot that has an owner, all primaries that claim it."""
+        owners: dict[int, list[Member]] = {}
+        for member in self.primaries():
+            for slot in slots_of(member.me):
+                owners.setdefault(slot, []).append(member)
+        return owners
+
+    def uncovered(self) -> list[int]:
+        owners = self.owners()
+        return [slot for slot in range(SLOTS) if slot not in owners]
+
+    def open_slots(self) -> list[int]:
+        return sorted(
+            {slot for member in self.members for slot in [*member.me.migrating, *member.me.importing]}
+        )
+
+    def agrees(self) -> bool:
+        """Whether all members name the same owner for each slot."""
+        return len({member.signature() for member in self.members}) <= 1
+
+    def serves(self) -> bool:
+        """Whether every member serves requests."""
+        return all("cluster_state:ok" in text_of(member.cluster("INFO")) for member in self.members)
+
+    def settled(self) -> bool:
+        """Ask all members again. Returns whether they now agree."""
+        self.reread()
+        return self.agrees()
+
+
+def view_cluster(seeds: Sequence[Address], access: Access, connect: Connect = Connection) -> ClusterView:
+    """The cluster of the first seed that answers. Raises Unreachable, Refused, NoCluster."""
+    problem: Unreachable | None = None
+    for seed in seeds:
+        try:
+            view = ClusterView([join_member(seed, access, connect)], access, connect)
+        except Unreachable as error:
+            problem = error
+            continue
+        try:
+            view.find_others()
+        except BaseException:
+            view.close()
+            raise
+        return view
+    assert problem is not None
+    raise problem
+
+
+def wait_for(condition: Callable[[], bool], timeout_s: float, each: Callable[[], None] | None = None) -> bool:
+    """Wait until the condition holds; returns False after the timeout. Calls `each` about once a second."""
+    begun_s = told_s = time.monotonic()
+    while not condition():
+        now_s = time.monotonic()
+        if now_s - begun_s > timeout_s:
+            return False
+        if each is not None and now_s - told_s >= 1:
+            told_s = now_s
+            each()
+        time.sleep(POLL_S)
+    return True
+
+
+def counts(member: Member, slots: Sequence[int]) -> dict[int, int]:
+    """How many keys a node has in each of the slots, even if it does not own them."""
+    found: dict[int, int] = {}
+    for begin in range(0, len(slots), 1000):
+        part = slots[begin : begin + 1000]
+        replies = member.connection.call_each([["CLUSTER", "COUNTKEYSINSLOT", slot] for slot in part])
+        for slot, reply in zip(part, replies, strict=True):
+            if isinstance(reply, ErrorReply):
+                raise Refused(member.address, reply)
+            if isinstance(reply, int) and reply:
+                found[slot] = reply
+    return found

@@ -1,0 +1,1 @@
+"""What every tool uses: targets, connections, discovery, console output."""

@@ -1,0 +1,294 @@
+"""A small synchronous client: one connection to one server (Redis, Valkey, Gossamer ...).
+
+Owns the socket, TLS and the login. Must not know what is asked, nor other nodes: `discovery.py` finds them.
+
+Invariants: a connection that failed is closed, and stays closed. Every wait has a time limit.
+"""
+
+from __future__ import annotations
+
+import select
+import socket
+from collections.abc import Iterable, Sequence
+from types import TracebackType
+from typing import TYPE_CHECKING, Final
+
+from gossamer.base.errors import ProtocolError
+from gossamer.ops.common.targets import Access, Address
+from gossamer.resp.reply_reader import NOTHING, ErrorReply, PushReply, ReplyReader
+from gossamer.resp.requests import request_bytes
+
+if TYPE_CHECKING:
+    from gossamer.ops.common.tunnel import Tunnel
+
+TIMEOUT_S: Final = 5.0
+TUNNEL_TIMEOUT_S: Final = 20.0  # ssh has to log in first
+READ_BYTES: Final = 1 << 16
+REPLY_LIMIT_BYTES: Final = 1 << 30
+
+Word = bytes | str | int | float
+Reply = object  # bytes, int, float, bool, None, ErrorReply, or a list of them
+
+
+class Unreachable(Exception):
+    """The server cannot be reached, or the connection ended; the text names the server."""
+
+    def __init__(self, address: Address, reason: str) -> None:
+        super().__init__(f"{address}: {reason}")
+        self.address = address
+        self.reason = reason
+
+
+class Refused(Exception):
+    """The server answered with an error instead of a value."""
+
+    def __init__(self, address: Address, error: ErrorReply) -> None:
+        super().__init__(f"{address}: {error.message.decode('utf-8', 'replace')}")
+        self.address = address
+        self.error = error
+
+    def code(self) -> str:
+        """The first word of the error: NOAUTH, LOADING, MOVED."""
+        return self.error.code().decode("latin-1")
+
+
+def encode(words: Iterable[Word]) -> bytes:
+    """A request in the form of the protocol."""
+    return request_bytes(
+        [word if isinstance(word, bytes) else str(word).encode("utf-8", "surrogateescape") for word in words]
+    )
+
+
+class Connection:
+    """One connection. `call` sends a request and returns the reply; an error reply is raised as Refused."""
+
+    def __init__(self, address: Address, access: Access | None = None, timeout_s: float = TIMEOUT_S) -> None:
+        self.address = address
+        self.access = Access() if access is None else access
+        self.reader = ReplyReader(REPLY_LIMIT_BYTES)
+        self.pushes: list[list[object]] = []  # push messages of the server
+        self.tunnel: Tunnel | None = None
+        self.socket = self.connect(timeout_s)
+        try:
+            self.wait_for_tunnel(timeout_s)
+            self.log_in()
+        except BaseException:
+            self.close()
+            raise
+
+    def connect(self, timeout_s: float) -> socket.socket:
+        address = self.address
+        try:
+            if address.path:
+                sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+                sock.settimeout(timeout_s)
+                sock.connect(address.path)
+            elif self.access.via:
+                from gossamer.ops.common.tunnel import Tunnel
+
+                self.tunnel = Tunnel(self.access.via, address)
+                sock = self.tunnel.socket
+                sock.settimeout(max(timeout_s, TUNNEL_TIMEOUT_S))
+            else:
+                sock = socket.create_connection((address.host, address.port), timeout_s)
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if self.access.tls is not None:
+                from gossamer.ops.common.tls import tls_context
+
+                name = self.access.tls.server_name or address.host
+                sock = tls_context(self.access.tls).wrap_socket(sock, server_hostname=name)
+            return sock
+        except (OSError, UnicodeError) as error:
+            raise Unreachable(address, reason_of(error)) from None
+
+    def wait_for_tunnel(self, timeout_s: float) -> None:
+        """Wait for any first answer if there is a tunnel: ssh does not report when it is ready."""
+        if self.tunnel is None:
+            return
+        self.send(["PING"])
+        self.receive()
+        self.socket.settimeout(timeout_s)
+
+    def log_in(self) -> None:
+        access = self.access
+        if access.user:
+            self.call("AUTH", access.user, access.password)
+        elif access.password:
+            self.call("AUTH", access.password)
+
+    # -- asking -------------------------------------------------------------------------------------------
+
+    def call(self, *words: Word) -> Reply:
+        """The reply to one request. Raises Refused and Unreachable."""
+        self.send(words)
+        reply = self.receive()
+        if isinstance(reply, ErrorReply):
+            raise Refused(self.address, reply)
+        return reply
+
+    def call_integer(self, *words: Word) -> int:
+        """The reply to a request whose answer is a number."""
+        reply = self.call(*words)
+        if not isinstance(reply, int):
+            raise self.lost(f"no answer to {words[0]!s}: {str(reply)[:80]}")
+        return reply
+
+    def scan(
+        self, cursor: bytes, *options: Word, command: Sequence[Word] = ("SCAN",)
+    ) -> tuple[bytes, list[bytes]]:
+        """One step of SCAN, or of `command`, such as HSCAN with its key.
+
+        Returns the next cursor (b"0" at the end) and what was found.
+        """
+        reply = self.call(*command, cursor, *options)
+        if isinstance(reply, list) and len(reply) == 2:
+            following, found = reply
+            if isinstance(following, bytes) and isinstance(found, list):
+                return following, [name for name in found if isinstance(name, bytes)]
+        raise self.lost(f"no answer to {command[0]!s}: {str(reply)[:80]}")
+
+    def call_each(self, requests: Sequence[Sequence[Word]]) -> list[Reply]:
+        """Send several requests together. Returns their replies; an error is an ErrorReply in its place."""
+        self.send_bytes(b"".join([encode(words) for words in requests]))
+        return [self.receive() for _ in requests]
+
+    def send(self, words: Sequence[Word]) -> None:
+        self.send_bytes(encode(words))
+
+    def send_bytes(self, data: bytes) -> None:
+        try:
+            self.socket.sendall(data)
+        except OSError as error:
+            raise self.lost(reason_of(error)) from None
+
+    def receive(self) -> Reply:
+        """Wait for the next reply. Push messages are put into `pushes`."""
+        while (reply := self.next_reply()) is NOTHING:
+            self.reader.feed(self.receive_bytes())
+        return reply
+
+    def next_reply(self) -> Reply:
+        """The next reply that has arrived completely, or NOTHING. Push messages are put into `pushes`."""
+        while True:
+            try:
+                reply = self.reader.next()
+            except ProtocolError as error:
+                raise self.lost(f"not a reply: {error.reason.decode('latin-1')}") from None
+            if not isinstance(reply, PushReply):
+                return reply
+            self.pushes.append(reply.items)
+
+    def receive_arrived(self) -> list[Reply]:
+        """The replies that have arrived completely, for callers that wait for many servers at once.
+
+        It does not wait if it is called when the socket is readable.
+        """
+        self.reader.feed(self.receive_bytes())
+        while unread_bytes(self.socket):
+            self.reader.feed(self.receive_bytes())
+        replies = []
+        while (reply := self.next_reply()) is not NOTHING:
+            replies.append(reply)
+        return replies
+
+    def receive_bytes(self, limit: int = READ_BYTES) -> bytes:
+        """The next raw bytes, for data that is no reply (a snapshot, the replication stream)."""
+        try:
+            data = self.socket.recv(limit)
+        except OSError as error:
+            raise self.lost(reason_of(error)) from None
+        if not data:
+            raise self.lost("the connection was closed by the server")
+        return data
+
+    def has_bytes(self, timeout_s: float) -> bool:
+        """Whether data, or the end of the connection, arrived within the time."""
+        sock = self.socket
+        if unread_bytes(sock):
+            return True
+        if sock.fileno() < 0:
+            raise self.lost("the connection is closed")
+        poller = select.poll()  # select() cannot handle descriptors above 1,023
+        poller.register(sock, select.POLLIN)
+        return bool(poller.poll(max(0, int(timeout_s * 1000))))
+
+    def set_timeout(self, timeout_s: float | None) -> None:
+        """Set how long a reply may take from now on; None means for ever."""
+        self.socket.settimeout(timeout_s)
+
+    # -- the end ------------------------------------------------------------------------------------------
+
+    def lost(self, reason: str) -> Unreachable:
+        self.close()
+        if self.tunnel is not None:
+            reason = self.tunnel.complaint() or reason
+        return Unreachable(self.address, reason)
+
+    def close(self) -> None:
+        self.socket.close()
+        if self.tunnel is not None:
+            self.tunnel.close()
+
+    def __enter__(self) -> Connection:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.close()
+
+
+def unread_bytes(sock: socket.socket) -> int:
+    """How many bytes TLS has decrypted that were not read yet. A poll does not report them."""
+    pending = getattr(sock, "pending", None)
+    return 0 if pending is None else int(pending())
+
+
+def reason_of(error: Exception) -> str:
+    """The reason in the words of the operating system."""
+    if isinstance(error, TimeoutError):
+        return "no answer in time"
+    if type(error).__module__ == "ssl":
+        text = (getattr(error, "reason", "") or str(error)).replace("_", " ").lower()
+        detail = getattr(error, "verify_message", "")
+        return f"TLS: {text}{': ' if detail else ''}{detail}"
+    if isinstance(error, OSError) and error.strerror:
+        return f"{error.filename}: {error.strerror}" if error.filename else error.strerror
+    return str(error) or type(error).__name__
+
+
+def text_of(reply: Reply) -> str:
+    """The text of a reply, such as that of INFO."""
+    return reply.decode("utf-8", "surrogateescape") if isinstance(reply, bytes) else str(reply)
+
+
+def pairs(reply: Reply) -> dict[str, Reply]:
+    """A dictionary from a flat list of names and values, or from a map of RESP3."""
+    items = reply if isinstance(reply, list) else []
+    return {text_of(items[i]): items[i + 1] for i in range(0, len(items) - 1, 2)}
+
+
+def key_count(fields: dict[str, str]) -> int:
+    """The number of keys in all databases, from the fields of INFO."""
+    count = 0
+    for name, text in fields.items():
+        keys = text.partition("keys=")[2].partition(",")[0]
+        if (
+            name.startswith("db")
+            and name[2:].isdigit()
+            and keys.isascii()
+            and keys.isdigit()
+            and len(keys) < 20
+        ):
+            count += int(keys)
+    return count
+
+
+def info_fields(text: str) -> dict[str, str]:
+    """The fields in a reply to INFO or CLUSTER INFO."""
+    fields: dict[str, str] = {}
+    for line in text.splitlines():
+        name, colon, value = line.partition(":")
+        if colon and not line.startswith("#"):
+            fields[name] = value
+    return fields

@@ -1,0 +1,309 @@
+"""Finds a whole system from one seed: every node, its role, its shard and its slots.
+
+Owns the parsing of CLUSTER NODES, INFO and SENTINEL replies from all versions of Redis, Valkey and Gossamer.
+Changes nothing. What a node reports about itself counts more than what others report about it.
+
+    single        one server
+    replication   a primary and its replicas, found from any one of them
+    sentinel      the same, as Sentinels know it; the Sentinels themselves are in `sentinels`
+    cluster       one shard for each primary with its replicas, even if the primary has no slots
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Final
+
+from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, pairs, text_of
+from gossamer.ops.common.targets import PORT_MAX, Access, Address, Target
+
+SLOTS: Final = 16384
+CHAIN_MAX: Final = 8  # replicas of replicas: the search goes up at most so many levels
+
+Connect = Callable[[Address, Access], Connection]
+
+
+@dataclass
+class Node:
+    """One server, as described by itself or by others."""
+
+    address: Address
+    role: str = "primary"  # or "replica"
+    node_id: str = ""  # in a cluster
+    primary: str = ""  # its primary: the id in a cluster, else the address
+    slots: list[tuple[int, int]] = field(default_factory=list)  # first and last slot of each range
+    migrating: dict[int, str] = field(default_factory=dict)  # slot -> id of the target node
+    importing: dict[int, str] = field(default_factory=dict)
+    flags: frozenset[str] = frozenset()
+    config_epoch: int = 0
+    is_connected: bool = True  # from the view of the node that was asked
+    hostname: str = ""
+    bus_port: int = 0
+    heard_ms: int = 0  # its last answer to the node that was asked, by the clock of that node; 0: never
+
+    def slot_count(self) -> int:
+        return sum(last - first + 1 for first, last in self.slots)
+
+    def is_failing(self) -> bool:
+        """Whether the cluster sees the node as failed, or suspects it."""
+        return "fail" in self.flags or "fail?" in self.flags
+
+
+@dataclass
+class Shard:
+    """A primary with its replicas."""
+
+    primary: Node
+    replicas: list[Node] = field(default_factory=list)
+
+    def nodes(self) -> list[Node]:
+        return [self.primary, *self.replicas]
+
+
+@dataclass
+class System:
+    """All servers that belong together."""
+
+    kind: str  # "single", "replication", "sentinel" or "cluster"
+    shards: list[Shard]
+    sentinels: list[Address] = field(default_factory=list)
+    sentinel_name: str = ""
+
+    def nodes(self) -> list[Node]:
+        return [node for shard in self.shards for node in shard.nodes()]
+
+    def uncovered_slots(self) -> list[int]:
+        """The slots that no primary serves; none unless the system is a cluster."""
+        if self.kind != "cluster":
+            return []
+        covered = {slot for s in self.shards for a, b in s.primary.slots for slot in range(a, b + 1)}
+        return [slot for slot in range(SLOTS) if slot not in covered]
+
+
+def discover(target: Target, connect: Connect = Connection) -> System:
+    """The system of a target. Raises Unreachable if no seed answers (that of the last seed), and Refused."""
+    problem: Unreachable | None = None
+    for seed in target.seeds:
+        try:
+            with connect(seed, target.access) as connection:
+                return system_behind(connection, target, connect)
+        except Unreachable as error:
+            problem = error
+    assert problem is not None
+    raise problem
+
+
+def system_behind(connection: Connection, target: Target, connect: Connect) -> System:
+    """The system of the server behind an open connection."""
+    server = info_fields(text_of(connection.call("INFO", "server")))
+    mode = server.get("redis_mode") or server.get("server_mode", "standalone")
+    if mode == "cluster":
+        return read_cluster(connection)
+    if mode == "sentinel":
+        return read_sentinel(connection, target.sentinel_name)
+    return read_replication(connection, target.access, connect)
+
+
+# -- a cluster ----------------------------------------------------------------------------------------------
+
+
+def read_cluster(connection: Connection) -> System:
+    """The cluster, as seen by the node behind the connection."""
+    nodes = parse_nodes(text_of(connection.call("CLUSTER", "NODES")), connection.address)
+    return System("cluster", shards_of(nodes))
+
+
+def parse_nodes(text: str, asked: Address) -> list[Node]:
+    """Parse the reply to CLUSTER NODES. `asked` replaces the address of a node that does not know its own.
+
+    Raises Unreachable if the text makes no sense: the server is then no cluster node.
+    """
+    nodes = []
+    for line in text.splitlines():
+        if line.strip():
+            try:
+                nodes.append(parse_node(line, asked))
+            except ValueError:
+                raise Unreachable(asked, f"no line of CLUSTER NODES: {line[:80]}") from None
+    return nodes
+
+
+def parse_node(line: str, asked: Address) -> Node:
+    """Parse one line of CLUSTER NODES. Raises ValueError."""
+    node_id, place, flags, primary, _ping, pong, epoch, link, *slots = line.split(" ")
+    place, _, names = place.partition(",")
+    place, _, bus = place.partition("@")
+    host, _, port = place.rpartition(":")
+    node = Node(
+        Address(host or asked.host, int(port or 0)),
+        "replica" if "slave" in flags.split(",") or "replica" in flags.split(",") else "primary",
+        node_id,
+        "" if primary == "-" else primary,
+        flags=frozenset(flags.split(",")),
+        config_epoch=int(epoch),
+        is_connected=link == "connected",
+        hostname=names.partition(",")[0],
+        bus_port=int(bus or 0),
+        heard_ms=int(pong),
+    )
+    for part in slots:
+        read_slots(node, part)
+    return node
+
+
+def read_slots(node: Node, part: str) -> None:
+    """Parse `5`, `5-9`, `[5->-ID]` (migrating) or `[5-<-ID]` (importing). Raises ValueError."""
+    if not part.startswith("["):
+        first, _, last = part.partition("-")
+        node.slots.append((slot_of(first), slot_of(last or first)))
+        return
+    slot, _, other = part.strip("[]").partition("-")
+    (node.migrating if other.startswith(">") else node.importing)[slot_of(slot)] = other[2:]
+
+
+def slot_of(text: str) -> int:
+    slot = int(text)
+    if not 0 <= slot < SLOTS:
+        raise ValueError(text)
+    return slot
+
+
+def shards_of(nodes: Iterable[Node]) -> list[Shard]:
+    """Primaries with their replicas, by first slot. A replica of an unknown primary gets its own shard."""
+    listed = list(nodes)
+    shards = {node.node_id: Shard(node) for node in listed if node.role == "primary"}
+    for node in listed:
+        if node.role == "replica":
+            shard = shards.get(node.primary)
+            if shard is None:
+                shards[node.node_id] = Shard(node)
+            else:
+                shard.replicas.append(node)
+    for shard in shards.values():
+        shard.replicas.sort(key=lambda node: node.address)
+    return sorted(shards.values(), key=lambda s: (s.primary.slots[:1] or [(SLOTS, 0)], s.primary.address))
+
+
+# -- a primary and its replicas -----------------------------------------------------------------------------
+
+
+def read_replication(connection: Connection, access: Access, connect: Connect) -> System:
+    """The primary at the top of the chain, and all replicas below it."""
+    fields = replication_fields(connection)
+    top = connection
+    opened: list[Connection] = []
+    try:
+        for _ in range(CHAIN_MAX):
+            above = primary_in(fields)
+            if above is None:
+                break
+            try:
+                top = connect(above, access)
+            except Unreachable:
+                break  # the primary is gone, but the remaining servers still belong together
+            opened.append(top)
+            fields = replication_fields(top)
+        root = Node(top.address, "primary" if fields.get("role") == "master" else "replica")
+        shard = Shard(root, list(replicas_below(fields, root.address, access, connect, CHAIN_MAX)))
+        if connection.address not in [node.address for node in shard.nodes()] and connection is not top:
+            shard.replicas.append(Node(connection.address, "replica", primary=str(root.address)))
+        return System("replication" if shard.replicas else "single", [shard])
+    finally:
+        for other in opened:
+            other.close()
+
+
+def replication_fields(connection: Connection) -> dict[str, str]:
+    return info_fields(text_of(connection.call("INFO", "replication")))
+
+
+def address_in(host: object, port: object) -> Address | None:
+    """An address from a server's reply; None if it is not valid."""
+    text = text_of(port)
+    if not host or not (text.isascii() and text.isdigit() and len(text) < 6 and int(text) <= PORT_MAX):
+        return None
+    return Address(text_of(host), int(text))
+
+
+def primary_in(fields: dict[str, str]) -> Address | None:
+    """The primary in the INFO of a replica; None if there is none."""
+    if fields.get("role") != "slave":
+        return None
+    return address_in(fields.get("master_host"), fields.get("master_port"))
+
+
+def replicas_in(fields: dict[str, str]) -> list[tuple[Address, bool]]:
+    """The replicas in the INFO of a server, and whether each is online."""
+    found = []
+    for name, value in fields.items():
+        if name.startswith("slave") and name[5:].isdigit():
+            parts = dict(part.split("=", 1) for part in value.split(",") if "=" in part)
+            address = address_in(parts.get("ip"), parts.get("port"))
+            if address is not None:
+                found.append((address, parts.get("state") == "online"))
+    return found
+
+
+def replicas_below(
+    fields: dict[str, str], above: Address, access: Access, connect: Connect, depth: int
+) -> Iterable[Node]:
+    """The replicas in the INFO of a server, and the replicas of these."""
+    for address, is_online in replicas_in(fields):
+        yield Node(address, "replica", primary=str(above), is_connected=is_online)
+        if depth > 1:
+            try:
+                with connect(address, access) as replica:
+                    below = replication_fields(replica)
+            except (Unreachable, Refused):
+                continue
+            yield from replicas_below(below, address, access, connect, depth - 1)
+
+
+# -- Sentinels ----------------------------------------------------------------------------------------------
+
+
+def read_sentinel(connection: Connection, name: str) -> System:
+    """What one Sentinel knows: the primary of that name, or the only one; its replicas; all Sentinels."""
+    primaries = [pairs(entry) for entry in as_list(connection.call("SENTINEL", "MASTERS"))]
+    names = [text_of(entry.get("name")) for entry in primaries]
+    if not name:
+        if len(names) != 1:
+            raise SeveralPrimaries(connection.address, names)
+        name = names[0]
+    found = [entry for entry in primaries if text_of(entry.get("name")) == name]
+    if not found:
+        raise SeveralPrimaries(connection.address, names, name)
+    primary = sentinel_node(connection, found[0], "primary")
+    replicas = [
+        sentinel_node(connection, pairs(entry), "replica")
+        for entry in as_list(connection.call("SENTINEL", "SLAVES", name))
+    ]
+    for replica in replicas:
+        replica.primary = str(primary.address)
+    others = [
+        sentinel_node(connection, pairs(entry), "primary").address
+        for entry in as_list(connection.call("SENTINEL", "SENTINELS", name))
+    ]
+    return System("sentinel", [Shard(primary, replicas)], [connection.address, *others], name)
+
+
+class SeveralPrimaries(Exception):
+    """The Sentinel watches several primaries, or does not know the name."""
+
+    def __init__(self, address: Address, names: list[str], wanted: str = "") -> None:
+        known = ", ".join(names) or "none"
+        asked = f"no primary {wanted}" if wanted else "name one of its primaries (sentinel://host:port/NAME)"
+        super().__init__(f"{address}: {asked}; it watches {known}")
+
+
+def sentinel_node(connection: Connection, entry: dict[str, object], role: str) -> Node:
+    flags = frozenset(text_of(entry.get("flags", b"")).split(","))
+    address = address_in(entry.get("ip"), entry.get("port"))
+    if address is None:
+        raise Unreachable(connection.address, "this Sentinel names a server without its address")
+    return Node(address, role, flags=flags, is_connected="disconnected" not in flags)
+
+
+def as_list(reply: object) -> list[object]:
+    return reply if isinstance(reply, list) else []

@@ -1,0 +1,73 @@
+"""Connects to a server through another machine: `--via ssh://jump`, with the program ssh.
+
+Owns the process that carries one connection. The user's ssh configuration applies; $GOSSAMER_SSH can name
+another program, or ssh with options.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import shlex
+import socket
+import subprocess
+from typing import Final
+
+from gossamer.ops.common.targets import Address
+
+CONNECT_TIMEOUT_S: Final = 15
+LAST_WORDS_S: Final = 1.0
+PERSIST_S: Final = 10
+DIRECTORY_MAX: Final = 40  # characters: the system limits the path of a socket
+
+
+def options(*given: str) -> list[str]:
+    return [word for option in given for word in ("-o", option)]
+
+
+def sharing() -> list[str]:
+    """The ssh options by which all connections to a machine share one login, if its socket can be stored."""
+    directory = os.environ.get("XDG_RUNTIME_DIR") or os.path.expanduser("~/.ssh")
+    if not os.access(directory, os.W_OK) or len(directory) > DIRECTORY_MAX:
+        return []
+    return ["ControlMaster=auto", f"ControlPath={directory}/gossamer-%C", f"ControlPersist={PERSIST_S}"]
+
+
+class Tunnel:
+    """A connection through ssh. `socket` works like a socket that is connected to the address."""
+
+    def __init__(self, via: str, address: Address) -> None:
+        if via.startswith("-") or ("://" in via and not via.startswith("ssh://")):
+            raise OSError(errno.EINVAL, f"not a way: {via}; write ssh://user@machine")
+        self.words = ""
+        self.socket, theirs = socket.socketpair()
+        command = shlex.split(os.environ.get("GOSSAMER_SSH") or "ssh")
+        command += options(
+            f"ConnectTimeout={CONNECT_TIMEOUT_S}", "BatchMode=yes", "LogLevel=ERROR", *sharing()
+        )
+        command += ["-W", str(address), "--", via]
+        ends = theirs.fileno()
+        try:
+            self.process = subprocess.Popen(command, stdin=ends, stdout=ends, stderr=subprocess.PIPE)
+        except BaseException:
+            self.socket.close()
+            raise
+        finally:
+            theirs.close()
+
+    def complaint(self) -> str:
+        """The last error message of ssh; empty while it works."""
+        return self.words
+
+    def close(self) -> None:
+        """End the ssh process. It ends by itself with the connection, unless other connections share it."""
+        self.socket.close()
+        if self.process.stderr is None or self.process.stderr.closed:
+            return
+        try:
+            _, errors = self.process.communicate(timeout=LAST_WORDS_S)
+        except subprocess.TimeoutExpired:
+            self.process.terminate()
+            _, errors = self.process.communicate()
+        lines = errors.decode("utf-8", "replace").strip().splitlines()
+        self.words = f"by way of ssh: {lines[-1]}" if lines else ""

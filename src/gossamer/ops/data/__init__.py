@@ -1,0 +1,1 @@
+"""The data path that the tools share: reading and writing data sets."""

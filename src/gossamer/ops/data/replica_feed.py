@@ -1,0 +1,206 @@
+"""Receives one shard as a replica does: the snapshot, then every write, over lost connections and failovers.
+
+Owns the position in the stream (replication id and offset), and how the stream is resumed. Must not know how
+the data is used.
+
+    feed = ReplicaFeed(nodes, access)       # `nodes` is called again whenever a connection is lost
+    snapshot = feed.begin()                 # read it to its end
+    feed.read(1.0)                          # bytes of the stream, or none after 1 s; raises Gap
+
+Invariant: the bytes returned by `read` end at `offset`; no byte is returned twice, and none is missing. While
+`is_live()`, they arrive without delay. After a snapshot or a lost connection, they are late until we have
+caught up with the server.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
+from gossamer.ops.common.discovery import Connect, Node
+from gossamer.ops.common.targets import Access
+from gossamer.ops.data.replica_snapshot import KNOWN_VERSION, LINE_MAX_BYTES, ReplicaSnapshot, SnapshotRefused
+
+ACKNOWLEDGE_S: Final = 1.0
+EAGER_S: Final = 0.1  # the server starts the stream only after our acknowledgement of the snapshot
+SILENCE_S: Final = 30.0  # a primary sends something every 10 s by default
+PAUSE_S: Final = 0.5  # between two attempts to connect
+READ_BYTES: Final = 1 << 18
+
+
+class Gap(Exception):
+    """The server no longer has all missed writes: its backlog was too short."""
+
+    def __init__(self, node: str, missed_bytes: int) -> None:
+        enough = f"repl-backlog-size of {missed_bytes} bytes would have been enough"
+        super().__init__(
+            f"{node}: the stream has a gap: "
+            + (enough if missed_bytes > 0 else "another history goes on there")
+        )
+        self.missed_bytes = missed_bytes
+
+
+class ReplicaFeed:
+    """One shard as a replica receives it; see the top of this module."""
+
+    def __init__(
+        self, nodes: Callable[[], Sequence[Node]], access: Access, connect: Connect = Connection
+    ) -> None:
+        self.nodes = nodes
+        self.access = access
+        self.connect = connect
+        self.node: Node | None = None
+        self.connection: Connection | None = None
+        self.replication_id = ""
+        self.offset = 0
+        self.rest = b""
+        self.heard_s = 0.0
+        self.acknowledged_s = 0.0
+        self.snapshot: ReplicaSnapshot | None = None
+        self.is_begun = False  # the server has started the stream
+        self.goal = -1  # the offset at which we have caught up; -1 while unknown
+
+    def begin(self) -> ReplicaSnapshot:
+        """The snapshot from the first node that gives one. If none does, raises the error of the last one."""
+        problem: Exception | None = None
+        for node in self.nodes():
+            try:
+                connection = self.connect(node.address, self.access)
+            except (Unreachable, Refused) as error:
+                problem = error
+                continue
+            try:
+                snapshot = ReplicaSnapshot(connection, True)
+            except (Unreachable, Refused, SnapshotRefused) as error:
+                connection.close()
+                problem = error
+                continue
+            self.node, self.connection, self.snapshot = node, connection, snapshot
+            self.replication_id, self.offset = snapshot.replication_id, snapshot.offset
+            return snapshot
+        raise problem or SnapshotRefused("no node is left that could give a snapshot")
+
+    def read(self, timeout_s: float) -> bytes:
+        """The next bytes of the stream; none after the timeout, or while the connection is lost."""
+        if self.snapshot is not None:
+            assert self.snapshot.is_complete
+            self.rest, self.snapshot = self.snapshot.rest, None
+            self.heard_s = time.monotonic()
+            self.is_begun = False
+            self.goal = -1
+        data, self.rest = self.rest, b""
+        try:
+            if self.connection is None:
+                self.resume()
+                data, self.rest = self.rest, b""
+            assert self.connection is not None
+            self.acknowledge()
+            if self.goal < 0:
+                self.find_goal()
+            if not data and self.connection.has_bytes(timeout_s):
+                data = self.connection.receive_bytes(READ_BYTES)
+        except Unreachable:
+            self.drop()
+        if data:
+            self.offset += len(data)
+            self.heard_s = time.monotonic()
+        elif time.monotonic() - self.heard_s > SILENCE_S:
+            self.drop()
+        if self.connection is None and not data:
+            time.sleep(min(timeout_s, PAUSE_S))
+        return data
+
+    def is_live(self) -> bool:
+        """Whether we have caught up with what the server had when we connected."""
+        return self.connection is not None and 0 <= self.goal <= self.offset
+
+    def find_goal(self) -> None:
+        """Ask the node for its current offset, once it sends us the stream.
+
+        The stream starts with our first acknowledgement after the node has noticed that the snapshot is
+        complete.
+        """
+        assert self.node is not None
+        try:
+            with self.connect(self.node.address, self.access) as connection:
+                fields = info_fields(text_of(connection.call("INFO", "replication")))
+                if not self.is_begun and is_online(fields, self.offset):
+                    self.is_begun = True
+                    self.acknowledge(True)
+                    fields = info_fields(text_of(connection.call("INFO", "replication")))
+        except Refused as error:
+            raise Unreachable(self.node.address, str(error)) from None
+        if self.is_begun:
+            self.goal = int(fields["master_repl_offset"])
+
+    def acknowledge(self, at_once: bool = False) -> None:
+        """Send our offset, as replicas do each second: a server disconnects a silent replica."""
+        now_s = time.monotonic()
+        pause_s = 0.0 if at_once else ACKNOWLEDGE_S if self.is_live() else EAGER_S
+        if self.connection is not None and now_s - self.acknowledged_s >= pause_s:
+            self.connection.send(["REPLCONF", "ACK", self.offset])
+            self.acknowledged_s = now_s
+
+    def resume(self) -> None:
+        """Continue the stream from any node that can. Raises Gap if a node has another history."""
+        gap: Gap | None = None
+        for node in self.nodes():
+            try:
+                connection = self.connect(node.address, self.access)
+            except (Unreachable, Refused):
+                continue
+            try:
+                words, rest = ask_to_continue(connection, self.replication_id, self.offset + 1)
+            except Unreachable:
+                continue
+            if words[:1] == ["+CONTINUE"]:
+                self.node, self.connection, self.rest = node, connection, rest
+                self.replication_id = words[1] if len(words) > 1 else self.replication_id
+                self.heard_s = time.monotonic()
+                self.acknowledged_s = 0.0
+                self.is_begun = True
+                return
+            connection.close()
+            if words[:1] == ["+FULLRESYNC"]:
+                gap = Gap(str(node.address), int(words[2]) - self.offset)
+        if gap is not None:
+            raise gap
+        raise Unreachable(self.node.address, "no node goes on") if self.node else SnapshotRefused("no node")
+
+    def drop(self) -> None:
+        if self.connection is not None:
+            self.connection.close()
+        self.connection = None
+        self.goal = -1
+
+    def close(self) -> None:
+        self.drop()
+
+
+def is_online(fields: dict[str, str], offset: int) -> bool:
+    """Whether the server lists us as an online replica in INFO.
+
+    A tool has no port, so we recognise ourselves by the offset that we have acknowledged."""
+    lines = (value.split(",") for name, value in fields.items() if name.startswith("slave"))
+    return any({"port=0", "state=online", f"offset={offset}"} <= set(line) for line in lines)
+
+
+def ask_to_continue(connection: Connection, replication_id: str, offset: int) -> tuple[list[str], bytes]:
+    """Send PSYNC. Returns the words of the answer, and the bytes that came after it."""
+    connection.call_each(
+        [["REPLCONF", "capa", "eof", "capa", "psync2"], ["REPLCONF", "version", KNOWN_VERSION]]
+    )
+    connection.send(["PSYNC", replication_id, offset])
+    data = b""
+    while True:
+        line, end, rest = data.partition(b"\n")
+        if end and line.strip():
+            return line.decode("latin-1").split(), rest
+        if end:
+            data = rest
+        elif len(data) > LINE_MAX_BYTES:
+            raise connection.lost("the answer to PSYNC is no line")
+        else:
+            data += connection.receive_bytes()

@@ -1,0 +1,120 @@
+"""Gets a snapshot from a live server as a replica does: nothing is written to the disk of either side.
+
+Owns the handshake, and the framing of the snapshot. Must not know what the snapshot holds, nor why this node
+was chosen.
+
+    we:      REPLCONF capa eof ... | REPLCONF rdb-only 1 | PSYNC ? -1
+    server:  +FULLRESYNC <replication id> <offset>, "\\n" while it prepares, then one of
+             $<size>            followed by that many bytes
+             $EOF:<40 bytes>    followed by the data, up to the same 40 bytes again: the size was unknown
+
+With `continues`, the connection stays open after the snapshot, and delivers the replication stream from
+`offset` on. `rest` holds the part of the stream that was already read.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gossamer.ops.common.client import Connection
+
+MARK_BYTES: Final = 40
+LINE_MAX_BYTES: Final = 1024
+PREPARING_TIMEOUT_S: Final = 120.0  # a server sends an empty line each second while it prepares
+READ_BYTES: Final = 1 << 18
+KNOWN_VERSION: Final = "9.1.0"  # Valkey sends no features that are newer than this version
+
+
+class SnapshotRefused(Exception):
+    """The server refuses to give a snapshot; the text contains its reason."""
+
+
+class ReplicaSnapshot:
+    """A snapshot that is being received. `read(size)` returns up to `size` bytes, none at the end."""
+
+    def __init__(self, connection: Connection, continues: bool = False) -> None:
+        self.connection = connection
+        self.continues = continues
+        self.buffer = b""
+        self.remaining = -1  # bytes still to come; -1 if a mark ends the data
+        self.mark = b""
+        self.is_complete = False
+        self.rest = b""
+        connection.set_timeout(PREPARING_TIMEOUT_S)
+        requests = [["REPLCONF", "capa", "eof", "capa", "psync2"], ["REPLCONF", "version", KNOWN_VERSION]]
+        if not continues:
+            requests.append(["REPLCONF", "rdb-only", "1"])
+        connection.call_each(requests)  # a server may refuse options that it does not know; this does no harm
+        connection.send(["PSYNC", "?", "-1"])
+        self.replication_id, self.offset = self.read_answer()
+        self.size_bytes = self.read_size()
+
+    def read_line(self) -> bytes:
+        """Read the next line that is not empty."""
+        while True:
+            line, end, rest = self.buffer.partition(b"\n")
+            if end:
+                self.buffer = rest
+                if line.strip():
+                    return line.strip()
+            elif len(self.buffer) > LINE_MAX_BYTES:
+                raise self.connection.lost("the answer to PSYNC is no line")
+            else:
+                self.buffer += self.connection.receive_bytes()
+
+    def read_answer(self) -> tuple[str, int]:
+        words = self.read_line().decode("latin-1").split()
+        if len(words) == 3 and words[0] == "+FULLRESYNC" and words[2].isdigit():
+            return words[1], int(words[2])
+        self.connection.close()
+        raise SnapshotRefused(f"{self.connection.address}: no snapshot: {' '.join(words).lstrip('-')}")
+
+    def read_size(self) -> int:
+        """Read the size of the snapshot; -1 if the server does not know it yet."""
+        line = self.read_line()
+        if line.startswith(b"$EOF:") and len(line) == 5 + MARK_BYTES:
+            self.mark = line[5:]
+            return -1
+        if not line.startswith(b"$") or not line[1:].isdigit():
+            raise self.connection.lost(f"no snapshot follows: {line.decode('latin-1')}")
+        self.remaining = int(line[1:])
+        return self.remaining
+
+    def read(self, size: int) -> bytes:
+        if self.is_complete or size <= 0:
+            return b""
+        return self.read_marked(size) if self.mark else self.read_counted(size)
+
+    def read_counted(self, size: int) -> bytes:
+        if not self.buffer and self.remaining > 0:
+            self.buffer = self.connection.receive_bytes(READ_BYTES)
+        data = self.buffer[: min(size, self.remaining)]
+        self.buffer = self.buffer[len(data) :]
+        self.remaining -= len(data)
+        if self.remaining == 0:
+            self.finish(self.buffer)
+        return data
+
+    def read_marked(self, size: int) -> bytes:
+        """Read data that ends with a mark. The last 40 bytes are held back: they may be part of the mark."""
+        while True:
+            place = self.buffer.find(self.mark)
+            ready = place if place >= 0 else len(self.buffer) - MARK_BYTES + 1
+            if ready > 0:
+                data = self.buffer[: min(size, ready)]
+                self.buffer = self.buffer[len(data) :]
+                return data
+            if place == 0:
+                self.finish(self.buffer[MARK_BYTES:])
+                return b""
+            self.buffer += self.connection.receive_bytes(READ_BYTES)
+
+    def finish(self, rest: bytes) -> None:
+        self.is_complete = True
+        self.rest = rest
+        self.buffer = b""
+        if not self.continues:
+            self.connection.close()
+
+    def close(self) -> None:
+        self.connection.close()

@@ -1,0 +1,320 @@
+"""Finds and reads snapshots: one syntax for their places, and one way to read them, for all tools.
+
+Owns the syntax, the decompression, and which node of a live system is asked. Must not know what a snapshot
+holds.
+
+    dump.rdb  dump.rdb.gz  dump.rdb.zst      a file; its first bytes show how it is compressed
+    'backups/*.rdb'  backups/                all matching files; all .rdb files of a folder, also compressed
+    -                                        standard input
+    s3://bucket/dump.rdb  gs://...           an object (ops/stores/object_store.py); its last part may contain a *
+    10.0.0.1:6379  redis://...  @orders      a live server, group or cluster (ops/common/targets.py): one snapshot
+                                             for each shard, over replication, from a replica where there is one
+
+If a file has the same name as an address, the file is read. `sources_of` finds the snapshots, and
+`Source.open` begins to read one.
+"""
+
+from __future__ import annotations
+
+import fnmatch
+import glob
+import io
+import os
+import re
+import stat
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final, Protocol
+
+from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.discovery import Connect, Node, Shard, discover
+from gossamer.ops.common.targets import Access, PlaceError, Target, TargetError, parse_target
+from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
+from gossamer.ops.stores.object_store import ExtraMissing, is_object_url, open_store
+
+ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[\w.-]*):\d{1,5}")
+FOLDER_PATTERNS: Final = ("*.rdb", "*.rdb.gz", "*.rdb.zst")
+MAGIC_GZIP: Final = b"\x1f\x8b"
+MAGIC_ZSTD: Final = b"\x28\xb5\x2f\xfd"
+CHUNK_BYTES: Final = 1 << 18
+OBJECT_CHUNK_BYTES: Final = 1 << 22
+
+
+class SourceError(PlaceError):
+    """A source cannot be found or read; the text names it and says why."""
+
+
+class Readable(Protocol):
+    """Anything that bytes can be read from: up to `size` of them, none at the end."""
+
+    def read(self, size: int, /) -> bytes: ...
+
+    def close(self) -> None: ...
+
+
+class Stream:
+    """A snapshot that is being read. It is decompressed, and every failure is a SourceError.
+
+    `taken_bytes` counts the stored (compressed) bytes that were read, out of `Source.size_bytes`.
+    """
+
+    def __init__(self, name: str, raw: Readable) -> None:
+        self.name = name
+        self.raw = raw
+        self.taken_bytes = 0
+        self.head = b""
+        with self.failures():
+            while len(self.head) < len(MAGIC_ZSTD):
+                data = self.take_raw(CHUNK_BYTES)
+                if not data:
+                    break
+                self.head += data
+        self.unpacked: Readable | None = None
+        if self.head.startswith(MAGIC_GZIP):
+            self.unpacked = unpack_gzip(RawFile(self))
+        elif self.head.startswith(MAGIC_ZSTD):
+            self.unpacked = unpack_zstd(RawFile(self))
+
+    def failures(self) -> Failures:
+        return Failures(self.name)
+
+    def take_raw(self, size: int) -> bytes:
+        data = self.raw.read(size)
+        self.taken_bytes += len(data)
+        return data
+
+    def read_packed(self, size: int) -> bytes:
+        """Up to `size` stored bytes, without decompression."""
+        if self.head:
+            data = self.head[:size]
+            self.head = self.head[size:]
+            return data
+        return self.take_raw(size)
+
+    def read(self, size: int) -> bytes:
+        """Up to `size` bytes of the snapshot, none at its end."""
+        with self.failures():
+            return self.read_packed(size) if self.unpacked is None else self.unpacked.read(size)
+
+    def close(self) -> None:
+        self.raw.close()
+
+    def __enter__(self) -> Stream:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class Failures:
+    """Turns every failure while reading into a SourceError."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: object) -> None:
+        if error is None or isinstance(error, SourceError | KeyboardInterrupt | AssertionError | MemoryError):
+            return
+        if isinstance(error, Unreachable | Refused | SnapshotRefused | ExtraMissing):
+            raise SourceError(str(error)) from None
+        if isinstance(error, Exception):
+            reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
+            raise SourceError(
+                f"{self.name}: {reason.splitlines()[0] if reason else type(error).__name__}"
+            ) from None
+
+
+class RawFile(io.RawIOBase):
+    """The stored bytes as a file object, for the libraries that decompress them."""
+
+    def __init__(self, stream: Stream) -> None:
+        self.stream = stream
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]
+        data = self.stream.read_packed(len(buffer))
+        buffer[: len(data)] = data
+        return len(data)
+
+
+def unpack_gzip(file: RawFile) -> Readable:
+    import gzip
+
+    return gzip.GzipFile(fileobj=io.BufferedReader(file, CHUNK_BYTES))
+
+
+def unpack_zstd(file: RawFile) -> Readable:
+    try:
+        import zstandard
+    except ImportError:
+        raise SourceError(str(ExtraMissing("a file packed by zstd"))) from None
+    reader: Readable = zstandard.ZstdDecompressor().stream_reader(file, read_across_frames=True)
+    return reader
+
+
+class Source:
+    """One snapshot that can be read. `size_bytes` is its stored size, -1 if unknown."""
+
+    def __init__(
+        self, name: str, size_bytes: int, opener: Callable[[], Readable], is_live: bool = False
+    ) -> None:
+        self.name = name
+        self.size_bytes = size_bytes
+        self.opener = opener
+        self.is_live = is_live  # each reading gives a new snapshot
+        self.path = ""  # only for a local file, which other processes can read too
+
+    def open(self) -> Stream:
+        """Begin to read the snapshot. Raises SourceError."""
+        with Failures(self.name):
+            raw = self.opener()
+        try:
+            return Stream(self.name, raw)
+        except BaseException:
+            raw.close()
+            raise
+
+
+def sources_of(
+    words: Sequence[str], access: Access | None = None, connect: Connect = Connection
+) -> list[Source]:
+    """The snapshots that the words name, in the same order. Raises SourceError."""
+    return [source for word in words for source in sources_of_word(word, access, connect)]
+
+
+def sources_of_word(word: str, access: Access | None, connect: Connect) -> Iterator[Source]:
+    if word == "-":
+        yield Source("standard input", -1, lambda: sys.stdin.buffer)
+    elif is_object_url(word):
+        with Failures(word):
+            yield from objects(word)
+    elif "://" in word or word.startswith("@"):
+        yield from servers(word, access, connect)
+    elif os.path.isdir(word):
+        found = sorted(
+            path for p in FOLDER_PATTERNS for path in glob.glob(os.path.join(glob.escape(word), p))
+        )
+        if not found:
+            raise SourceError(f"{word}: no .rdb file in this folder")
+        yield from map(file_source, found)
+    elif os.path.lexists(word):
+        yield file_source(word)
+    elif glob.has_magic(word):
+        found = sorted(glob.glob(word, recursive=True))
+        if not found:
+            raise SourceError(f"{word}: nothing matches")
+        yield from map(file_source, found)
+    elif ADDRESS.fullmatch(word):
+        yield from servers(word, access, connect)
+    else:
+        raise SourceError(f"{word}: no such file (a server is HOST:PORT or redis://HOST)")
+
+
+def file_source(path: str) -> Source:
+    with Failures(path):
+        status = os.stat(path)
+    if stat.S_ISDIR(status.st_mode):
+        raise SourceError(f"{path}: a folder")
+    size_bytes = status.st_size if stat.S_ISREG(status.st_mode) else -1
+    source = Source(path, size_bytes, lambda: open(path, "rb", buffering=0))
+    source.path = path if size_bytes >= 0 else ""
+    return source
+
+
+# -- object stores ------------------------------------------------------------------------------------------
+
+
+class ObjectReader:
+    """Reads an object from its chunks as they arrive."""
+
+    def __init__(self, chunks: Iterator[Any]) -> None:
+        self.chunks = chunks
+        self.buffer = memoryview(b"")
+
+    def read(self, size: int, /) -> bytes:
+        while not self.buffer:
+            chunk = next(self.chunks, None)
+            if chunk is None:
+                return b""
+            self.buffer = memoryview(chunk)
+        data = bytes(self.buffer[:size])
+        self.buffer = self.buffer[size:]
+        return data
+
+    def close(self) -> None:
+        self.buffer = memoryview(b"")
+
+
+def objects(url: str) -> Iterator[Source]:
+    """The object at an address, or all objects that match its last part."""
+    store, path = open_store(url)
+    root = url[: len(url) - len(path)] if path else url.rstrip("/") + "/"
+    folder, _, pattern = path.rpartition("/")
+    paths = {path: -1}
+    if glob.has_magic(pattern) or not pattern:
+        wanted = [pattern] if pattern else list(FOLDER_PATTERNS)
+        listed = [entry for batch in store.list(folder or None) for entry in batch]
+        paths = {
+            entry["path"]: entry["size"]
+            for entry in sorted(listed, key=lambda entry: entry["path"])
+            if any(fnmatch.fnmatchcase(entry["path"].rpartition("/")[2], each) for each in wanted)
+        }
+        if not paths:
+            raise SourceError(f"{url}: nothing matches")
+    for each, size in paths.items():
+        if size < 0:
+            size = store.head(each)["size"]
+
+        def opener(path: str = each) -> Readable:
+            return ObjectReader(iter(store.get(path).stream(min_chunk_size=OBJECT_CHUNK_BYTES)))
+
+        yield Source(root + each, size, opener)
+
+
+# -- live servers -------------------------------------------------------------------------------------------
+
+
+def servers(word: str, access: Access | None, connect: Connect) -> Iterator[Source]:
+    """One snapshot for each shard of the system behind a target."""
+    try:
+        target = parse_target(word, access)
+    except TargetError as error:
+        raise SourceError(str(error)) from None
+    with Failures(word):
+        system = discover(target, connect)
+    for shard in system.shards:
+        if system.kind != "cluster" or shard.primary.slots:
+            yield shard_source(shard, target, connect)
+
+
+def shard_source(shard: Shard, target: Target, connect: Connect) -> Source:
+    """The snapshot of one shard: from a connected replica, else from the primary."""
+    nodes = [node for node in shard.replicas if node.is_connected and not node.is_failing()]
+    nodes.append(shard.primary)
+
+    def opener() -> Readable:
+        problem: Exception | None = None
+        for node in nodes:
+            try:
+                return snapshot_of(node, target.access, connect)
+            except (Unreachable, Refused, SnapshotRefused) as error:
+                problem = error
+        assert problem is not None
+        raise problem
+
+    return Source(str(nodes[0].address), -1, opener, True)
+
+
+def snapshot_of(node: Node, access: Access, connect: Connect = Connection) -> ReplicaSnapshot:
+    """Get the snapshot of one node."""
+    connection = connect(node.address, access)
+    try:
+        return ReplicaSnapshot(connection)
+    except BaseException:
+        connection.close()
+        raise

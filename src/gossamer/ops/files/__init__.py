@@ -1,0 +1,1 @@
+"""`gossamer rdb`, `check-rdb` and `check-aof`: analysis, conversion and repair of files."""

@@ -1,0 +1,205 @@
+"""Finds what an RDB file holds, and where it is damaged: in one pass, with one key in memory at a time.
+
+Owns the counts, and the description of the damage. Must not know how the file was opened, nor how the
+findings are shown. `rdb/reader.py` reads the file, so a file is sound here exactly if a server loads it. One
+exception: keys that occur twice in a database are not found, since that would need memory for each key.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import BinaryIO, Final
+
+from gossamer.base.errors import CorruptError
+from gossamer.base.limits import Limits
+from gossamer.base.quoting import quote
+from gossamer.ops.common.progress import Progress
+from gossamer.rdb.format import HEADER_BYTES, VERSION_WITH_CHECKSUM
+from gossamer.rdb.input import Input
+from gossamer.rdb.key_counts import DatabaseCount, KeyCounts
+from gossamer.rdb.reader import Reader, Visitor
+
+CHECKSUM_BYTES: Final = 8
+SHOWN_BYTES: Final = 100
+ENDS_EARLY: Final = "Input ends inside a value"  # the error text of rdb/input.py
+
+# Type byte -> the type as in the reply to TYPE, and the encoding in the file.
+FORMS: Final[dict[int, tuple[str, str]]] = {
+    0: ("string", "string"),
+    1: ("list", "linked"),
+    2: ("set", "hashtable"),
+    3: ("zset", "skiplist of version 1"),
+    4: ("hash", "hashtable"),
+    5: ("zset", "skiplist"),
+    6: ("module", "pre-release"),
+    7: ("module", "module"),
+    9: ("hash", "zipmap"),
+    10: ("list", "ziplist"),
+    11: ("set", "intset"),
+    12: ("zset", "ziplist"),
+    13: ("hash", "ziplist"),
+    14: ("list", "quicklist of ziplists"),
+    15: ("stream", "listpacks"),
+    16: ("hash", "listpack"),
+    17: ("zset", "listpack"),
+    18: ("list", "quicklist"),
+    19: ("stream", "listpacks of version 2"),
+    20: ("set", "listpack"),
+    21: ("stream", "listpacks of version 3"),
+    22: ("hash", "hashtable with expiring fields"),
+    23: ("hash", "listpack with expiring fields, pre-release"),
+    24: ("hash", "hashtable with expiring fields"),
+    25: ("hash", "listpack with expiring fields"),
+}
+
+
+def form_text(value_type: int) -> str:
+    """A type byte as text, such as `zset of listpack encoding`."""
+    if value_type == 0:
+        return "string"
+    if value_type not in FORMS:
+        return "value of a type that is not known"
+    kind, encoding = FORMS[value_type]
+    return f"{kind} of {encoding} encoding"
+
+
+def shown(data: bytes) -> str:
+    """Bytes in quotes, printable and shortened."""
+    text = quote(data[:SHOWN_BYTES]).decode("ascii")
+    return text if len(data) <= SHOWN_BYTES else f"{text}... ({len(data)} bytes)"
+
+
+@dataclass
+class RdbDamage:
+    """Why and where a file is damaged. `doing` says what was being read there, with the key if possible."""
+
+    reason: str
+    offset: int
+    doing: str
+    at_checksum: bool  # only the check sum at the end is wrong
+    ends_early: bool  # the file is shorter than its content says
+
+
+@dataclass
+class RdbFindings(Visitor):
+    """What a file holds, or what it holds before the damage."""
+
+    name: str
+    size_bytes: int
+    now_ms: int
+    version: int = 0
+    is_valkey: bool = False
+    aux: list[tuple[bytes, bytes]] = field(default_factory=list)
+    functions: list[bytes] = field(default_factory=list)
+    module_types: list[bytes] = field(default_factory=list)
+    databases: dict[int, DatabaseCount] = field(default_factory=dict)
+    forms: dict[int, int] = field(default_factory=dict)  # number of keys by type byte
+    keys: int = 0
+    expires: int = 0
+    expired: int = 0
+    hashes_with_expiring_fields: int = 0
+    last_key: bytes = b""
+    last_offset: int = -1  # offset of the type byte of the last complete key
+    end_offset: int = HEADER_BYTES  # end of the last complete key, or of the header
+    complete: bool = False  # everything is there, with end mark and check sum
+    checksum: int = 0  # as stored in the file; 0: none
+    damage: RdbDamage | None = None
+
+    def on_header(self, version: int, is_valkey: bool) -> None:
+        self.version = version
+        self.is_valkey = is_valkey
+
+    def on_aux(self, name: bytes, value: bytes) -> None:
+        self.aux.append((name, value))
+
+    def on_function(self, code: bytes) -> None:
+        self.functions.append(code)
+
+    def on_module_aux(self, module_type: bytes) -> None:
+        self.module_types.append(module_type)
+
+    def on_end(self) -> None:
+        self.complete = True
+
+    def take(self, counts: KeyCounts) -> None:
+        """Add the counts of the keys."""
+        self.databases = counts.databases
+        self.forms = {value_type: keys for value_type, keys in enumerate(counts.forms) if keys}
+        self.keys = int(counts.keys)
+        self.expires = int(counts.expires)
+        self.expired = int(counts.expired)
+        self.hashes_with_expiring_fields = int(counts.hashes_with_expiring_fields)
+        self.last_key = counts.last_key
+        self.last_offset = int(counts.last_offset)
+        self.end_offset = int(counts.end_offset)
+
+
+@dataclass
+class RdbScan:
+    """The findings, and the bytes that were already read after the end of the snapshot."""
+
+    findings: RdbFindings
+    end_offset: int
+    rest: bytes
+
+
+def counted(file: BinaryIO, progress: Progress) -> Callable[[int], bytes]:
+    """The file's `read` function, extended to report the progress."""
+
+    def read(size: int) -> bytes:
+        data = file.read(size)
+        progress.advance(len(data))
+        return data
+
+    return read
+
+
+def scan_rdb(file: BinaryIO, name: str, size_bytes: int, now_ms: int, progress: Progress) -> RdbScan:
+    """Read an unbuffered file from the beginning to the end of the snapshot or the damage. Raises OSError."""
+    findings = RdbFindings(name, size_bytes, now_ms)
+    source = Input(b"", counted(file, progress), size_bytes)
+    counts = KeyCounts(findings, now_ms, HEADER_BYTES)
+    reader = Reader(source, counts, Limits())
+    try:
+        reader.read_all()
+        findings.take(counts)
+    except CorruptError as error:
+        findings.take(counts)
+        findings.damage = damage_of(file, findings, reader, error)
+    end_offset = int(source.offset())
+    rest = source.data[source.position : source.end]
+    if findings.complete and findings.version >= VERSION_WITH_CHECKSUM:
+        place = file.tell()
+        file.seek(end_offset - CHECKSUM_BYTES)
+        findings.checksum = int.from_bytes(file.read(CHECKSUM_BYTES), "little")
+        file.seek(place)
+    return RdbScan(findings, end_offset, rest)
+
+
+def damage_of(file: BinaryIO, findings: RdbFindings, reader: Reader, error: CorruptError) -> RdbDamage:
+    """Describe the damage, and what was being read when it was found."""
+    attributes = reader.attributes
+    begun = int(attributes.offset)
+    at_checksum = False
+    if findings.version == 0:
+        doing = "while reading the header"
+    elif begun > findings.last_offset and begun > 0:
+        doing = key_under_way(file, findings.size_bytes, begun, int(attributes.value_type))
+        doing += f", which begins at offset {begun:,}, in database {attributes.db_index}"
+    elif reader.source.offset() - error.offset == CHECKSUM_BYTES:
+        doing = "while comparing the check sum at the end"
+        at_checksum = True
+    elif findings.keys == 0:
+        doing = "while reading what stands before the first key"
+    else:
+        doing = f"behind key {shown(findings.last_key)}, while reading what comes next"
+    return RdbDamage(error.reason, error.offset, doing, at_checksum, error.reason == ENDS_EARLY)
+
+
+def key_under_way(file: BinaryIO, size_bytes: int, offset: int, value_type: int) -> str:
+    """The readable part of the damaged key whose type byte is at `offset`."""
+    file.seek(offset + 1)
+    try:
+        key = Input(b"", file.read, size_bytes - offset - 1).string()
+    except CorruptError:
+        return f"while reading the name of a key (type {value_type}, a {form_text(value_type)})"
+    return f"while reading the value of key {shown(key)} (type {value_type}, a {form_text(value_type)})"

@@ -1,0 +1,72 @@
+"""Writes the report as a single HTML file, which loads nothing from outside and sends nothing.
+
+Owns which parts of the report the page gets. The template is `rdb_page.html`. Names of keys are embedded as
+data that cannot break out of its element, and are shown only as text. The page allows no script except its
+own.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+from importlib.resources import files
+from typing import Any, Final
+
+from gossamer.ops.files.rdb_report import MEMORY, Node, Report, report_object, row_object, time_text
+
+NODES_BELOW_MAX: Final = 300
+DEEPEST: Final = 12
+SLOT_BARS: Final = 128
+SLOTS_A_BAR: Final = 16384 // SLOT_BARS
+SCRIPT_BEGIN: Final = "<script>"
+SCRIPT_END: Final = "</script>"
+
+
+def node_object(node: Node, depth: int = 0) -> dict[str, Any]:
+    """A prefix and the prefixes below it; if there are very many, only the largest."""
+    below = node.sorted()[:NODES_BELOW_MAX] if depth < DEEPEST else []
+    return {
+        "name": node.name,
+        **row_object(node.row),
+        "below": [node_object(each, depth + 1) for each in below],
+    }
+
+
+def slot_objects(report: Report) -> list[dict[str, int]]:
+    bars = [[0, 0] for _ in range(SLOT_BARS)]
+    for slot, row in report.rows["slots"].items():
+        bars[slot // SLOTS_A_BAR][0] += row[0]
+        bars[slot // SLOTS_A_BAR][1] += row[MEMORY]
+    return [
+        {
+            "first": index * SLOTS_A_BAR,
+            "last": (index + 1) * SLOTS_A_BAR - 1,
+            "keys": keys,
+            "memory_bytes": size,
+        }
+        for index, (keys, size) in enumerate(bars)
+    ]
+
+
+def embedded(value: object) -> str:
+    """JSON for embedding in HTML: no character of it can begin or end an element."""
+    text = json.dumps(value, separators=(",", ":"))
+    return text.replace("&", "\\u0026").replace("<", "\\u003c").replace(">", "\\u003e")
+
+
+def page_of(report: Report) -> str:
+    """The complete HTML page."""
+    data = report_object(report)
+    del data["prefixes"]
+    data["tree"] = node_object(report.tree())
+    data["slots"] = slot_objects(report)
+    data["largest"] = [
+        {**row, "expires": time_text(-1 if row["expire_at_ms"] is None else row["expire_at_ms"])}
+        for row in data["largest"]  # type: ignore[attr-defined]
+    ]
+    page = files("gossamer.ops.files").joinpath("rdb_page.html").read_text(encoding="utf-8")
+    script = page.rpartition(SCRIPT_BEGIN)[2].partition(SCRIPT_END)[0]
+    digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
+    head, _, rest = page.partition(">DATA<")
+    return f"{head.replace('SCRIPT-HASH', 'sha256-' + digest)}>{embedded(data)}<{rest}"

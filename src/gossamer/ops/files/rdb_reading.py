@@ -1,0 +1,130 @@
+"""Reads a snapshot from any source in one pass, for all tools that examine keys.
+
+Owns the head of the file, the progress, and the error text for damage. Must not know what is done with the
+keys.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final, Protocol
+
+from gossamer.base.errors import CorruptError
+from gossamer.base.limits import Limits
+from gossamer.ops.common.progress import Progress
+from gossamer.ops.data.sources import Source
+from gossamer.rdb.input import Input
+from gossamer.rdb.measure import FactsVisitor, KeyFilter, Measurer
+from gossamer.rdb.reader import Passer, Reader, Visitor
+
+SERVERS: Final = ("auto", "redis", "valkey")  # whose memory sizes to report; auto: the writer's
+
+
+class ToolError(Exception):
+    """The request cannot be done; the text says why."""
+
+
+@dataclass(frozen=True)
+class Selection:
+    """Which keys the user selected; by default, all. Patterns match from the beginning of a key."""
+
+    databases: tuple[int, ...] = ()
+    kinds: tuple[int, ...] = ()  # the KIND_ constants of measure.py
+    pattern: bytes = b""
+    not_pattern: bytes = b""
+
+    def key_filter(self, share: int = 0, shares: int = 1) -> KeyFilter | None:
+        if self == Selection() and shares == 1:
+            return None
+        return KeyFilter(
+            list(self.databases),
+            list(self.kinds),
+            re.compile(self.pattern, re.DOTALL).match if self.pattern else None,
+            re.compile(self.not_pattern, re.DOTALL).match if self.not_pattern else None,
+            share,
+            shares,
+        )
+
+
+class FormPasser(Protocol):
+    """A passer that must know whether Valkey wrote the file."""
+
+    is_valkey_file: bool
+
+
+class Head(Visitor):
+    """Collects what stands before the keys in a snapshot."""
+
+    def __init__(self, forms: FormPasser, on_writer: Callable[[bool], None] | None = None) -> None:
+        self.forms = forms
+        self.on_writer = on_writer
+        self.version = 0
+        self.is_valkey = False
+        self.aux: dict[str, str] = {}
+        self.functions: list[bytes] = []
+        self.module_types: set[bytes] = set()
+
+    def on_header(self, version: int, is_valkey: bool) -> None:
+        self.version = version
+        self.is_valkey = is_valkey
+        self.forms.is_valkey_file = is_valkey
+        if self.on_writer is not None:
+            self.on_writer(is_valkey)
+
+    def on_aux(self, name: bytes, value: bytes) -> None:
+        self.aux[name.decode("latin-1")] = value.decode("latin-1")
+        if name == b"valkey-ver" and self.on_writer is not None:
+            self.on_writer(True)
+
+    def on_function(self, code: bytes) -> None:
+        self.functions.append(code)
+
+    def on_module_aux(self, module_type: bytes) -> None:
+        self.module_types.add(module_type)
+
+
+def read_source(source: Source, passer: Passer, head: Head, progress: Progress) -> None:
+    """Pass a whole snapshot through a passer. Raises ToolError for damage, SourceError if reading fails."""
+    progress.begin(os.path.basename(source.name), source.size_bytes)
+    try:
+        with source.open() as stream:
+            told = 0
+
+            def read(size: int) -> bytes:
+                nonlocal told
+                data = stream.read(size)
+                progress.advance(stream.taken_bytes - told)
+                told = stream.taken_bytes
+                return data
+
+            reader = Reader(Input(b"", read), head, Limits(), True, passer)
+            try:
+                reader.read_all()
+            except CorruptError as error:
+                raise ToolError(
+                    f"{source.name}: damaged at offset {error.offset:,}: {error.reason} (see gossamer check-rdb)"
+                ) from None
+    finally:
+        progress.end()
+
+
+def measure_source(
+    source: Source,
+    visitor: FactsVisitor,
+    progress: Progress,
+    keys: KeyFilter | None = None,
+    in_detail: bool = False,
+    server: str = "auto",
+) -> Head:
+    """Call a visitor for every key of a snapshot. Returns what stood before the keys."""
+    measurer = Measurer(visitor, server == "valkey", in_detail, keys)
+
+    def on_writer(is_valkey: bool) -> None:
+        measurer.is_valkey = is_valkey
+
+    head = Head(measurer, on_writer if server == "auto" else None)
+    read_source(source, measurer, head, progress)
+    return head

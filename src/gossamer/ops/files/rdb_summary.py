@@ -1,0 +1,129 @@
+"""Summarises snapshots on all cores: a process for each file; several for a large one, which share its keys.
+
+Owns the division of the work. Must not know what the totals are for. Sources that are no local files are read
+in this process, one after the other: a live system should not get requests from all cores at once.
+"""
+
+from __future__ import annotations
+
+import multiprocessing
+import os
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
+from dataclasses import dataclass
+from io import StringIO
+from typing import Any, Final
+
+from gossamer.ops.common.progress import Progress
+from gossamer.ops.data.sources import Source, file_source
+from gossamer.ops.files.rdb_reading import Selection, measure_source
+from gossamer.ops.files.rdb_report import Report
+from gossamer.rdb.summary import Summary
+
+WORTH_SHARING_BYTES: Final = 16 << 20
+POLL_S: Final = 0.1
+
+
+@dataclass(frozen=True)
+class Wish:
+    """What to summarise, and how."""
+
+    selection: Selection = Selection()
+    separators: bytes = b":"
+    largest: int = 20
+    server: str = "auto"
+    now_ms: int = 0
+
+
+@dataclass(frozen=True)
+class Unit:
+    """The share of a file that one process handles."""
+
+    path: str
+    share: int
+    shares: int
+
+
+class SharedProgress(Progress):
+    """Reports to the main process how many bytes were read."""
+
+    def __init__(self, done: Any, shares: int) -> None:
+        super().__init__(StringIO(), False)
+        self.done = done
+        self.shares = shares
+        self.begun_bytes = 0
+
+    def advance(self, more_bytes: int) -> None:
+        self.begun_bytes += more_bytes
+        if self.begun_bytes >= self.shares:
+            with self.done.get_lock():
+                self.done.value += self.begun_bytes // self.shares
+            self.begun_bytes %= self.shares
+
+
+DONE: list[Any] = []  # in a worker process: the counter that all workers share
+
+
+def set_counter(done: Any) -> None:
+    DONE[:] = [done]
+
+
+def sum_unit(unit: Unit, wish: Wish) -> dict[str, object]:
+    return sum_source(
+        file_source(unit.path), wish, SharedProgress(DONE[0], unit.shares), unit.share, unit.shares
+    )
+
+
+def sum_source(
+    source: Source, wish: Wish, progress: Progress, share: int = 0, shares: int = 1
+) -> dict[str, object]:
+    """The totals of one snapshot, or of a share of its keys."""
+    summary = Summary(wish.now_ms or int(time.time() * 1000), wish.separators, wish.largest)
+    measure_source(source, summary, progress, wish.selection.key_filter(share, shares), False, wish.server)
+    return summary.export()
+
+
+def units_of(sources: Sequence[Source], jobs: int) -> Iterator[Unit]:
+    """Divide the files among the cores: a large file gets several shares if there are cores for it."""
+    for source in sources:
+        shares = max(jobs // len(sources), 1) if source.size_bytes >= WORTH_SHARING_BYTES else 1
+        for share in range(shares):
+            yield Unit(source.path, share, shares)
+
+
+def summarize(sources: Sequence[Source], wish: Wish, progress: Progress, jobs: int = 0) -> Report:
+    """The report over all snapshots."""
+    report = Report(wish.largest, wish.separators)
+    files = [source for source in sources if source.path]
+    units = list(units_of(files, jobs or len(os.sched_getaffinity(0))))
+    if len(units) > 1 and jobs != 1:
+        add_in_parallel(report, units, sum(source.size_bytes for source in files), wish, progress, jobs)
+        sources = [source for source in sources if not source.path]
+    for source in sources:
+        report.add(source.name, sum_source(source, wish, progress))
+    return report
+
+
+def add_in_parallel(
+    report: Report, units: list[Unit], total_bytes: int, wish: Wish, progress: Progress, jobs: int
+) -> None:
+    context = multiprocessing.get_context("fork")
+    done = context.Value("q", 0)
+    title = os.path.basename(units[0].path) if len({unit.path for unit in units}) == 1 else "snapshots"
+    progress.begin(title, total_bytes)
+    workers = min(jobs or len(os.sched_getaffinity(0)), len(units))
+    with ProcessPoolExecutor(workers, context, set_counter, (done,)) as pool:
+        names: dict[Future[dict[str, object]], str] = {
+            pool.submit(sum_unit, unit, wish): unit.path for unit in units
+        }
+        try:
+            waiting = set(names)
+            while waiting:
+                ready, waiting = wait(waiting, POLL_S, FIRST_COMPLETED)
+                progress.advance(done.value - progress.done_bytes)
+                for future in ready:
+                    report.add(names[future], future.result())
+        finally:
+            pool.shutdown(cancel_futures=True)
+            progress.end()

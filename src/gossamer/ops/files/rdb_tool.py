@@ -1,0 +1,188 @@
+"""`gossamer rdb`: runs its subcommands from beginning to end.
+
+Owns the steps from the sources to the output. Must not know how arguments are parsed.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import BinaryIO, Final
+
+from gossamer.ops.common.console import printable, say
+from gossamer.ops.common.progress import Progress
+from gossamer.ops.common.whole_file import WholeFile
+from gossamer.ops.data.sources import Source
+from gossamer.ops.files.rdb_diff import (
+    CSV_HEADER,
+    Change,
+    compare,
+    csv_line,
+    difference_lines,
+    difference_object,
+)
+from gossamer.ops.files.rdb_reading import Head, Selection, ToolError, measure_source, read_source
+from gossamer.ops.files.rdb_report import report_lines, report_object
+from gossamer.ops.files.rdb_summary import Wish, summarize
+from gossamer.ops.files.rdb_text import (
+    DiffText,
+    JsonText,
+    KeysText,
+    KeyValsText,
+    ProtocolText,
+    TextVisitor,
+    spelled_cell,
+)
+from gossamer.rdb.elements import ElementReader
+from gossamer.rdb.entries import skip_value
+from gossamer.rdb.input import Input
+from gossamer.rdb.memory_table import MemoryTable
+from gossamer.rdb.reader import KeyAttributes, Passer
+
+COMMANDS: Final = ("json", "diff", "justkeys", "justkeyvals", "memory", "protocol")
+BUFFER_BYTES: Final = 1 << 18
+
+
+@dataclass(frozen=True)
+class TextWish:
+    """Which of rdbtools' commands to run, and how."""
+
+    command: str
+    selection: Selection = Selection()
+    escape: str = ""
+    least_bytes: int = 0
+    largest: int = 0
+    expires: bool = True
+    later_s: int = 0
+    server: str = "auto"
+
+
+class Output:
+    """Standard output or a file. For a terminal, bytes are made printable first: they are untrusted."""
+
+    def __init__(self, path: str = "") -> None:
+        self.path = path
+        self.file: BinaryIO = open(path, "wb", BUFFER_BYTES) if path else sys.stdout.buffer
+        self.is_terminal = not path and sys.stdout.isatty()
+        self.pieces: list[bytes] = []
+        self.size = 0
+
+    def write(self, data: bytes) -> None:
+        self.pieces.append(data)
+        self.size += len(data)
+        if self.size >= BUFFER_BYTES:
+            self.flush()
+
+    def flush(self) -> None:
+        data = b"".join(self.pieces)
+        if self.is_terminal:
+            text = data.decode("utf-8", "backslashreplace")
+            data = "\n".join([printable(line.rstrip("\r")) for line in text.split("\n")]).encode()
+        self.file.write(data)
+        self.file.flush()
+        self.pieces = []
+        self.size = 0
+
+    def close(self) -> None:
+        self.flush()
+        if self.path:
+            self.file.close()
+
+
+class KeysPasser(Passer):
+    """Passes only the keys to a text visitor, and skips the values."""
+
+    def __init__(self, text: TextVisitor, selection: Selection) -> None:
+        self.text = text
+        self.keys = selection.key_filter()
+        self.is_valkey_file = False
+
+    def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
+        if self.keys is None or self.keys.takes(key, attributes):
+            self.text.begin(key, 0, attributes)
+        skip_value(source, attributes.value_type, self.is_valkey_file)
+
+
+def write_text(sources: Sequence[Source], wish: TextWish, output: Output, progress: Progress) -> None:
+    """Write the keys of all snapshots in one of rdbtools' formats."""
+    if wish.command == "memory":
+        table = MemoryTable(
+            output.write, lambda key: spelled_cell(key, wish.escape), wish.least_bytes, wish.largest
+        )
+        for source in sources:
+            measure_source(source, table, progress, wish.selection.key_filter(), True, wish.server)
+        table.end()
+        return
+    write = output.write
+    texts: dict[str, Callable[[], TextVisitor]] = {
+        "json": lambda: JsonText(write, wish.escape),
+        "diff": lambda: DiffText(write, wish.escape),
+        "justkeys": lambda: KeysText(write, wish.escape),
+        "justkeyvals": lambda: KeyValsText(write, wish.escape),
+        "protocol": lambda: ProtocolText(write, wish.escape, wish.expires, wish.later_s),
+    }
+    text = texts[wish.command]()
+    for source in sources:
+        passer: KeysPasser | ElementReader
+        if wish.command == "justkeys":
+            passer = KeysPasser(text, wish.selection)
+        else:
+            passer = ElementReader(text, wish.selection.key_filter())
+        read_source(source, passer, Head(passer), progress)
+    text.finish()
+
+
+def report(
+    sources: Sequence[Source],
+    wish: Wish,
+    sections: Sequence[str],
+    as_json: bool,
+    page: str,
+    progress: Progress,
+    jobs: int,
+) -> None:
+    """Print the report. With `page`, write it as a web page."""
+    found = summarize(sources, wish, progress, jobs)
+    if page:
+        from gossamer.ops.files.rdb_page import page_of
+
+        try:
+            with WholeFile(page) as file:
+                file.write(page_of(found).encode())
+        except OSError as error:
+            raise ToolError(f"{page}: {error.strerror}") from None
+    if as_json:
+        print(json.dumps(report_object(found), indent=1))
+    else:
+        for line in report_lines(found, sections, wish.largest):
+            say(line)
+        if page:
+            say("")
+            say(f"the page is {page}")
+
+
+def diff(
+    old: Sequence[Source],
+    new: Sequence[Source],
+    selection: Selection,
+    separators: bytes,
+    largest: int,
+    form: str,
+    progress: Progress,
+) -> None:
+    """Print what has changed. `form` is "text", "json" or "csv"."""
+    on_change: Callable[[Change], None] | None = None
+    if form == "csv":
+        print(CSV_HEADER)
+
+        def on_change(change: Change) -> None:
+            print(csv_line(change))
+
+    found = compare(old, new, selection, separators, largest, progress, on_change)
+    if form == "json":
+        print(json.dumps(difference_object(found), indent=1))
+    elif form == "text":
+        for line in difference_lines(found, largest):
+            say(line)

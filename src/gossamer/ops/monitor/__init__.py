@@ -1,0 +1,1 @@
+"""`gossamer stat`: sampling, alerts, metrics and the terminal view."""

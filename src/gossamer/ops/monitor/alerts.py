@@ -1,0 +1,289 @@
+"""Alerts: sentences that say what is wrong, why, and what helps.
+
+Owns the thresholds, and what has to be remembered from earlier samples: roles, lags, and lost links to
+primaries. Time is taken from the samples, so a recording gives the same alerts as the live system did. Must
+not know how alerts are shown.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import Final
+
+from gossamer.ops.monitor.rows import Row
+from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample, Sample
+
+CRITICAL: Final = "critical"
+WARNING: Final = "warning"
+NOTICE: Final = "notice"
+SEVERITIES: Final = (CRITICAL, WARNING, NOTICE)
+
+MEMORY_PERCENT: Final = 90
+MEMORY_CRITICAL_PERCENT: Final = 98
+LAG_MIN_BYTES: Final = 1 << 20
+LAG_GROWS_TIMES: Final = 3
+REMEMBER_S: Final = 600.0  # how long a failover or a lost link is shown
+
+
+@dataclass(frozen=True)
+class Alert:
+    """`kind` is a word for programs. `text` says what is wrong; `why` gives the numbers and what helps."""
+
+    severity: str
+    kind: str
+    where: str
+    text: str
+    why: str
+    since: float = 0.0
+
+
+@dataclass
+class Cut:
+    """A replica has lost its link to the primary."""
+
+    since: float
+    offset: float  # where the replica was in the replication stream
+
+
+class Watchman:
+    """Finds the alerts of each sample. Samples must come in the order of time."""
+
+    def __init__(self) -> None:
+        self.roles: dict[str, str] = {}
+        self.primaries: dict[tuple[str, int], str] = {}  # shard -> its last primary that answered
+        self.lags: dict[str, list[float]] = {}
+        self.cuts: dict[str, Cut] = {}
+        self.told: list[Alert] = []  # events, which are shown for a while after they happened
+        self.since: dict[tuple[str, str], float] = {}
+        self.offsets: dict[str, float] = {}
+        self.rejected: dict[str, float] = {}
+
+    def judge(self, sample: Sample, rows: list[Row]) -> list[Alert]:
+        """All current alerts, the most severe first."""
+        alerts = uncovered(sample) + self.two_primaries(sample)
+        self.notice_failovers(sample)
+        for node, row in zip(sample.nodes, rows, strict=True):
+            if row.state == "down":
+                alerts.append(self.down(node, kind_of(node, sample)))
+            else:
+                alerts += (
+                    memory(row, node) + persistence(node) + self.refused(node) + cut_off(node) + self.lag(row)
+                )
+            if node.role == REPLICA:
+                alerts += self.backlog(node, sample)
+        keys = {(alert.kind, alert.where) for alert in alerts}
+        self.since = {key: self.since.get(key, sample.at) for key in keys}
+        alerts = [replace(alert, since=self.since[alert.kind, alert.where]) for alert in alerts]
+        self.told = [alert for alert in self.told if sample.at - alert.since < REMEMBER_S]
+        return sorted(alerts + self.told, key=lambda alert: SEVERITIES.index(alert.severity))
+
+    def down(self, node: NodeSample, kind: str) -> Alert:
+        if kind == "cluster" and node.role == PRIMARY and not node.slots:
+            return Alert(
+                WARNING, "down", node.address, "This server does not answer", f"{node.problem}. It serves no slots."
+            )  # fmt: skip
+        primary = self.primaries.get((node.system, node.shard))
+        if node.role == PRIMARY and primary in (None, node.address):
+            return Alert(
+                CRITICAL, "down", node.address, "The primary does not answer",
+                f"{node.problem}. No replica has taken its place: writes to its keys fail.",
+            )  # fmt: skip
+        return Alert(WARNING, "down", node.address, f"This {node.role} does not answer", f"{node.problem}.")
+
+    def two_primaries(self, sample: Sample) -> list[Alert]:
+        alerts = []
+        primaries: dict[tuple[str, int], list[str]] = {}
+        for node in sample.nodes:
+            if node.role == PRIMARY and node.fields and kind_of(node, sample) != "single":
+                primaries.setdefault((node.system, node.shard), []).append(node.address)
+        for (system, shard), found in primaries.items():
+            if len(found) > 1:
+                alerts.append(
+                    Alert(
+                        CRITICAL,
+                        "two-primaries",
+                        f"{system} shard {shard}",
+                        "Several servers call themselves primary",
+                        f"{' and '.join(found)} take writes that the other does not have. What is written to the one "
+                        "that becomes a replica again is lost.",
+                    )  # fmt: skip
+                )
+        return alerts
+
+    def notice_failovers(self, sample: Sample) -> None:
+        for node in sample.nodes:
+            if not node.fields or node.role not in (PRIMARY, REPLICA):
+                continue
+            shard = (node.system, node.shard)
+            if node.role == PRIMARY:
+                former = self.primaries.get(shard)
+                if former not in (None, node.address) and self.roles.get(node.address) == REPLICA:
+                    self.told.append(
+                        Alert(
+                            NOTICE,
+                            "failover",
+                            node.address,
+                            "Became the primary by a failover",
+                            f"It took the place of {former} in shard {node.shard}.",
+                            sample.at,
+                        )  # fmt: skip
+                    )
+                if former is None or self.roles.get(node.address) == REPLICA:
+                    self.primaries[shard] = node.address
+            self.roles[node.address] = node.role
+
+    def refused(self, node: NodeSample) -> list[Alert]:
+        """Connections that were refused since the last sample."""
+        before, now = self.rejected.get(node.address), node.number("rejected_connections")
+        self.rejected[node.address] = now
+        if before is None or now <= before:
+            return []
+        return [
+            Alert(
+                WARNING,
+                "rejected",
+                node.address,
+                "Clients are turned away",
+                f"{now - before:.0f} connections were refused since the last look: "
+                f"{node.number('connected_clients'):.0f} are open, and maxclients is {node.number('maxclients'):.0f}.",
+            )  # fmt: skip
+        ]
+
+    def lag(self, row: Row) -> list[Alert]:
+        """An alert if the replica has fallen further behind with each sample."""
+        if row.lag_bytes is None:
+            self.lags.pop(row.address, None)
+            return []
+        lags = self.lags[row.address] = [*self.lags.get(row.address, []), row.lag_bytes][
+            -LAG_GROWS_TIMES - 1 :
+        ]
+        grows = len(lags) > LAG_GROWS_TIMES and all(a < b for a, b in zip(lags, lags[1:], strict=False))
+        if not grows or row.lag_bytes < LAG_MIN_BYTES:
+            return []
+        return [
+            Alert(
+                WARNING,
+                "lag",
+                row.address,
+                "The replica falls further and further behind",
+                f"It lacks {size(row.lag_bytes)}, {size(row.lag_bytes - lags[0])} more than {LAG_GROWS_TIMES} looks "
+                "ago. Its network or its processor does not keep up with the writes.",
+            )  # fmt: skip
+        ]
+
+    def backlog(self, node: NodeSample, sample: Sample) -> list[Alert]:
+        """An alert if the primary's backlog is too short for what the replica missed without its link."""
+        primary = next(
+            (
+                n
+                for n in sample.nodes
+                if (n.system, n.shard, n.role) == (node.system, node.shard, PRIMARY) and n.fields
+            ),
+            None,
+        )
+        is_linked = node.fields.get("master_link_status") == "up"
+        if is_linked and node.address not in self.cuts:
+            self.offsets[node.address] = node.number("slave_repl_offset")
+            return []
+        if node.address not in self.cuts:
+            if node.address in self.offsets:
+                self.cuts[node.address] = Cut(sample.at, self.offsets[node.address])
+            return []
+        if primary is None:
+            return []
+        cut = self.cuts[node.address]
+        missed = primary.number("master_repl_offset") - cut.offset
+        kept = primary.number("repl_backlog_size")
+        if is_linked:
+            del self.cuts[node.address]
+        if missed <= kept:
+            return []
+        alert = Alert(
+            WARNING, "backlog", node.address, "The backlog is shorter than the last cut",
+            f"In the {sample.at - cut.since:.0f} s without its primary it missed {size(missed)}; {primary.address} "
+            f"keeps {size(kept)}, so a full synchronisation is needed. A repl-backlog-size above {size(missed)} "
+            "spares it.",
+            sample.at,
+        )  # fmt: skip
+        if is_linked:
+            self.told.append(alert)
+            return []
+        return [alert]
+
+
+def kind_of(node: NodeSample, sample: Sample) -> str:
+    """The kind of a server's system. Servers that were only listed may be unrelated: they count as single."""
+    return next((system.kind for system in sample.systems if system.name == node.system), "single")
+
+
+def uncovered(sample: Sample) -> list[Alert]:
+    return [
+        Alert(
+            CRITICAL, "slots", system.name, f"{system.uncovered_slots} slots are served by nobody",
+            "Commands for their keys fail with CLUSTERDOWN; with cluster-require-full-coverage all others do as well.",
+        )
+        for system in sample.systems
+        if system.uncovered_slots
+    ]  # fmt: skip
+
+
+def memory(row: Row, node: NodeSample) -> list[Alert]:
+    """An alert for memory near its limit. For a cache that evicts this is normal: it gets only a notice."""
+    if not row.max_memory_bytes or row.memory_bytes * 100 < row.max_memory_bytes * MEMORY_PERCENT:
+        return []
+    share = row.memory_bytes * 100 / row.max_memory_bytes
+    used = f"{size(row.memory_bytes)} of {size(row.max_memory_bytes)} are in use ({share:.0f} %)"
+    policy = node.fields.get("maxmemory_policy", "noeviction")
+    if policy != "noeviction":
+        why = f"{used}. The policy {policy} makes room by removing keys."
+        return [Alert(NOTICE, "memory", row.address, "Memory is near maxmemory", why)]
+    severity = CRITICAL if share >= MEMORY_CRITICAL_PERCENT else WARNING
+    why = f"{used}. The policy is noeviction: at the limit writes are refused with OOM."
+    return [Alert(severity, "memory", row.address, "Memory is near maxmemory", why)]
+
+
+def persistence(node: NodeSample) -> list[Alert]:
+    alerts = []
+    for name, what in (("rdb_last_bgsave_status", "snapshot"), ("aof_last_write_status", "append only file")):
+        if node.fields.get(name, "ok") != "ok":
+            alerts.append(
+                Alert(
+                    CRITICAL,
+                    "persistence",
+                    node.address,
+                    f"The last write of the {what} failed",
+                    "A crash now loses data, and the server may refuse writes (MISCONF). Its log says what failed; "
+                    "most often the disk is full.",
+                )  # fmt: skip
+            )
+    return alerts
+
+
+def cut_off(node: NodeSample) -> list[Alert]:
+    if node.role != REPLICA or node.fields.get("master_link_status") != "down":
+        return []
+    syncing = node.fields.get("master_sync_in_progress") == "1"
+    primary = f"{node.fields.get('master_host')}:{node.fields.get('master_port')}"
+    since = node.number("master_link_down_since_seconds")
+    if syncing:
+        return [
+            Alert(NOTICE, "cut-off", node.address, "The replica is loading the data set", f"From {primary}.")
+        ]
+    return [
+        Alert(
+            WARNING,
+            "cut-off",
+            node.address,
+            "The replica has no link to its primary",
+            f"{primary} has not been heard for {max(0.0, since):.0f} s. What is read here is old.",
+        )  # fmt: skip
+    ]
+
+
+def size(count: float) -> str:
+    """Bytes for people: 1.5 GB."""
+    for unit in ("bytes", "KB", "MB", "GB"):
+        if abs(count) < 1024 or unit == "GB":
+            return f"{count:.0f} {unit}" if unit == "bytes" or count >= 100 else f"{count:.1f} {unit}"
+        count /= 1024
+    return ""

@@ -1,0 +1,246 @@
+"""Collects the monitor's data: asks every server of a system again and again, and follows its changes.
+
+Owns the connections and the rounds. It sends INFO, CLUSTER INFO and, to one node only, CLUSTER NODES; never
+MONITOR. Must not know who uses the samples, nor what their numbers mean.
+
+Invariant: every round has a time limit. All servers are asked at the same time. A server that does not
+answer, or cannot be reached, is reported as such, and delays the others by `timeout_s` only once. Other
+threads make the new connections.
+"""
+
+from __future__ import annotations
+
+import selectors
+import time
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from dataclasses import dataclass
+from typing import Final
+
+from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, info_fields, text_of
+from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, discover
+from gossamer.ops.common.targets import Access, Address, Target
+from gossamer.ops.monitor.followed import Answer, FollowedSystem
+from gossamer.ops.monitor.samples import Sample
+from gossamer.resp.reply_reader import ErrorReply
+
+CONNECT_TIMEOUT_S: Final = 2.0
+RETRY_S: Final = 1.0
+THREADS: Final = 16
+CLUSTER_NODES: Final[tuple[Word, ...]] = ("CLUSTER", "NODES")
+NO_PASSWORD_SET: Final = (b"without any password configured", b"no password is set")
+
+
+def connect_leniently(address: Address, access: Access) -> Connection:
+    """Connect even if a password was given but the server has none, as is usual for Sentinels."""
+    try:
+        return Connection(address, access, CONNECT_TIMEOUT_S)
+    except Refused as refused:
+        if access.user or not any(text in refused.error.message for text in NO_PASSWORD_SET):
+            raise
+    return Connection(address, access.without_login(), CONNECT_TIMEOUT_S)
+
+
+class Link:
+    """The connection to one server, or the attempt to make one."""
+
+    def __init__(self, access: Access) -> None:
+        self.access = access
+        self.connection: Connection | None = None
+        self.attempt: Future[Connection] | None = None
+        self.problem = ""
+        self.retry_at = 0.0
+
+    def settle(self, now: float) -> None:
+        """Take the result of an attempt to connect, if there is one."""
+        if self.attempt is None or not self.attempt.done():
+            return
+        attempt, self.attempt = self.attempt, None
+        try:
+            self.connection = attempt.result()
+            self.problem = ""
+        except Unreachable as lost:
+            self.fail(lost.reason, now)
+        except Refused as refused:
+            self.fail(refused.error.message.decode("utf-8", "replace"), now)
+        except OSError as error:  # for example, a certificate that cannot be read
+            self.fail(str(error), now)
+
+    def fail(self, problem: str, now: float) -> None:
+        self.problem = problem
+        self.retry_at = now + RETRY_S
+        self.close()
+
+    def close(self) -> None:
+        if self.connection is not None:
+            self.connection.close()
+            self.connection = None
+
+
+@dataclass
+class Pending:
+    """The requests to one server, and the replies that have arrived."""
+
+    address: Address
+    link: Link
+    requests: list[tuple[Word, ...]]
+    replies: list[Reply]
+    began: float
+
+
+class Monitor:
+    """Follows one or several systems. `poll()` returns a sample; `close()` ends the monitor."""
+
+    def __init__(
+        self,
+        targets: list[Target],
+        timeout_s: float = 1.0,
+        finds_others: bool = True,
+        connect: Connect = connect_leniently,
+    ) -> None:
+        self.timeout_s = timeout_s
+        self.connect = connect
+        self.asks_commands = False  # also ask for calls and times of every command, for /metrics
+        self.links: dict[Address, Link] = {}
+        self.pool = ThreadPoolExecutor(THREADS, "connect")
+        self.searches: dict[str, Future[System]] = {}
+        self.systems: list[FollowedSystem] = []
+        problem: Exception | None = None
+        for target in targets:
+            if finds_others and any(self.knows(seed) for seed in target.seeds):
+                continue
+            system = FollowedSystem(target)
+            try:
+                if finds_others:
+                    system.found(discover(target, connect))
+                else:
+                    system.given(target.seeds)
+            except (Unreachable, Refused, SeveralPrimaries) as error:
+                problem = problem or error
+                system.given(target.seeds)
+                system.kind = ""
+            if not (finds_others and any(self.knows(address) for address in system.addresses())):
+                self.systems.append(system)
+        if problem is not None and all(not system.kind for system in self.systems):
+            self.close()
+            raise problem
+
+    def knows(self, address: Address) -> bool:
+        return any(address in system.addresses() for system in self.systems)
+
+    def close(self) -> None:
+        for link in self.links.values():
+            link.close()
+        self.pool.shutdown(wait=False, cancel_futures=True)
+
+    # -- a round ------------------------------------------------------------------------------------------
+
+    def poll(self) -> Sample:
+        """Ask every server once, and return the sample."""
+        began = time.time()
+        self.renew_links()
+        answers = self.ask(time.monotonic() + self.timeout_s)
+        sample = Sample(began)
+        for system in self.systems:
+            members = {address: answers[address] for address in system.addresses() if address in answers}
+            self.search_again(system, members)
+            system.learn(members, time.monotonic())
+            sample.systems.append(system.system_sample())
+            sample.nodes += system.node_samples(members)
+        return sample
+
+    def search_again(self, system: FollowedSystem, answers: dict[Address, Answer]) -> None:
+        """If no server answers, search the system again from the seeds."""
+        search = self.searches.get(system.name)
+        if search is not None and search.done():
+            del self.searches[system.name]
+            if search.exception() is None:
+                system.found(search.result())
+        elif search is None and (not system.kind or not any(answer.fields for answer in answers.values())):
+            self.searches[system.name] = self.pool.submit(discover, system.target, self.connect)
+
+    def renew_links(self) -> None:
+        """Close connections to servers that left, open missing ones, and wait a moment for the new ones."""
+        wanted = {address: system.access() for system in self.systems for address in system.addresses()}
+        for address in [address for address in self.links if address not in wanted]:
+            self.links.pop(address).close()
+        now = time.monotonic()
+        fresh = []
+        for address, access in wanted.items():
+            link = self.links.get(address)
+            if link is None:
+                link = self.links[address] = Link(access)
+            link.settle(now)
+            if link.connection is None and link.attempt is None and now >= link.retry_at:
+                link.attempt = self.pool.submit(self.connect, address, access)
+                if not link.problem:
+                    fresh.append(link.attempt)
+        if fresh:
+            wait(fresh, self.timeout_s)
+            for link in self.links.values():
+                link.settle(time.monotonic())
+
+    def requests(self, address: Address) -> list[tuple[Word, ...]]:
+        """The requests for one server."""
+        words: list[tuple[Word, ...]] = [("INFO",)]
+        if self.asks_commands:
+            words.append(("INFO", "commandstats"))
+        for system in self.systems:
+            if system.kind == "cluster" and address in system.addresses():
+                words.append(("CLUSTER", "INFO"))
+                if address == system.witness:
+                    words.append(CLUSTER_NODES)
+        return words
+
+    def ask(self, deadline: float) -> dict[Address, Answer]:
+        """Send all requests, then collect the answers as they arrive."""
+        answers: dict[Address, Answer] = {}
+        with selectors.DefaultSelector() as selector:
+            for address, link in self.links.items():
+                if link.connection is None:
+                    answers[address] = Answer(problem=link.problem or "no connection yet")
+                    continue
+                requests = self.requests(address)
+                try:
+                    for words in requests:
+                        link.connection.send(words)
+                    pending = Pending(address, link, requests, [], time.monotonic())
+                    selector.register(link.connection.socket, selectors.EVENT_READ, pending)
+                except Unreachable as error:
+                    link.fail(error.reason, 0.0)
+                    answers[address] = Answer(problem=error.reason)
+            while selector.get_map() and (left := deadline - time.monotonic()) > 0:
+                for key, _ in selector.select(left):
+                    pending = key.data
+                    answer = receive(pending)
+                    if answer is not None:
+                        selector.unregister(key.fileobj)
+                        answers[pending.address] = answer
+            for key in list(selector.get_map().values()):
+                key.data.link.fail("no answer in time", time.monotonic())
+                answers[key.data.address] = Answer(problem="no answer in time")
+        return answers
+
+
+def receive(pending: Pending) -> Answer | None:
+    """Read what has arrived. Returns the answer once it is complete or has failed, else None."""
+    connection = pending.link.connection
+    assert connection is not None
+    try:
+        pending.replies += connection.receive_arrived()
+    except Unreachable as error:
+        pending.link.fail(error.reason, 0.0)
+        return Answer(problem=error.reason)
+    if len(pending.replies) < len(pending.requests):
+        return None
+    answer = Answer(at=time.time(), answer_ms=(time.monotonic() - pending.began) * 1000)
+    for words, reply in zip(pending.requests, pending.replies, strict=True):
+        if isinstance(reply, ErrorReply):
+            answer.problem = answer.problem or reply.message.decode("utf-8", "replace")
+            continue
+        if words == CLUSTER_NODES:
+            answer.cluster_nodes = text_of(reply)
+        else:
+            answer.fields.update(info_fields(text_of(reply)))
+    if answer.fields:
+        answer.problem = ""
+    return answer

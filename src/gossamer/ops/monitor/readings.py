@@ -1,0 +1,238 @@
+"""Computes readings from samples, for all outputs: rates, hit rates, lag, the columns of redis-stat.
+
+Owns every calculation of the monitor except the alerts (`alerts.py`). Samples may come from live servers or
+from a recording. Must not know where a reading is shown.
+
+Totals: work and memory are summed over all servers. Keys are summed only over primaries, since replicas hold
+the same keys; a replica counts if no primary of its shard is seen.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final
+
+from gossamer.ops.common.client import key_count
+from gossamer.ops.monitor.alerts import Alert, Watchman
+from gossamer.ops.monitor.rows import Number, Row
+from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, Sample, SystemSample
+
+
+@dataclass
+class KeyRow:
+    """A big or hot key, or a hot slot. Its name is printable text."""
+
+    name: str
+    kind: str
+    number: float  # bytes, uses (Redis's logarithmic count) or microseconds
+    address: str
+    database: int
+
+
+@dataclass
+class KeyFindings:
+    """What `key_samples.py` has found so far."""
+
+    biggest: list[KeyRow] = field(default_factory=list)
+    hottest: list[KeyRow] = field(default_factory=list)
+    heat_unit: str = "uses"
+    looked_at: int = 0
+    note: str = ""
+
+
+@dataclass
+class Reading:
+    """Everything that can be shown about one moment."""
+
+    at: float
+    systems: list[SystemSample]
+    rows: list[Row]
+    columns: dict[str, Number]  # the columns of redis-stat, by its names, over all servers
+    alerts: list[Alert] = field(default_factory=list)
+    keys: KeyFindings | None = None  # only if keys are sampled
+    sample: Sample | None = None  # the sample that this reading was made from
+
+
+# Name of a column in redis-stat -> field of INFO.
+GAUGES: Final = {
+    "cl": "connected_clients",
+    "bcl": "blocked_clients",
+    "mem": "used_memory",
+    "rss": "used_memory_rss",
+    "cmd": "total_commands_processed",
+    "exp": "expired_keys",
+    "evt": "evicted_keys",
+    "hit": "keyspace_hits",
+    "mis": "keyspace_misses",
+    "aofcs": "aof_current_size",
+    "aofbs": "aof_base_size",
+    "chsv": "rdb_changes_since_last_save",
+    "psch": "pubsub_channels",
+    "psp": "pubsub_patterns",
+}
+RATES: Final = {
+    "cmd/s": "total_commands_processed",
+    "exp/s": "expired_keys",
+    "evt/s": "evicted_keys",
+    "hit/s": "keyspace_hits",
+    "mis/s": "keyspace_misses",
+    "rej/s": "rejected_connections",
+    "in/s": "total_net_input_bytes",  # these two are our additions
+    "out/s": "total_net_output_bytes",
+}
+CPU: Final = {"us": "used_cpu_user", "sy": "used_cpu_sys"}
+COLUMNS: Final = tuple("time us sy cl bcl mem rss keys cmd/s exp/s evt/s hit%/s hit/s mis/s aofcs".split())
+VERBOSE_COLUMNS: Final = tuple(
+    "time us sy cl bcl rej/s mem rss frag keys cmd/s cmd exp/s exp evt/s evt hit%/s hit/s hit mis/s mis aofcs aofbs "
+    "chsv psch psp".split()
+)
+BYTES: Final = frozenset(("mem", "rss", "aofcs", "aofbs"))
+
+
+class Readings:
+    """Makes a reading from each sample. Samples must come in the order of time."""
+
+    def __init__(self) -> None:
+        self.before: dict[str, NodeSample] = {}
+        self.watchman = Watchman()
+
+    def take(self, sample: Sample) -> Reading:
+        rows = [self.row(node, sample) for node in sample.nodes]
+        reading = Reading(sample.at, sample.systems, rows, self.columns(sample), sample=sample)
+        reading.alerts = self.watchman.judge(sample, rows)
+        for node in sample.nodes:
+            if node.fields:
+                self.before[node.address] = node
+        return reading
+
+    def rate(self, node: NodeSample, name: str) -> Number:
+        """The growth of a counter per second; None for the first sample and after a restart of the server."""
+        before = self.before.get(node.address)
+        if before is None or not node.fields or before.fields.get("run_id") != node.fields.get("run_id"):
+            return None
+        passed_s = seconds_between(before, node)
+        return max(0.0, node.number(name) - before.number(name)) / passed_s if passed_s > 0 else None
+
+    def columns(self, sample: Sample) -> dict[str, Number]:
+        """The columns of redis-stat over all servers that hold data."""
+        nodes = [node for node in sample.nodes if node.fields and node.role != SENTINEL]
+
+        def total(of: Callable[[NodeSample], Number]) -> Number:
+            known = [value for value in map(of, nodes) if value is not None]
+            return sum(known) if known else None
+
+        columns: dict[str, Number] = {"time": sample.at}
+        for label, name in GAUGES.items():
+            columns[label] = sum(node.number(name) for node in nodes)
+        for label, name in RATES.items():
+            columns[label] = total(lambda node, name=name: self.rate(node, name))  # type: ignore[misc]
+        for label, name in CPU.items():
+            seconds = total(lambda node, name=name: self.rate(node, name))  # type: ignore[misc]
+            columns[label] = None if seconds is None else round(seconds * 100)
+        columns["keys"] = sum(keys_of(node) for node in holders(nodes))
+        columns["hit%/s"] = percent(columns["hit/s"], columns["mis/s"])
+        used = sum(node.number("used_memory") for node in nodes)
+        weighted = sum(node.number("mem_fragmentation_ratio") * node.number("used_memory") for node in nodes)
+        columns["frag"] = round(weighted / used, 2) if used else None
+        return columns
+
+    def row(self, node: NodeSample, sample: Sample) -> Row:
+        row = Row(node.address, node.system, node.shard, node.role, state_of(node), problem=node.problem)
+        row.slots = " ".join(str(a) if a == b else f"{a}-{b}" for a, b in node.slots)
+        row.slot_count = sum(b - a + 1 for a, b in node.slots)
+        if not node.fields:
+            return row
+        row.version = version_of(node)
+        row.uptime_s = node.number("uptime_in_seconds")
+        row.commands = self.rate(node, "total_commands_processed")
+        row.hits = self.rate(node, "keyspace_hits")
+        row.misses = self.rate(node, "keyspace_misses")
+        row.hit_percent = percent(row.hits, row.misses)
+        row.expired = self.rate(node, "expired_keys")
+        row.evicted = self.rate(node, "evicted_keys")
+        row.input_bytes = self.rate(node, "total_net_input_bytes")
+        row.output_bytes = self.rate(node, "total_net_output_bytes")
+        user, system = self.rate(node, "used_cpu_user"), self.rate(node, "used_cpu_sys")
+        row.cpu_percent = None if user is None or system is None else (user + system) * 100
+        row.memory_bytes = node.number("used_memory")
+        row.max_memory_bytes = node.number("maxmemory")
+        row.resident_bytes = node.number("used_memory_rss")
+        row.clients = node.number("connected_clients")
+        row.blocked = node.number("blocked_clients")
+        row.keys = keys_of(node)
+        row.answer_ms = node.answer_ms
+        if node.role == REPLICA:
+            row.lag_bytes = lag_of(node, sample)
+            row.lag_s = max(0.0, node.number("master_last_io_seconds_ago"))
+        return row
+
+
+def seconds_between(before: NodeSample, node: NodeSample) -> float:
+    """The time between two answers of a server, by the server's own clock if it reports one.
+
+    Our clock could give wrong rates: it may be changed, or a busy machine may read an answer late.
+    """
+    if "server_time_usec" in before.fields and "server_time_usec" in node.fields:
+        return (node.number("server_time_usec") - before.number("server_time_usec")) / 1e6
+    return node.at - before.at
+
+
+def percent(part: Number, rest: Number) -> Number:
+    """The share of `part` in the sum of both, in percent; None if both are 0."""
+    return part / (part + rest) * 100 if part is not None and rest is not None and part + rest > 0 else None
+
+
+def holders(nodes: list[NodeSample]) -> list[NodeSample]:
+    """The servers whose keys count: the primaries of each shard, or one replica if no primary is seen."""
+    shards: dict[tuple[str, int], list[NodeSample]] = {}
+    for node in nodes:
+        shards.setdefault((node.system, node.shard), []).append(node)
+    return [
+        holder
+        for members in shards.values()
+        for holder in ([node for node in members if node.role == PRIMARY] or members[:1])
+    ]
+
+
+def keys_of(node: NodeSample) -> float:
+    """The number of keys in all databases."""
+    return float(key_count(node.fields))
+
+
+def version_of(node: NodeSample) -> str:
+    """The kind of the server, and its version."""
+    fields = node.fields
+    if "gossamer_version" in fields:
+        return f"Gossamer {fields['gossamer_version']}"
+    if "valkey_version" in fields:
+        return f"Valkey {fields['valkey_version']}"
+    return f"Redis {fields.get('redis_version', '?')}"
+
+
+def state_of(node: NodeSample) -> str:
+    if not node.fields:
+        return "down"
+    if node.fields.get("loading") == "1":
+        return "loading"
+    if node.role == REPLICA and node.fields.get("master_sync_in_progress") == "1":
+        return "syncing"
+    if node.role == REPLICA and node.fields.get("master_link_status") == "down":
+        return "cut off"
+    return "ok"
+
+
+def primary_of(node: NodeSample, sample: Sample) -> NodeSample | None:
+    """The primary of a replica's shard, if it answers."""
+    for other in sample.nodes:
+        if (other.system, other.shard, other.role) == (node.system, node.shard, PRIMARY) and other.fields:
+            return other
+    return None
+
+
+def lag_of(node: NodeSample, sample: Sample) -> Number:
+    """The bytes that a replica lacks. Less than 0 counts as 0: the two were asked at different moments."""
+    primary = primary_of(node, sample)
+    if primary is None or "slave_repl_offset" not in node.fields:
+        return None
+    return max(0.0, primary.number("master_repl_offset") - node.number("slave_repl_offset"))

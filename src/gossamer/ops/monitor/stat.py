@@ -1,0 +1,240 @@
+"""`gossamer stat` as lines and as CSV, in the form of redis-stat; and the common start of all its outputs.
+
+Owns the format of the lines. Must not know how the numbers are computed (`readings.py`), nor the other
+outputs: the caller passes in everything else that uses the feed.
+"""
+
+from __future__ import annotations
+
+import csv
+import os
+import sys
+import threading
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, TextIO
+
+from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.console import complain, drop_output, printable
+from gossamer.ops.common.discovery import SeveralPrimaries
+from gossamer.ops.common.targets import Target
+from gossamer.ops.monitor.alerts import Alert
+from gossamer.ops.monitor.feed import Feed, live, replayed
+from gossamer.ops.monitor.key_samples import KeySampler
+from gossamer.ops.monitor.monitor import Monitor
+from gossamer.ops.monitor.readings import BYTES, COLUMNS, VERBOSE_COLUMNS, Reading
+from gossamer.ops.monitor.recording import Recorder, RecordingError
+from gossamer.ops.monitor.rows import Number
+
+HEADER_EVERY: Final = 20  # lines, if the height of the terminal is unknown
+WIDTH: Final = 6
+COLOURS: Final = {
+    "time": "1", "us": "33;1", "sy": "33", "cl": "36;1", "bcl": "36", "mem": "32", "rss": "32", "keys": "1",
+    "cmd/s": "34;1", "exp/s": "31", "evt/s": "31;1", "hit%/s": "35;1", "hit/s": "35", "mis/s": "35", "aofcs": "36",
+}  # fmt: skip
+SEVERITY_COLOURS: Final = {"critical": "31;1", "warning": "33;1", "notice": "36"}
+
+
+@dataclass
+class Options:
+    """The options from the command line."""
+
+    targets: list[Target]
+    interval_s: float = 2.0
+    count: int = 0  # 0: without end
+    finds_others: bool = True
+    verbose: bool = False
+    csv_file: Path | None = None  # in addition to the lines
+    csv_output: bool = False  # instead of the lines
+    style: str = "unicode"
+    has_colours: bool = True
+    record: Path | None = None
+    replay: Path | None = None
+    start: str = ""  # where the replay begins
+    speed: float = 0.0  # 0: as fast as possible
+    keys_per_second: int = 0  # examined to find the biggest and hottest keys; 0: none
+    faces: list[Callable[[Feed, Monitor | None], None]] = field(
+        default_factory=list
+    )  # other outputs, which start before the first sample
+
+
+def open_feed(options: Options, stack: ExitStack) -> tuple[Feed, Monitor | None]:
+    """Open the feed that the options describe. The stack closes everything at the end."""
+    stopped = threading.Event()
+    if options.replay is not None:
+        return Feed(replayed(options.replay, options.start, options.speed, stopped), stopped), None
+    monitor = Monitor(options.targets, min(2.0, max(0.2, options.interval_s)), options.finds_others)
+    stack.callback(monitor.close)
+    recorder = None
+    if options.record is not None:
+        recorder = Recorder(options.record)
+        stack.callback(recorder.close)
+    feed = Feed(live(monitor, options.interval_s, stopped, recorder), stopped)
+    if options.keys_per_second:
+        options.faces.append(lambda feed, monitor: look_for_keys(feed, monitor, options.keys_per_second))
+    return feed, monitor
+
+
+def look_for_keys(feed: Feed, monitor: Monitor | None, keys_per_second: int) -> None:
+    """Sample keys in another thread."""
+    assert monitor is not None
+    sampler = KeySampler(monitor, keys_per_second)
+    feed.keys = lambda: sampler.findings
+    threading.Thread(
+        target=sampler.run, args=(lambda: feed.latest, feed.stopped), name="keys", daemon=True
+    ).start()
+
+
+def guarded(tool: Callable[[], int]) -> int:
+    """Run one output of the monitor. Errors at the start give a sentence and exit status 1."""
+    try:
+        return tool()
+    except (Unreachable, Refused, SeveralPrimaries, RecordingError) as error:
+        complain(f"gossamer stat: {error}")
+    except ValueError as reason:
+        complain(f"gossamer stat: not a time: {reason}")
+    except BrokenPipeError:  # `gossamer stat | head`
+        drop_output()
+        return 0
+    return 1
+
+
+def run(options: Options) -> int:
+    """Print lines until the count is reached, or until Ctrl-C."""
+    with ExitStack() as stack:
+        feed, monitor = open_feed(options, stack)
+        stack.callback(feed.stop)
+        for start in options.faces:
+            start(feed, monitor)
+        printer = LinePrinter(sys.stdout, options)
+        table = None
+        if options.csv_file is not None:
+            table = CsvPrinter(stack.enter_context(options.csv_file.open("w", newline="")), options.verbose)
+        shown = CsvPrinter(sys.stdout, options.verbose) if options.csv_output else printer
+        for count, reading in enumerate(feed.readings(), 1):
+            shown.show(reading)
+            if table is not None:
+                table.show(reading)
+            if count == options.count:
+                break
+    return 0
+
+
+class CsvPrinter:
+    """CSV for programs, as redis-stat writes it: the names first, then a line for each reading."""
+
+    def __init__(self, stream: TextIO, verbose: bool) -> None:
+        self.stream = stream
+        self.names = VERBOSE_COLUMNS if verbose else COLUMNS
+        self.writer = csv.writer(stream, lineterminator="\n")
+        self.writer.writerow(self.names)
+
+    def show(self, reading: Reading) -> None:
+        self.writer.writerow([plain(reading.columns[name]) for name in self.names])
+        self.stream.flush()
+
+
+class LinePrinter:
+    """Lines for people: first the servers, then a line of totals for each reading, and new alerts."""
+
+    def __init__(self, stream: TextIO, options: Options) -> None:
+        self.stream = stream
+        self.names = VERBOSE_COLUMNS if options.verbose else COLUMNS
+        self.rule = "-" if options.style == "ascii" else "─"
+        self.colours = options.has_colours and stream.isatty() and "NO_COLOR" not in os.environ
+        self.lines = 0
+        self.members: list[tuple[str, str]] = []
+        self.alerts: set[tuple[str, str]] = set()
+
+    def say(self, text: str, colour: str = "") -> None:
+        text = printable(text, self.stream.encoding or "ascii")
+        self.stream.write(f"\033[{colour}m{text}\033[0m\n" if self.colours and colour else text + "\n")
+
+    def show(self, reading: Reading) -> None:
+        members = [(row.address, row.role) for row in reading.rows]
+        if members != self.members:
+            self.show_members(reading)
+            self.members = members
+            self.lines = 0
+        self.show_alerts(reading.alerts)
+        if (
+            self.lines
+            % (os.get_terminal_size(self.stream.fileno()).lines - 4 if self.colours else HEADER_EVERY)
+            == 0
+        ):
+            names = " ".join(f"{name:>{width_of(name)}}" for name in self.names)
+            self.say(names, "4")
+        self.lines += 1
+        cells = []
+        for name in self.names:
+            cell = f"{shown(name, reading.columns[name]):>{width_of(name)}}"
+            cells.append(f"\033[{COLOURS.get(name, '0')}m{cell}\033[0m" if self.colours else cell)
+        self.stream.write(" ".join(cells) + "\n")
+        self.stream.flush()
+
+    def show_members(self, reading: Reading) -> None:
+        """Print the servers that the following totals include."""
+        for system in reading.systems:
+            rows = [row for row in reading.rows if row.system == system.name]
+            self.say(
+                f"{system.name}: {system.kind or 'not reached yet'}, {len(rows)} server{'s' if len(rows) != 1 else ''}",
+                "1",
+            )
+            width = max([len(row.address) for row in rows], default=0)
+            for row in rows:
+                place = f"shard {row.shard}" if row.shard else ""
+                words = [
+                    f"  {row.address:{width}}",
+                    f"{row.role:8}",
+                    f"{place:9}",
+                    row.version or row.problem,
+                    row.slots,
+                ]
+                self.say(" ".join(words).rstrip())
+        self.say(self.rule * (sum(width_of(name) + 1 for name in self.names) - 1))
+
+    def show_alerts(self, alerts: list[Alert]) -> None:
+        now = {(alert.kind, alert.where) for alert in alerts}
+        for alert in alerts:
+            if (alert.kind, alert.where) not in self.alerts:
+                clock = time.strftime("%H:%M:%S", time.localtime(alert.since))
+                self.say(
+                    f"{clock} {alert.severity}: {alert.where}: {alert.text}. {alert.why}",
+                    SEVERITY_COLOURS[alert.severity],
+                )
+        self.alerts = now
+
+
+def width_of(name: str) -> int:
+    return 8 if name == "time" else max(WIDTH, len(name))
+
+
+def plain(value: Number) -> str:
+    """A number for programs; empty if it is not known yet."""
+    if value is None:
+        return ""
+    return str(int(value)) if value == int(value) else repr(value)
+
+
+def shown(name: str, value: Number) -> str:
+    """A number for people, in the width of its column."""
+    if value is None:
+        return "-"
+    if name == "time":
+        return time.strftime("%H:%M:%S", time.localtime(value))
+    return short(value, name in BYTES)
+
+
+def short(value: float, is_bytes: bool = False) -> str:
+    """Three digits and a unit: 12.3k, 1.05M. Units of bytes are powers of 1024: 916K, 1.5G."""
+    base = 1024 if is_bytes else 1000
+    unit = ""
+    for unit in ("", "K" if is_bytes else "k", "M", "G", "T"):  # noqa: B007
+        if abs(value) < 999.5:
+            break
+        value /= base
+    digits = 0 if value == int(value) or abs(value) >= 99.95 else 1 if abs(value) >= 9.995 else 2
+    return f"{value:.{digits}f}{unit}"

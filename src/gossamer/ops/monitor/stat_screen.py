@@ -1,0 +1,498 @@
+"""`gossamer stat` in a terminal: shows the whole system on one screen, with actions for the selected server.
+
+Owns the layout of the screen, and the keys that can be pressed. All numbers come from the feed, as for the
+other outputs; requests to a single server are in `node_actions.py`. Needs Textual, which the extra `ops`
+installs. Untrusted names and commands are shown as `Text`, never as markup.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import threading
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from dataclasses import replace
+from typing import Any, ClassVar, Final
+
+from rich.text import Text
+from textual import work
+from textual.app import App, ComposeResult, SuspendNotSupported
+from textual.binding import Binding, BindingType
+from textual.containers import Horizontal, Vertical
+from textual.coordinate import Coordinate
+from textual.screen import ModalScreen
+from textual.widgets import DataTable, Footer, Input, Label, OptionList, Sparkline, Static
+
+from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.discovery import SeveralPrimaries
+from gossamer.ops.common.targets import TargetError, named_target, names_file, parse_address, read_names
+from gossamer.ops.monitor import node_actions
+from gossamer.ops.monitor.feed import Feed
+from gossamer.ops.monitor.monitor import Monitor
+from gossamer.ops.monitor.readings import KeyRow, Reading
+from gossamer.ops.monitor.recording import RecordingError
+from gossamer.ops.monitor.rows import Number, Row
+from gossamer.ops.monitor.stat import Options, open_feed, short
+
+ALERTS_SHOWN: Final = 5
+CHART_POINTS: Final = 120
+COLOURS: Final = {
+    "critical": "bold red",
+    "warning": "yellow",
+    "notice": "cyan",
+    "ok": "green",
+    "down": "bold red",
+}
+
+
+def number(value: Number) -> str:
+    return "-" if value is None else short(value)
+
+
+def size(value: Number) -> str:
+    return "-" if value is None else short(value, True)
+
+
+def share(value: Number) -> str:
+    return "-" if value is None else f"{value:.1f}"
+
+
+def memory(row: Row) -> str:
+    return size(row.memory_bytes) + (f"/{size(row.max_memory_bytes)}" if row.max_memory_bytes else "")
+
+
+# title, text of a cell, and sort key
+COLUMNS: Final[tuple[tuple[str, Callable[[Row], str], Callable[[Row], Any]], ...]] = (
+    (
+        "shard",
+        lambda row: str(row.shard or ""),
+        lambda row: (row.system, row.shard or 1 << 20, row.role != "primary"),
+    ),
+    ("server", lambda row: row.address, lambda row: row.address),
+    ("role", lambda row: row.role, lambda row: row.role),
+    ("state", lambda row: row.state, lambda row: row.state),
+    ("cmd/s", lambda row: number(row.commands), lambda row: -(row.commands or 0)),
+    ("hit%", lambda row: share(row.hit_percent), lambda row: row.hit_percent or 0),
+    ("memory", memory, lambda row: -row.memory_bytes),
+    ("clients", lambda row: number(row.clients), lambda row: -row.clients),
+    ("keys", lambda row: number(row.keys), lambda row: -row.keys),
+    (
+        "lag",
+        lambda row: size(row.lag_bytes) if row.role == "replica" else "",
+        lambda row: -(row.lag_bytes or 0),
+    ),
+    ("cpu%", lambda row: share(row.cpu_percent), lambda row: -(row.cpu_percent or 0)),
+    ("slots", lambda row: row.slots, lambda row: -row.slot_count),
+    ("version", lambda row: row.version or row.problem, lambda row: row.version),
+)
+CHARTS: Final = (
+    ("cmd/s", "commands/s", number),
+    ("hit%/s", "hit %", share),
+    ("mem", "memory", size),
+    ("cl", "clients", number),
+)
+
+
+class TableScreen(ModalScreen[None]):
+    """Shows the answer of a server as a table. Escape closes it."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [Binding("escape,q", "dismiss", "Close")]
+    CSS = """
+    TableScreen { align: center middle; }
+    TableScreen > Vertical { width: 95%; height: 85%; border: round $accent; }
+    """
+
+    def __init__(self, title: str, table: node_actions.Table) -> None:
+        super().__init__()
+        self.table_title = title
+        self.table = table
+
+    def compose(self) -> ComposeResult:
+        with Vertical():
+            yield Label(Text(self.table_title, "bold"))
+            yield DataTable[Text](cursor_type="row")
+            yield Footer()
+
+    def on_mount(self) -> None:
+        shown = self.query_one(DataTable)
+        for name in self.table[0] if self.table else ["There is nothing."]:
+            shown.add_column(Text(name))
+        for entry in self.table:
+            shown.add_row(*(Text(value) for value in entry.values()))
+
+
+class QuestionScreen(ModalScreen[bool]):
+    """Asks the user to confirm a change."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("y", "answer(True)", "Yes"),
+        Binding("n,escape", "answer(False)", "No"),
+    ]
+    CSS = """
+    QuestionScreen { align: center middle; }
+    QuestionScreen > Static { width: auto; border: round $warning; padding: 1 2; }
+    """
+
+    def __init__(self, question: str) -> None:
+        super().__init__()
+        self.question = question
+
+    def compose(self) -> ComposeResult:
+        yield Static(Text(f"{self.question}  (y/n)"))
+
+    def action_answer(self, answer: bool) -> None:
+        self.dismiss(answer)
+
+
+class NamesScreen(ModalScreen[str]):
+    """Lets the user choose a system from the file of names."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [Binding("escape", "dismiss('')", "Back")]
+    CSS = """
+    NamesScreen { align: center middle; }
+    NamesScreen > OptionList { width: 50%; height: auto; border: round $accent; }
+    """
+
+    def __init__(self, names: list[str]) -> None:
+        super().__init__()
+        self.names = names
+
+    def compose(self) -> ComposeResult:
+        yield OptionList(*(Text(f"@{name}") for name in self.names))
+
+    def on_option_list_option_selected(self, event: OptionList.OptionSelected) -> None:
+        self.dismiss(self.names[event.option_index])
+
+
+class StatScreen(App[None]):
+    """The main screen of the monitor.
+
+    It is large because every key that can be pressed has a method.
+    """
+
+    TITLE = "gossamer stat"
+    ENABLE_COMMAND_PALETTE = False
+    CSS = """
+    #head { height: 1; background: $panel; }
+    #charts { height: 4; }
+    .chart { width: 1fr; padding: 0 1; }
+    .chart Sparkline { height: 2; }
+    #alerts { height: auto; max-height: 10; padding: 0 1; }
+    #filter { display: none; height: 3; }
+    #servers { height: 1fr; }
+    #keys { height: 40%; display: none; }
+    """
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("slash", "filter", "Filter"),
+        Binding("o", "sort", "Order"),
+        Binding("s", "shell", "Shell"),
+        Binding("l", "slow_log", "Slow log"),
+        Binding("c", "clients", "Clients"),
+        Binding("f", "fail_over", "Fail over"),
+        Binding("k", "keys", "Keys"),
+        Binding("n", "names", "Other system"),
+        Binding("space", "pause", "Pause"),
+        Binding("escape", "clear", "All", show=False),
+        Binding("q", "quit", "Quit"),
+    ]
+
+    def __init__(self, options: Options, allows_actions: bool, shell: list[str]) -> None:
+        super().__init__()
+        self.options = options
+        self.allows_actions = allows_actions
+        self.shell = shell
+        self.stack = ExitStack()
+        self.feed: Feed | None = None
+        self.monitor: Monitor | None = None
+        self.reading: Reading | None = None
+        self.order = 0
+        self.goes_on = threading.Event()
+        self.goes_on.set()
+        self.shown: list[list[str]] = []
+
+    def compose(self) -> ComposeResult:
+        yield Static(id="head")
+        with Horizontal(id="charts"):
+            for name, _, _ in CHARTS:
+                with Vertical(classes="chart"):
+                    yield Static(id=f"chart-{CHARTS_IDS[name]}")
+                    yield Sparkline([], id=f"line-{CHARTS_IDS[name]}")
+        yield Static(id="alerts")
+        yield Input(placeholder="part of an address, role, state, shard3", id="filter")
+        yield DataTable[Text](id="servers", cursor_type="row", zebra_stripes=True)
+        yield DataTable[Text](id="keys", cursor_type="row")
+        yield Footer()
+
+    def on_mount(self) -> None:
+        table = self.query_one("#servers", DataTable)
+        for title, _, _ in COLUMNS:
+            table.add_column(title, key=title)
+        self.query_one("#keys", DataTable).add_columns("what", "key", "type", "number", "server")
+        table.focus()
+        self.watch_feed()
+
+    # -- readings -----------------------------------------------------------------------------------------
+
+    @work(thread=True, exclusive=True)
+    def watch_feed(self) -> None:
+        """Follow the open feed in a separate thread."""
+        feed = self.feed
+        assert feed is not None
+        try:
+            for reading in feed.readings():
+                if feed is not self.feed or not self.is_running:
+                    return
+                self.call_from_thread(self.show_reading, reading)
+                self.goes_on.wait()
+        except (RecordingError, ValueError) as error:
+            self.call_from_thread(self.exit, message=f"gossamer stat: {error}")
+
+    def start_feed(self) -> None:
+        """Open the feed that the options name. Raises the original error if a system cannot be reached."""
+        self.feed, self.monitor = open_feed(self.options, self.stack)
+        self.stack.callback(self.feed.stop)
+        for start in self.options.faces:
+            start(self.feed, self.monitor)
+
+    def show_reading(self, reading: Reading) -> None:
+        self.reading = reading
+        names = ", ".join(f"{system.name} ({system.kind or 'not reached yet'})" for system in reading.systems)
+        clock = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(reading.at))
+        up = sum(row.state != "down" for row in reading.rows)
+        state = "" if self.goes_on.is_set() else "  paused"
+        head = f" {names}   {up} of {len(reading.rows)} servers answer   {clock}{state}"
+        self.query_one("#head", Static).update(Text(head, "bold"))
+        self.show_charts(reading)
+        self.show_alerts(reading)
+        self.show_rows()
+        if reading.keys is not None:
+            self.show_keys(
+                [("big", row) for row in reading.keys.biggest], [("hot", row) for row in reading.keys.hottest]
+            )
+
+    def show_charts(self, reading: Reading) -> None:
+        assert self.feed is not None
+        points = list(self.feed.history)[-CHART_POINTS:]
+        for name, title, form in CHARTS:
+            key = CHARTS_IDS[name]
+            self.query_one(f"#chart-{key}", Static).update(Text(f"{title}  {form(reading.columns[name])}"))
+            self.query_one(f"#line-{key}", Sparkline).data = [point.columns[name] or 0.0 for point in points]
+
+    def show_alerts(self, reading: Reading) -> None:
+        text = Text()
+        for alert in reading.alerts[:ALERTS_SHOWN]:
+            text.append(f"{alert.severity}: {alert.where}: {alert.text}. ", COLOURS[alert.severity])
+            text.append(f"{alert.why}\n")
+        if len(reading.alerts) > ALERTS_SHOWN:
+            text.append(f"and {len(reading.alerts) - ALERTS_SHOWN} more\n")
+        text.rstrip()
+        self.query_one("#alerts", Static).update(text or Text("Nothing is wrong.", "green"))
+
+    def rows(self) -> list[Row]:
+        """The servers that match the filter, sorted."""
+        if self.reading is None:
+            return []
+        words = self.query_one("#filter", Input).value.lower().split()
+        found = [
+            row
+            for row in self.reading.rows
+            if all(
+                word
+                in f"{row.address} {row.role} {row.state} shard{row.shard} {row.version} {row.system}".lower()
+                for word in words
+            )
+        ]
+        return sorted(found, key=COLUMNS[self.order][2])
+
+    def show_rows(self) -> None:
+        """Update the changed cells. Lines are rebuilt only if servers came, went or moved."""
+        table = self.query_one("#servers", DataTable)
+        lines = [line_of(row) for row in self.rows()]
+        if [line[1] for line in lines] != [line[1] for line in self.shown]:
+            chosen = self.shown[table.cursor_row][1] if 0 <= table.cursor_row < len(self.shown) else ""
+            table.clear()
+            for line in lines:
+                table.add_row(*(cell_text(value) for value in line))
+            place = next((i for i, line in enumerate(lines) if line[1] == chosen), 0)
+            table.move_cursor(row=place)
+        else:
+            for y, (line, before) in enumerate(zip(lines, self.shown, strict=True)):
+                for x, value in enumerate(line):
+                    if value != before[x]:
+                        table.update_cell_at(
+                            Coordinate(y, x), cell_text(value), update_width=len(value) > len(before[x])
+                        )
+        self.shown = lines
+
+    def show_keys(self, *groups: list[tuple[str, KeyRow]]) -> None:
+        table = self.query_one("#keys", DataTable)
+        table.clear()
+        for group in groups:
+            for what, row in group:
+                amount = size(row.number) if what == "big" else number(row.number)
+                table.add_row(*(Text(value) for value in (what, row.name, row.kind, amount, row.address)))
+
+    # -- keys ---------------------------------------------------------------------------------------------
+
+    def action_filter(self) -> None:
+        box = self.query_one("#filter", Input)
+        box.display = True
+        box.focus()
+
+    def on_input_changed(self) -> None:
+        self.show_rows()
+
+    def on_input_submitted(self) -> None:
+        self.query_one("#servers", DataTable).focus()
+
+    def action_clear(self) -> None:
+        box = self.query_one("#filter", Input)
+        box.value = ""
+        box.display = False
+        self.query_one("#servers", DataTable).focus()
+
+    def action_sort(self) -> None:
+        self.order = (self.order + 1) % len(COLUMNS)
+        self.notify(f"ordered by {COLUMNS[self.order][0]}", timeout=2)
+        self.show_rows()
+
+    def on_data_table_header_selected(self, event: DataTable.HeaderSelected) -> None:
+        if event.data_table.id == "servers":
+            self.order = event.column_index
+            self.show_rows()
+
+    def action_pause(self) -> None:
+        if self.goes_on.is_set():
+            self.goes_on.clear()
+            self.notify("paused; space goes on")
+        else:
+            self.goes_on.set()
+
+    def action_keys(self) -> None:
+        if self.reading is None or self.reading.keys is None:
+            self.notify("Start with --keys to look for big and hot keys.")
+            return
+        table = self.query_one("#keys", DataTable)
+        table.display = not table.display
+
+    def chosen(self) -> str:
+        """The address of the selected server."""
+        row = self.query_one("#servers", DataTable).cursor_row
+        return self.shown[row][1] if 0 <= row < len(self.shown) else ""
+
+    def action_slow_log(self) -> None:
+        self.ask_server("slow log", node_actions.slow_log)
+
+    def action_clients(self) -> None:
+        self.ask_server("clients", node_actions.clients)
+
+    @work(thread=True)
+    def ask_server(self, title: str, tool: Callable[[Monitor, str], node_actions.Table]) -> None:
+        address = self.chosen()
+        if self.monitor is None:
+            self.call_from_thread(self.notify, "This is a recording: there is nobody to ask.")
+            return
+        try:
+            table = tool(self.monitor, address)
+        except node_actions.ActionError as error:
+            self.call_from_thread(self.notify, str(error), severity="error", markup=False)
+            return
+        self.call_from_thread(self.push_screen, TableScreen(f"{address}: {title}", table))
+
+    def action_fail_over(self) -> None:
+        address, monitor, reading = self.chosen(), self.monitor, self.reading
+        if not self.allows_actions or monitor is None or reading is None or reading.sample is None:
+            self.notify("Looking only: start with --allow-actions to fail over.")
+            return
+        sample = reading.sample
+
+        def act(agreed: bool | None) -> None:
+            if agreed:
+                try:
+                    self.notify(node_actions.fail_over(monitor, sample, address), markup=False)
+                except node_actions.ActionError as error:
+                    self.notify(str(error), severity="error", markup=False)
+
+        self.push_screen(QuestionScreen(f"Make {address} the primary of its shard?"), act)
+
+    def action_shell(self) -> None:
+        """Open a shell for the selected server. It replaces the screen until it ends."""
+        if self.monitor is None or not self.shell:
+            self.notify("There is no server to talk to, or no redis-cli.")
+            return
+        place = parse_address(self.chosen())
+        access = next(
+            link.access for known, link in self.monitor.links.items() if str(known) == self.chosen()
+        )
+        words = [*self.shell, "-h", place.host, "-p", str(place.port)]
+        if access.user:
+            words += ["--user", access.user]
+        if access.tls is not None:
+            words += ["--tls", *(["--cacert", access.tls.ca_file] if access.tls.ca_file else [])]
+        environment = {**os.environ, **({"REDISCLI_AUTH": access.password} if access.password else {})}
+        try:
+            with self.suspend():
+                subprocess.run(words, env=environment, check=False)
+        except SuspendNotSupported:
+            self.notify("This terminal cannot be lent to a shell.")
+
+    def action_names(self) -> None:
+        try:
+            names = sorted(read_names(names_file()))
+        except TargetError as error:
+            self.notify(str(error), severity="error", markup=False)
+            return
+        if not names:
+            self.notify(f"There are no names in {names_file()}.", markup=False)
+            return
+        self.push_screen(NamesScreen(names), self.switch)
+
+    def switch(self, name: str | None) -> None:
+        """Switch to another system from the file of names."""
+        if not name:
+            return
+        former, self.stack = self.stack, ExitStack()
+        try:
+            self.options = replace(
+                self.options, targets=[named_target(name, names_file(), self.options.targets[0].access)]
+            )
+            self.start_feed()
+        except (TargetError, Unreachable, Refused, SeveralPrimaries) as error:
+            self.notify(str(error), severity="error", markup=False)
+            self.stack = former
+            return
+        former.close()
+        self.shown = []
+        self.query_one("#servers", DataTable).clear()
+        self.watch_feed()
+
+
+CHARTS_IDS: Final = {"cmd/s": "commands", "hit%/s": "hits", "mem": "memory", "cl": "clients"}
+
+
+def line_of(row: Row) -> list[str]:
+    """The cells of a server. A server that is down has no numbers."""
+    if row.state == "down":
+        known = ("shard", "server", "role", "state", "slots", "version")
+        return [form(row) if title in known else "" for title, form, _ in COLUMNS]
+    return [form(row) for _, form, _ in COLUMNS]
+
+
+def cell_text(value: str) -> Text:
+    return Text(value, COLOURS.get(value, ""))
+
+
+def run(options: Options, allows_actions: bool, shell: list[str]) -> int:
+    """Show the screen until the user leaves it."""
+    if options.replay is not None:
+        options.speed = options.speed or 1.0
+    app = StatScreen(options, allows_actions, shell)
+    try:
+        app.start_feed()  # before the screen opens, so that errors stay visible
+        app.run()
+    finally:
+        app.goes_on.set()
+        app.stack.close()
+    return 0

@@ -1,0 +1,1 @@
+"""`gossamer cli`: the redis-cli compatible shell."""

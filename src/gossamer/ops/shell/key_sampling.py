@@ -1,0 +1,159 @@
+"""Finds the biggest and hottest keys of one server with SCAN: --bigkeys, --memkeys, --hotkeys.
+
+Texts are redis-cli's. `gossamer rdb` reports more, and needs only a snapshot from the server.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from gossamer.base.quoting import quote
+from gossamer.ops.common.client import Connection, Reply, text_of
+from gossamer.ops.common.console import printable
+from gossamer.resp.reply_reader import ErrorReply
+
+INTRODUCTION: Final = """
+# Scanning the entire keyspace to find {what} keys as well as
+# average sizes per key type.  You can use -i 0.1 to sleep 0.1 sec
+# per 100 SCAN commands (not usually needed).
+"""
+SIZES: Final = {
+    "string": ("STRLEN", "bytes"),
+    "list": ("LLEN", "items"),
+    "hash": ("HLEN", "fields"),
+    "stream": ("XLEN", "entries"),
+    "set": ("SCARD", "members"),
+    "zset": ("ZCARD", "members"),
+}
+PAUSE_EVERY: Final = 100  # SCAN requests
+TOLD_EVERY: Final = 1_000_000  # keys
+HOT_KEYS: Final = 16
+
+Say = Callable[[str], None]
+
+
+@dataclass
+class Sums:
+    """The totals of one type."""
+
+    count: int = 0
+    total: int = 0
+    biggest: int = 0
+    biggest_key: str = ""
+
+
+def scan(
+    connection: Connection,
+    pattern: bytes = b"",
+    count: int = 0,
+    interval_s: float = 0.0,
+    pause_every: int = 1,
+) -> Iterator[list[bytes]]:
+    """All keys, in groups: one for each reply to SCAN. Raises Refused and Unreachable."""
+    options: list[bytes | str] = []
+    if pattern and pattern != b"*":
+        options += ["MATCH", pattern]
+    if count:
+        options += ["COUNT", str(count)]
+    cursor = b"0"
+    rounds = 0
+    while True:
+        cursor, keys = connection.scan(cursor, *options)
+        yield keys
+        rounds += 1
+        if cursor == b"0":
+            return
+        if interval_s and rounds % pause_every == 0:
+            time.sleep(interval_s)
+
+
+def key_text(key: bytes) -> str:
+    return quote(key).decode("ascii")
+
+
+def sizes_of(
+    connection: Connection, keys: Sequence[bytes], types: Sequence[str], samples: int
+) -> list[Reply]:
+    """The size of each key: with `samples` -1 its number of elements, else its memory in bytes."""
+    requests: list[list[bytes | str]] = []
+    for key, kind in zip(keys, types, strict=True):
+        if samples < 0:
+            requests.append([SIZES[kind][0], key] if kind in SIZES else ["TYPE", key])
+        else:
+            requests.append(["MEMORY", "USAGE", key, *(["SAMPLES", str(samples)] if samples else [])])
+    return connection.call_each(requests)
+
+
+def biggest_keys(
+    connection: Connection, say: Say, pattern: bytes = b"", interval_s: float = 0.0, samples: int = -1
+) -> None:
+    """Print each key that is the biggest of its type so far, and totals at the end."""
+    say(INTRODUCTION.format(what="biggest"))
+    whole = max(1, connection.call_integer("DBSIZE"))
+    seen = {kind: Sums() for kind in SIZES}
+    sampled = key_bytes = 0
+    for keys in scan(connection, pattern, 0, interval_s, PAUSE_EVERY):
+        part = 100 * sampled / whole
+        types = [printable(text_of(each)) for each in connection.call_each([["TYPE", key] for key in keys])]
+        for key, kind, size in zip(keys, types, sizes_of(connection, keys, types, samples), strict=True):
+            if kind == "none" or isinstance(size, ErrorReply):
+                continue  # the key is gone, or has another type now
+            sums = seen.setdefault(kind, Sums())
+            amount = size if isinstance(size, int) else 0
+            sampled += 1
+            key_bytes += len(key)
+            sums.count += 1
+            sums.total += amount
+            if amount > sums.biggest:
+                sums.biggest, sums.biggest_key = amount, key_text(key)
+                found = f"Biggest {kind:<6} found so far '{sums.biggest_key}'"
+                say(f"[{part:05.2f}%] {found} with {amount} {unit_of(kind, samples)}")
+            if sampled % TOLD_EVERY == 0:
+                say(f"[{part:05.2f}%] Sampled {sampled} keys so far")
+    tell_sums(say, seen, sampled, key_bytes, samples)
+
+
+def unit_of(kind: str, samples: int) -> str:
+    return "bytes" if samples >= 0 else SIZES[kind][1] if kind in SIZES else "?"
+
+
+def tell_sums(say: Say, seen: dict[str, Sums], sampled: int, key_bytes: int, samples: int) -> None:
+    say(f"\n-------- summary -------\n\nSampled {sampled} keys in the keyspace!")
+    say(f"Total key length in bytes is {key_bytes} (avg len {key_bytes / max(1, sampled):.2f})\n")
+    for kind, sums in seen.items():
+        if sums.biggest_key:
+            unit = unit_of(kind, samples)
+            say(f"Biggest {kind:>6} found '{sums.biggest_key}' has {sums.biggest} {unit}")
+    say("")
+    for kind, sums in seen.items():
+        part = 100 * sums.count / max(1, sampled)
+        average = sums.total / max(1, sums.count)
+        unit = unit_of(kind, samples)
+        say(f"{sums.count} {kind}s with {sums.total} {unit} ({part:05.2f}% of keys, avg size {average:.2f})")
+
+
+def hottest_keys(connection: Connection, say: Say, pattern: bytes = b"", interval_s: float = 0.0) -> int:
+    """Print the most frequently used keys. Needs an LFU policy. Returns the exit status."""
+    say(INTRODUCTION.format(what="hot"))
+    whole = max(1, connection.call_integer("DBSIZE"))
+    hot: list[tuple[int, str]] = []
+    sampled = 0
+    for keys in scan(connection, pattern, 0, interval_s, PAUSE_EVERY):
+        part = 100 * sampled / whole
+        for key, counter in zip(
+            keys, connection.call_each([["OBJECT", "FREQ", key] for key in keys]), strict=True
+        ):
+            if isinstance(counter, ErrorReply) and b"LFU" in counter.message:
+                raise LookupError(counter.message.decode("utf-8", "replace"))
+            sampled += 1
+            if not isinstance(counter, int) or counter <= (hot[-1][0] if len(hot) == HOT_KEYS else 0):
+                continue
+            hot = sorted([*hot, (counter, key_text(key))], key=lambda entry: -entry[0])[:HOT_KEYS]
+            say(f"[{part:05.2f}%] Hot key '{key_text(key)}' found so far with counter {counter}")
+    say(f"\n-------- summary -------\n\nSampled {sampled} keys in the keyspace!")
+    for counter, name in hot:
+        say(f"hot key found with counter: {counter}\tkeyname: {name}")
+    return 0

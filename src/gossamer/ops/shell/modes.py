@@ -1,0 +1,144 @@
+"""The modes of `gossamer cli` that send their own requests: --scan, --latency, --stat, --rdb, --eval.
+
+Texts and exit codes are redis-cli's.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from gossamer.base.quoting import quote
+from gossamer.ops.common.client import Connection, info_fields, key_count, text_of
+from gossamer.ops.common.whole_file import WholeFile
+from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
+from gossamer.ops.shell.key_sampling import scan
+from gossamer.ops.shell.reply_text import CSV, STANDARD
+from gossamer.ops.shell.shell import Shell, complain, leading_number
+
+SAMPLE_EVERY_S: Final = 0.01
+HISTORY_S: Final = 15.0
+STAT_HEADER_EVERY: Final = 20
+STAT_HEADER: Final = """\
+------- data ------ --------------------- load -------------------- - child -
+keys       mem      clients blocked requests            connections          """
+READ_BYTES: Final = 1 << 18
+
+
+def print_keys(connection: Connection, form: str, pattern: bytes, count: int, interval_s: float) -> int:
+    """Print all keys, one per line; for people, in quotes."""
+    write = sys.stdout.buffer.write
+    for keys in scan(connection, pattern, count, interval_s):
+        write(b"".join([(quote(key) if form == STANDARD else key) + b"\n" for key in keys]))
+        if interval_s:
+            sys.stdout.buffer.flush()
+    sys.stdout.buffer.flush()
+    return 0
+
+
+def evaluate(shell: Shell, path: str, words: Sequence[bytes]) -> int:
+    """Run a script. `words`: the keys, a single comma, then the arguments."""
+    try:
+        script = Path(path).read_bytes()
+    except OSError as error:
+        complain(f"Can't open file '{path}': {error.strerror}")
+        return 1
+    keys = list(words[: words.index(b",")]) if b"," in words else list(words)
+    arguments = words[len(keys) + 1 :]
+    return shell.run([b"EVAL", script, b"%d" % len(keys), *keys, *arguments])
+
+
+def sample_latency(connection: Connection, form: str, interval_s: float, with_history: bool) -> int:
+    """Measure PING repeatedly. A terminal shows live numbers; else one line follows after `interval_s`."""
+    limit_s = interval_s or (HISTORY_S if with_history else 1.0)
+    while True:
+        begin = time.monotonic()
+        least = most = total = count = 0
+        while True:
+            start = time.monotonic_ns()
+            connection.call("PING")
+            passed = (time.monotonic_ns() - start) // 1_000_000
+            count += 1
+            least = passed if count == 1 else min(least, passed)
+            most = max(most, passed)
+            total += passed
+            is_over = time.monotonic() - begin > limit_s
+            average = total / count
+            if form == STANDARD:
+                print(
+                    f"\x1b[0G\x1b[2Kmin: {least}, max: {most}, avg: {average:.2f} ({count} samples)",
+                    end="",
+                    flush=True,
+                )
+            elif with_history or is_over:
+                separator = "," if form == CSV else " "
+                print(least, most, f"{average:.2f}", count, sep=separator, flush=True)
+            if is_over and with_history:
+                print(f" -- {time.monotonic() - begin:.2f} seconds range", flush=True)
+                break
+            if is_over and form != STANDARD:
+                return 0
+            time.sleep(SAMPLE_EVERY_S)
+
+
+def human(size: int) -> str:
+    """A size in the form of --stat: 1.75M."""
+    if size < 1024:
+        return f"{size}B"
+    power = min((size.bit_length() - 1) // 10, 5)
+    return f"{size / 1024**power:.2f}{' KMGTP'[power]}"
+
+
+def roll_statistics(connection: Connection, interval_s: float, repeat: int) -> int:
+    """Print a line of statistics at each interval, `repeat` times; -1: without end."""
+    before = 0
+    line = 0
+    while line != repeat:
+        fields = info_fields(text_of(connection.call("INFO")))
+        keys = key_count(fields)
+        if line % STAT_HEADER_EVERY == 0:
+            print(STAT_HEADER)
+        requests = leading_number(fields.get("total_commands_processed", "0"))
+        change = requests - before if line else 0
+        before = requests
+        children = [
+            name
+            for name, field in (("SAVE", "rdb_bgsave_in_progress"), ("AOF", "aof_rewrite_in_progress"))
+            if fields.get(field) == "1"
+        ]
+        memory = human(leading_number(fields.get("used_memory", "0")))
+        print(
+            f"{keys:<11}{memory:<9}{fields.get('connected_clients', ''):<8}"
+            f"{fields.get('blocked_clients', ''):<8}{f'{requests} (+{change})':<20}"
+            f"{fields.get('total_connections_received', ''):<12}{'+'.join(children)}",
+            flush=True,
+        )
+        line += 1
+        if line != repeat:
+            time.sleep(interval_s or 1.0)
+    return 0
+
+
+def fetch_snapshot(connection: Connection, path: str, only_functions: bool) -> int:
+    """Write the server's snapshot to a file, or to standard output for `-`. A file is complete or absent."""
+    if only_functions:
+        connection.call("REPLCONF", "rdb-filter-only", "functions")
+    size = 0
+    try:
+        snapshot = ReplicaSnapshot(connection)
+        with contextlib.nullcontext(sys.stdout.buffer) if path == "-" else WholeFile(path) as file:
+            while data := snapshot.read(READ_BYTES):
+                file.write(data)
+                size += len(data)
+    except SnapshotRefused as error:
+        complain(f"The snapshot was not taken: {error}")
+        return 1
+    except OSError as error:
+        complain(f"The snapshot was not taken: {path}: {error.strerror}")
+        return 1
+    print(f"Transfer finished with success after {size} bytes", file=sys.stderr)
+    return 0

@@ -1,0 +1,433 @@
+"""A session of `gossamer cli`: one connection, which is renewed if lost, with the behaviour of redis-cli.
+
+Owns: login, database and protocol of each new connection, redirections, repeats, subscriptions, and which
+texts go to standard output or to standard error. Must not know how a line is edited (`terminal.py`), nor how
+a reply is formatted.
+
+Texts and exit codes are redis-cli's, since scripts compare them.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from gossamer.base.quoting import split_arguments
+from gossamer.ops.common.client import REPLY_LIMIT_BYTES, Connection, Refused, Unreachable, reason_of
+from gossamer.ops.common.console import printable
+from gossamer.ops.common.targets import Address, Target
+from gossamer.ops.shell.reply_text import ERROR, NULL, PUSH, RAW, STANDARD, formatted
+from gossamer.resp.reply_reader import KindReply, ReplyReader
+
+CONNECT_TIMEOUT_S: Final = 60.0
+REDIRECTIONS_MAX: Final = 16
+SLOW_S: Final = 0.5  # the time of a longer request is printed
+SUBSCRIBING: Final = frozenset((b"subscribe", b"psubscribe", b"ssubscribe"))
+# The replies to these commands are texts for people, and are printed unchanged.
+TEXTS: Final = frozenset(
+    (b"info", b"lolwut", b"cluster nodes", b"cluster info", b"client list", b"client info", b"latency graph")
+    + (b"latency doctor", b"memory doctor", b"memory malloc-stats", b"debug htstats", b"debug htstats-key")
+    + (b"debug client-eviction", b"proxy info")
+)
+# These commands have the flag "admin", but change nothing.
+LOOKING: Final = frozenset(
+    (
+        b"config get",
+        b"client list",
+        b"client info",
+        b"client getname",
+        b"slowlog get",
+        b"slowlog len",
+        b"acl list",
+    )
+    + (
+        b"acl getuser",
+        b"acl users",
+        b"acl log",
+        b"acl whoami",
+        b"latency latest",
+        b"latency history",
+        b"monitor",
+    )
+    + (b"latency doctor", b"latency graph", b"latency histogram", b"module list", b"replconf getack")
+)
+# These commands do not have the flag "write", but can change what others see.
+SCRIPTS: Final = frozenset((b"eval", b"evalsha", b"fcall", b"script", b"publish", b"spublish"))
+REDIRECTION: Final = re.compile(rb"(MOVED|ASK) (\d{1,5}) ([!-~]*):(\d{1,5})(?: .*)?")
+# Bytes that control a terminal: errors, status replies and texts from the server may contain them.
+COMMANDING: Final = re.compile(rb"[\x08\x0e\x0f\x1b]|\xc2[\x80-\x9f]")
+READ_ONLY: Final = "this target is read-only (file of names)"
+
+
+@dataclass
+class ShellOptions:
+    """The options of the session from the command line."""
+
+    target: Target = field(default_factory=lambda: Target((Address("127.0.0.1"),)))
+    form: str = RAW
+    between: bytes = b"\n"
+    behind: bytes = b"\n"
+    protocol: int = 2
+    insists_on_protocol: bool = False
+    repeat: int = 1  # -1: without end
+    interval_s: float = 0.0
+    follows: bool = False
+    fails: bool = False  # exit with status 1 after an error reply
+    shows_pushes: bool = False
+    connect_timeout_s: float = CONNECT_TIMEOUT_S
+    program: str = "Redis"  # the name of the server in the text about a failed connection
+
+
+class Failed(Exception):
+    """The request got no reply; the text is for standard error."""
+
+
+def complain(text: str) -> None:
+    sys.stdout.flush()
+    if sys.stderr.isatty():
+        text = "\n".join(map(printable, text.split("\n")))
+    sys.stderr.write(text + "\n")
+    sys.stderr.flush()
+
+
+class Shell:
+    """Sends requests and prints replies. `interactive`: lines are typed, and lost connections are renewed."""
+
+    def __init__(self, options: ShellOptions, interactive: bool = False) -> None:
+        self.options = options
+        self.interactive = interactive
+        self.address = options.target.seeds[0]
+        self.access = options.target.access
+        self.database = options.target.database
+        self.connection: Connection | None = None
+        self.in_transaction = False
+        self.database_before = 0
+        self.is_asking = False
+        self.harmless: dict[bytes, bool] = {}
+        self.tames = sys.stdout.isatty()
+
+    # -- the connection -------------------------------------------------------------------------------------
+
+    def connect(self) -> Connection:
+        """The open connection; without one, opens a new one. Raises Failed."""
+        if self.connection is not None:
+            return self.connection
+        if self.options.target.sentinel_name:
+            self.ask_sentinels()
+        try:
+            connection = Connection(self.address, self.access.without_login(), self.options.connect_timeout_s)
+        except Unreachable as error:
+            where = f"Could not connect to {self.options.program} at {self.address}"
+            raise Failed(f"{where}: {error.reason}") from None
+        except OSError as error:  # for example, a certificate file that cannot be read
+            raise Failed(f"Could not connect to {self.options.program}: {reason_of(error)}") from None
+        connection.set_timeout(None)
+        connection.reader = ReplyReader(REPLY_LIMIT_BYTES, True)
+        self.connection = connection
+        self.prepare(connection)
+        return connection
+
+    def ask_sentinels(self) -> None:
+        """Ask the Sentinels for the current primary."""
+        from gossamer.ops.common.discovery import SeveralPrimaries, discover
+
+        try:
+            self.address = discover(self.options.target).shards[0].primary.address
+        except (Unreachable, Refused, SeveralPrimaries) as error:
+            raise Failed(f"The Sentinels tell no primary: {error}") from None
+
+    def prepare(self, connection: Connection) -> None:
+        """Set login, database and protocol. A refusal is printed, and the session goes on."""
+        if self.access.password:
+            user = [self.access.user] if self.access.user else []
+            self.prepare_by("AUTH failed", "AUTH", *user, self.access.password)
+        if self.database:
+            self.prepare_by(f"SELECT {self.database} failed", "SELECT", str(self.database))
+        if self.options.protocol == 3:
+            self.prepare_by("HELLO 3 failed" if self.options.insists_on_protocol else "", "HELLO", "3")
+
+    def prepare_by(self, complaint: str, *words: str) -> None:
+        assert self.connection is not None
+        try:
+            self.connection.send(words)
+            reply = self.receive()
+        except Unreachable as error:
+            raise self.lost(error) from None
+        if reply.kind == ERROR and complaint:
+            complain(f"{complaint}: {reply.text.decode('utf-8', 'surrogateescape')}")
+
+    def lost(self, error: Unreachable) -> Failed:
+        self.close()
+        closed = error.reason == "the connection was closed by the server"
+        return Failed(f"Error: {'Server closed the connection' if closed else error.reason}")
+
+    def close(self) -> None:
+        if self.connection is not None:
+            self.connection.close()
+        self.connection = None
+        self.in_transaction = False
+
+    def receive(self) -> KindReply:
+        assert self.connection is not None
+        reply = self.connection.receive()
+        assert isinstance(reply, KindReply)
+        return reply
+
+    def ask(self, *words: bytes | str) -> KindReply:
+        """Send a request of the shell itself, and return the reply. Raises Failed."""
+        connection = self.connect()
+        try:
+            connection.send(words)
+            while True:
+                reply = self.receive()
+                if reply.kind != PUSH:
+                    return reply
+        except Unreachable as error:
+            raise self.lost(error) from None
+
+    # -- requests -------------------------------------------------------------------------------------------
+
+    def run(self, words: Sequence[bytes], repeat: int = 1) -> int:
+        """Send a request `repeat` times, and print the replies. Returns the exit status."""
+        done = 0
+        while repeat < 0 or done < repeat:
+            done += 1
+            try:
+                status = self.run_once(words)
+            except Failed as failure:
+                complain(str(failure))
+                return 1
+            if status:
+                return status
+            if self.options.interval_s:
+                time.sleep(self.options.interval_s)
+        return 0
+
+    def run_once(self, words: Sequence[bytes]) -> int:
+        """Send a request once, and follow the redirections of a cluster."""
+        name = words[0].lower()
+        if self.options.target.read_only and not self.only_looks(words):
+            complain(f"{name.decode('utf-8', 'replace')}: {READ_ONLY}")
+            return 1
+        if name in SUBSCRIBING and self.options.form != RAW and self.options.program == "Redis":
+            self.write(b"Reading messages... (press Ctrl-C to quit)\n")
+        for _ in range(REDIRECTIONS_MAX):
+            connection = self.connect()
+            try:
+                if self.is_asking:
+                    self.is_asking = False
+                    connection.send(["ASKING"])
+                    self.receive()
+                connection.send(words)
+                reply = self.next_reply()
+            except Unreachable as error:
+                failure = self.lost(error)
+                if name == b"shutdown":
+                    return 0
+                raise failure from None
+            if not self.redirected(reply):
+                break
+        if self.options.fails and not self.interactive and reply.kind == ERROR:
+            complain(reply.text.decode("utf-8", "surrogateescape"))
+            return 1
+        self.show(reply, words)
+        self.remember(name, words, reply)
+        if reply.kind != ERROR and (name in SUBSCRIBING or name == b"monitor"):
+            self.listen(words)
+        return 0
+
+    def next_reply(self) -> KindReply:
+        """The reply to the last request. Push messages before it are printed or skipped."""
+        while True:
+            reply = self.receive()
+            if reply.kind != PUSH or is_subscription(reply):
+                return reply
+            if self.options.shows_pushes:
+                self.show(reply, ())
+
+    def redirected(self, reply: KindReply) -> bool:
+        """Whether the request belongs to another node. If so, the next request connects to that node."""
+        found = REDIRECTION.fullmatch(reply.text)
+        if reply.kind != ERROR or not self.options.follows or found is None:
+            return False
+        kind, slot, host, port = found.groups()
+        self.close()
+        self.address = Address(host.decode() or self.address.host, int(port))
+        self.is_asking = kind == b"ASK"
+        if self.interactive:
+            self.write(
+                f"-> Redirected to slot [{int(slot)}] located at {self.address.host}:{int(port)}\n".encode()
+            )
+        return True
+
+    def remember(self, name: bytes, words: Sequence[bytes], reply: KindReply) -> None:
+        """Keep what a successful request changes for later connections and prompts."""
+        if reply.kind == ERROR and name != b"exec":
+            return
+        if name == b"select" and len(words) == 2:
+            self.database = leading_number(words[1].decode("latin-1"))
+        elif name == b"auth" and len(words) in (2, 3):
+            user = words[1].decode("utf-8", "surrogateescape") if len(words) == 3 else ""
+            self.access = replace(
+                self.access, user=user, password=words[-1].decode("utf-8", "surrogateescape")
+            )
+        elif name == b"multi":
+            self.in_transaction = True
+            self.database_before = self.database
+        elif name in (b"exec", b"discard") and self.in_transaction:
+            self.in_transaction = False
+            if name == b"discard" or reply.kind in (ERROR, NULL):
+                self.database = self.database_before
+        elif name == b"reset":
+            self.in_transaction = False
+            self.database = 0
+
+    def listen(self, words: Sequence[bytes]) -> None:
+        """Print all messages until the connection ends or the user presses Ctrl-C."""
+        try:
+            while True:
+                self.show(self.receive(), words)
+        except Unreachable as error:
+            raise self.lost(error) from None
+        except KeyboardInterrupt:
+            if not self.interactive:
+                raise
+            self.close()
+            self.write(b"\n")
+
+    def only_looks(self, words: Sequence[bytes]) -> bool:
+        """Whether a request changes nothing, according to the server's flags for the command."""
+        name = words[0].lower()
+        both = b" ".join(words[:2]).lower()
+        if both in LOOKING or name in LOOKING:
+            return True
+        if both not in self.harmless:
+            entry = KindReply(NULL, b"", [])
+            for asked in (both.replace(b" ", b"|", 1), name):
+                answer = self.ask("COMMAND", "INFO", asked)
+                if answer.items and isinstance(answer.items[0], KindReply) and answer.items[0].items:
+                    entry = answer.items[0]
+                    break
+            flags = (
+                entry.items[2].items if len(entry.items) > 2 and isinstance(entry.items[2], KindReply) else []
+            )
+            known = {flag.text for flag in flags if isinstance(flag, KindReply)}
+            changes = known & {b"write", b"admin", b"may_replicate"} or name in SCRIPTS
+            self.harmless[both] = bool(entry.items) and (b"readonly" in known or not changes)
+        return self.harmless[both]
+
+    # -- output ---------------------------------------------------------------------------------------------
+
+    def show(self, reply: KindReply, words: Sequence[bytes]) -> None:
+        """Print a reply."""
+        options = self.options
+        if words and (words[0].lower() in TEXTS or b" ".join(words[:2]).lower() in TEXTS):
+            data = formatted(reply, RAW, options.between, b"")
+            is_picture = words[0].lower() == b"lolwut"  # its reply contains colours
+        else:
+            data = formatted(reply, options.form, options.between, options.behind)
+            is_picture = options.form == RAW  # the raw form prints the exact bytes
+        if self.tames and not is_picture:
+            data = COMMANDING.sub(lambda found: b"\\x%02x" % found[0][-1], data)
+        self.write(data)
+
+    def write(self, data: bytes) -> None:
+        sys.stdout.buffer.write(data)
+        sys.stdout.buffer.flush()
+
+    # -- lines ----------------------------------------------------------------------------------------------
+
+    def prompt(self) -> str:
+        """The prompt: it shows where the next request goes."""
+        where = str(self.address) if self.connection is not None else "not connected"
+        database = f"[{self.database}]" if self.database and self.connection is not None else ""
+        return f"{where}{database}{'(TX)' if self.in_transaction else ''}> "
+
+    def run_line(self, line: bytes) -> bool:
+        """Run a typed line. Returns False if the line ends the session."""
+        words = split_arguments(line)
+        if words is None:
+            self.write(b"Invalid argument(s)\n")
+            return True
+        if not words:
+            return True
+        repeat = 1
+        if len(words) > 1 and is_number(words[0]):
+            repeat = int(words[0])
+            if repeat <= 0:
+                self.write(b"Invalid %b repeat command option value.\n" % self.name())
+                return True
+            words = words[1:]
+        name = words[0].lower()
+        if name in (b"quit", b"exit"):
+            return False
+        if words[0].startswith(b":"):
+            if words[0] != b":set":
+                self.write(b"unknown %b internal command '%b'\n" % (self.name(), words[0]))
+        elif name == b"connect" and len(words) == 3:
+            self.close()
+            host = words[1].decode("utf-8", "surrogateescape")
+            self.address = Address(host, leading_number(words[2].decode("latin-1")))
+            self.open_quietly()
+        elif name == b"clear" and len(words) == 1:
+            self.write(b"\x1b[H\x1b[2J")
+        elif name in (b"help", b"?"):
+            self.write(help_for(words[1:]))
+        else:
+            start = time.monotonic()
+            self.run(words, repeat)
+            passed = time.monotonic() - start
+            if passed >= SLOW_S and self.options.form == STANDARD:
+                self.write(b"(%.2fs)\n" % passed)
+        return True
+
+    def name(self) -> bytes:
+        """The name of the program whose texts are used: redis-cli or valkey-cli."""
+        return self.options.program.lower().encode() + b"-cli"
+
+    def open_quietly(self) -> None:
+        """Connect now, so that the prompt is right. After a failure, the next request tries again."""
+        try:
+            self.connect()
+        except Failed as failure:
+            complain(str(failure))
+
+
+def help_for(topics: Sequence[bytes]) -> bytes:
+    from gossamer.ops.shell.command_help import help_text
+
+    return help_text([topic.decode("utf-8", "replace") for topic in topics]).encode()
+
+
+def is_subscription(reply: KindReply) -> bool:
+    """Whether a push message is the reply to SUBSCRIBE or a similar command: RESP3 sends it in this form."""
+    first = reply.items[0] if reply.items else None
+    return isinstance(first, KindReply) and first.text.endswith(b"subscribe")
+
+
+def is_number(word: bytes) -> bool:
+    return word.lstrip(b"+-").isdigit() and len(word) - len(word.lstrip(b"+-")) <= 1
+
+
+def leading_number(text: str) -> int:
+    """The number at the beginning of a text, else 0. redis-cli reads its options in this way."""
+    digits = text.strip()
+    sign = -1 if digits.startswith("-") else 1
+    digits = digits.lstrip("+-")
+    count = 0
+    while count < len(digits) and digits[count] in "0123456789":
+        count += 1
+    return sign * int(digits[:count] or 0)
+
+
+def run_lines(shell: Shell) -> int:
+    """Run each line from a pipe as it arrives. Returns the exit status."""
+    shell.open_quietly()
+    for line in sys.stdin.buffer:
+        if not shell.run_line(line.rstrip(b"\r\n")):
+            break
+    return 0

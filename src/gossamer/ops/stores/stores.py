@@ -1,0 +1,394 @@
+"""Stores for backups: a folder, an object store, or another machine by SFTP, all with the same interface.
+
+Owns names and atomicity: a file is complete or absent, even if a process is killed. Must not know what the
+files hold. Names are relative, with `/` between their parts.
+
+    /var/backups/redis            a folder
+    s3://bucket/redis             and gs://, az://: see ops/stores/object_store.py
+    sftp://ada@host:22/redis      another machine, by the program ssh with its configuration, keys and agent.
+                                  $GOSSAMER_SSH can name another program, or ssh with options
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from types import TracebackType
+from typing import Any, Final, Protocol
+from urllib.parse import unquote, urlsplit
+
+from gossamer.ops.common.targets import PlaceError
+from gossamer.ops.common.whole_file import INCOMPLETE, WholeFile
+from gossamer.ops.data.sources import OBJECT_CHUNK_BYTES, ObjectReader, Readable
+from gossamer.ops.stores.object_store import ExtraMissing, is_object_url, open_store
+from gossamer.ops.stores.sftp import ABSENT, RMDIR, SftpClient, SftpFailure
+
+PART_BYTES: Final = 32 << 20  # one part of an upload: object stores accept at most 10,000 parts
+CLAIMED: Final = "begun"
+
+
+class StoreError(PlaceError):
+    """A store cannot be read or written; the text names it and says why."""
+
+
+class Absent(StoreError):
+    """The file does not exist."""
+
+
+def is_absent(error: Exception) -> bool:
+    return isinstance(error, FileNotFoundError) or (isinstance(error, SftpFailure) and error.code == ABSENT)
+
+
+class Failures:
+    """Turns every error of a store's library into a StoreError."""
+
+    def __init__(self, place: str) -> None:
+        self.place = place
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None
+    ) -> None:
+        if isinstance(error, ExtraMissing):
+            raise StoreError(str(error)) from None
+        if isinstance(error, Exception) and not isinstance(error, StoreError | AssertionError | MemoryError):
+            reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
+            first = reason.strip().splitlines()[0] if reason.strip() else type(error).__name__
+            raise (Absent if is_absent(error) else StoreError)(f"{self.place}: {first}") from error
+
+
+class Upload(Protocol):
+    """A file that is being written. It becomes visible only with `finish`; `abandon` discards it."""
+
+    def write(self, data: bytes, /) -> object: ...
+
+    def finish(self) -> None: ...
+
+    def abandon(self) -> None: ...
+
+
+class Backend(Protocol):
+    """The operations of each kind of store. They may raise any exception; `Store` makes it a StoreError."""
+
+    def begin(self, name: str) -> Upload: ...
+
+    def open(self, name: str) -> Readable: ...
+
+    def claim(self, folder: str) -> bool: ...
+
+    def folders(self) -> list[str]: ...
+
+    def files(self, folder: str) -> dict[str, int]: ...
+
+    def delete(self, names: list[str]) -> None: ...
+
+
+class GuardedUpload:
+    """An upload whose failures are StoreErrors."""
+
+    def __init__(self, place: str, upload: Upload) -> None:
+        self.place = place
+        self.upload = upload
+
+    def write(self, data: bytes) -> None:
+        with Failures(self.place):
+            self.upload.write(data)
+
+    def finish(self) -> None:
+        with Failures(self.place):
+            self.upload.finish()
+
+    def abandon(self) -> None:
+        with Failures(self.place):
+            self.upload.abandon()
+
+
+class GuardedReader:
+    """A file that is being read; its failures are StoreErrors."""
+
+    def __init__(self, place: str, raw: Readable) -> None:
+        self.place = place
+        self.raw = raw
+
+    def read(self, size: int) -> bytes:
+        with Failures(self.place):
+            return self.raw.read(size)
+        raise AssertionError
+
+    def close(self) -> None:
+        self.raw.close()
+
+
+class Store:
+    """A store for backups. Every failure is a StoreError with the name of the store."""
+
+    def __init__(self, place: str, backend: Backend) -> None:
+        self.place = place
+        self.backend = backend
+
+    def where(self, name: str) -> str:
+        return f"{self.place}/{name}"
+
+    def begin(self, name: str) -> GuardedUpload:
+        """Begin to write a file."""
+        with Failures(self.where(name)):
+            return GuardedUpload(self.where(name), self.backend.begin(name))
+        raise AssertionError
+
+    def put(self, name: str, data: bytes) -> None:
+        """Write a small file. Replaces an existing one."""
+        upload = self.begin(name)
+        try:
+            upload.write(data)
+            upload.finish()
+        except BaseException:
+            upload.abandon()
+            raise
+
+    def open(self, name: str) -> GuardedReader:
+        with Failures(self.where(name)):
+            return GuardedReader(self.where(name), self.backend.open(name))
+        raise AssertionError
+
+    def get(self, name: str) -> bytes:
+        """Read a small file completely."""
+        reader = self.open(name)
+        try:
+            return b"".join(iter(lambda: reader.read(PART_BYTES), b""))
+        finally:
+            reader.close()
+
+    def claim(self, folder: str) -> bool:
+        """Create a new folder at the top. Returns False if it exists, even if it was made just now."""
+        with Failures(self.where(folder)):
+            return self.backend.claim(folder)
+        raise AssertionError
+
+    def folders(self) -> list[str]:
+        """The names of the folders at the top, sorted."""
+        with Failures(self.place):
+            return sorted(self.backend.folders())
+        raise AssertionError
+
+    def files(self, folder: str = "") -> dict[str, int]:
+        """All complete files in a folder and below, with their sizes in bytes."""
+        with Failures(self.where(folder)):
+            return dict(sorted(self.backend.files(folder).items()))
+        raise AssertionError
+
+    def delete(self, names: list[str]) -> None:
+        """Delete files in this order. Missing files are no error."""
+        with Failures(self.place):
+            self.backend.delete(names)
+
+
+# -- a folder -----------------------------------------------------------------------------------------------
+
+
+class Folder:
+    def __init__(self, root: str) -> None:
+        self.root = Path(root)
+
+    def begin(self, name: str) -> Upload:
+        path = self.root / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        return WholeFile(path)
+
+    def open(self, name: str) -> Readable:
+        return open(self.root / name, "rb", buffering=0)
+
+    def claim(self, folder: str) -> bool:
+        self.root.mkdir(parents=True, exist_ok=True)
+        try:
+            (self.root / folder).mkdir()
+        except FileExistsError:
+            return False
+        return True
+
+    def folders(self) -> list[str]:
+        return [entry.name for entry in os.scandir(self.root) if entry.is_dir()] if self.root.exists() else []
+
+    def files(self, folder: str) -> dict[str, int]:
+        found: dict[str, int] = {}
+        for path in (self.root / folder).rglob("*"):
+            if not path.name.endswith(INCOMPLETE) and path.is_file():
+                found[path.relative_to(self.root).as_posix()] = path.stat().st_size
+        return found
+
+    def delete(self, names: list[str]) -> None:
+        for name in names:
+            path = self.root / name
+            path.unlink(missing_ok=True)
+            for parent in path.parents:
+                left = list(parent.iterdir()) if parent.exists() else []
+                if parent == self.root or not all(entry.name.endswith(INCOMPLETE) for entry in left):
+                    break
+                for entry in left:
+                    entry.unlink(missing_ok=True)
+                if parent.exists():
+                    parent.rmdir()
+
+
+# -- object stores ------------------------------------------------------------------------------------------
+
+
+class ObjectUpload:
+    """An upload in parts. The object exists only after the last part."""
+
+    def __init__(self, store: Any, path: str) -> None:
+        self.store = store
+        self.path = path
+        self.pending = bytearray()
+        self.writer: Any = None
+
+    def write(self, data: bytes) -> None:
+        self.pending += data
+        if len(self.pending) >= PART_BYTES:
+            if self.writer is None:
+                import obstore
+
+                self.writer = obstore.open_writer(self.store, self.path, buffer_size=PART_BYTES)
+            self.writer.write(bytes(self.pending))
+            self.pending.clear()
+
+    def finish(self) -> None:
+        if self.writer is None:
+            self.store.put(self.path, bytes(self.pending))
+        else:
+            self.writer.write(bytes(self.pending))
+            self.writer.close()
+
+    def abandon(self) -> None:
+        self.writer = None  # a writer that is not closed creates no object
+        self.pending.clear()
+
+
+class Objects:
+    def __init__(self, url: str) -> None:
+        self.store, root = open_store(url)
+        self.root = root + "/" if root else ""
+
+    def begin(self, name: str) -> Upload:
+        return ObjectUpload(self.store, self.root + name)
+
+    def open(self, name: str) -> Readable:
+        got = self.store.get(self.root + name)
+        return ObjectReader(iter(got.stream(min_chunk_size=OBJECT_CHUNK_BYTES)))
+
+    def claim(self, folder: str) -> bool:
+        """Create an object that stands for the folder.
+
+        Some stores cannot refuse to overwrite an object: there, two runs may both succeed.
+        """
+        from obstore.exceptions import AlreadyExistsError, BaseError
+
+        path = f"{self.root}{folder}/{CLAIMED}"
+        try:
+            self.store.put(path, b"", mode="create")
+        except AlreadyExistsError:
+            return False
+        except (BaseError, NotImplementedError):
+            self.store.put(path, b"")
+        return True
+
+    def folders(self) -> list[str]:
+        listed = self.store.list_with_delimiter(self.root or None)
+        return [prefix.rstrip("/").rpartition("/")[2] for prefix in listed["common_prefixes"]]
+
+    def files(self, folder: str) -> dict[str, int]:
+        batches: Iterator[Any] = self.store.list((self.root + folder) or None)
+        return {entry["path"][len(self.root) :]: entry["size"] for batch in batches for entry in batch}
+
+    def delete(self, names: list[str]) -> None:
+        for name in names:
+            try:
+                self.store.delete(self.root + name)
+            except FileNotFoundError:
+                pass
+
+
+# -- another machine ----------------------------------------------------------------------------------------
+
+
+class SftpUpload:
+    def __init__(self, client: SftpClient, path: str) -> None:
+        self.client = client
+        self.path = path
+        self.file = client.create(path + INCOMPLETE)
+
+    def write(self, data: bytes) -> None:
+        self.file.write(data)
+
+    def finish(self) -> None:
+        self.file.sync()
+        self.file.close()
+        self.client.rename(self.path + INCOMPLETE, self.path)
+
+    def abandon(self) -> None:
+        try:
+            self.file.close()
+            self.client.remove(self.path + INCOMPLETE)
+        except (SftpFailure, OSError):
+            pass  # the connection is lost, but the file's name shows that it is incomplete
+
+
+class Sftp:
+    def __init__(self, url: str) -> None:
+        parts = urlsplit(url)
+        if not parts.hostname:
+            raise ValueError("no host")
+        path = unquote(parts.path)
+        self.root = path[3:] if path.startswith("/~/") else path or "."
+        self.client = SftpClient(unquote(parts.username or ""), parts.hostname, parts.port)
+
+    def begin(self, name: str) -> Upload:
+        path = f"{self.root}/{name}"
+        self.client.make_folders(path.rpartition("/")[0])
+        return SftpUpload(self.client, path)
+
+    def open(self, name: str) -> Readable:
+        return self.client.open(f"{self.root}/{name}")
+
+    def claim(self, folder: str) -> bool:
+        return self.client.make_new_folder(f"{self.root}/{folder}")
+
+    def folders(self) -> list[str]:
+        return [name for name, _, is_folder in self.client.entries(self.root) if is_folder]
+
+    def files(self, folder: str) -> dict[str, int]:
+        found: dict[str, int] = {}
+        for name, size, is_folder in self.client.entries(f"{self.root}/{folder}".rstrip("/")):
+            path = f"{folder}/{name}" if folder else name
+            if is_folder:
+                found.update(self.files(path))
+            elif not name.endswith(INCOMPLETE):
+                found[path] = size
+        return found
+
+    def delete(self, names: list[str]) -> None:
+        for name in names:
+            path = f"{self.root}/{name}"
+            self.client.remove(path)
+            while (path := path.rpartition("/")[0]) != self.root:
+                left = [entry for entry, _, _ in self.client.entries(path)]
+                if not all(entry.endswith(INCOMPLETE) for entry in left):
+                    break
+                for entry in left:
+                    self.client.remove(f"{path}/{entry}")
+                self.client.remove(path, RMDIR)
+
+
+def open_place(text: str) -> Store:
+    """Open the store that a text names. Raises StoreError."""
+    with Failures(text):
+        if text.startswith("sftp://"):
+            return Store(text.rstrip("/"), Sftp(text))
+        if is_object_url(text):
+            return Store(text.rstrip("/"), Objects(text))
+        if "://" in text and not text.startswith("file://"):
+            raise ValueError(f"no store is known by {text.partition('://')[0]}://")
+        return Store(text.rstrip("/") or "/", Folder(text.removeprefix("file://")))
+    raise AssertionError

@@ -1,0 +1,134 @@
+"""The dashboard and the alert rules in deploy/ speak of metrics that the monitor exports; Prometheus answers them."""
+
+import contextlib
+import json
+import re
+import shutil
+import subprocess
+import urllib.parse
+import urllib.request
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from gossamer.ops.monitor.metrics import COUNTERS, GAUGES, exposition
+from gossamer.ops.monitor.readings import Readings
+from gossamer.ops.monitor.samples import REPLICA, NodeSample, Sample, SystemSample
+from support.clusters import ClusterOfProcesses
+from support.pages import PASSWORD, served
+from support.servers import ServerAbsent, free_port, wait_until
+
+MONITORING = Path(__file__).resolve().parents[2] / "deploy" / "monitoring"
+NAME = re.compile(r"\bredis_\w+")
+
+
+def exported() -> set[str]:
+    """The names in an exposition of a primary with everything, its replica, and an alert."""
+    fields = dict.fromkeys([*GAUGES, *COUNTERS], "1")
+    fields |= {"db0": "keys=1,expires=0,avg_ttl=0", "cmdstat_get": "calls=1,usec=1", "role": "master"}
+    fields["slave0"] = "ip=1.1.1.1,port=1,state=online,offset=0,lag=0"
+    primary = NodeSample("a:1", "s", 1, fields=fields)
+    replica = NodeSample("b:1", "s", 1, REPLICA, fields={"role": "slave", "slave_repl_offset": "0"})
+    text = exposition(Readings().take(Sample(1.0, [SystemSample("s", "cluster", 9)], [primary, replica])))
+    return set(NAME.findall(text))
+
+
+@pytest.mark.parametrize("name", ["grafana-dashboard.json", "alerts.yml"])
+def test_every_metric_that_is_asked_for_is_exported(name: str) -> None:
+    text = (MONITORING / name).read_text(encoding="utf-8")
+    if name.endswith(".json"):
+        json.loads(text)
+    wanted = set(NAME.findall(text)) - {"redis_exporter"}
+    assert len(wanted) > 5 and wanted <= exported()
+
+
+CONFIGURATION = """
+global: {{scrape_interval: 250ms, evaluation_interval: 250ms}}
+rule_files: ["{rules}"]
+scrape_configs:
+  - job_name: gossamer
+    basic_auth: {{username: anybody, password: "{password}"}}
+    static_configs: [{{targets: ["127.0.0.1:{port}"]}}]
+"""
+
+
+class Prometheus:
+    """A Prometheus that asks the monitor."""
+
+    def __init__(self, port: int) -> None:
+        self.port = port
+
+    def ask(self, path: str, **words: str) -> Any:
+        address = f"http://127.0.0.1:{self.port}/api/v1/{path}?{urllib.parse.urlencode(words)}"
+        with urllib.request.urlopen(address, timeout=20) as reply:
+            return json.load(reply)["data"]
+
+    def answers(self) -> bool:
+        try:
+            return bool(self.ask("targets")["activeTargets"])
+        except OSError:
+            return False
+
+    def finds(self, expression: str) -> bool:
+        """Whether the query has a result; an error is an exception."""
+        return bool(self.ask("query", query=expression)["result"])
+
+
+@contextlib.contextmanager
+def prometheus(page_port: int, directory: Path):
+    program = shutil.which("prometheus")
+    if program is None:
+        pytest.skip("prometheus is not installed")
+    words = {"rules": MONITORING / "alerts.yml", "password": PASSWORD, "port": page_port}
+    (directory / "prometheus.yml").write_text(CONFIGURATION.format(**words))
+    server = Prometheus(free_port())
+    options = {"config.file": "prometheus.yml", "storage.tsdb.path": "data"}
+    options["web.listen-address"] = f"127.0.0.1:{server.port}"
+    command = [program, *(f"--{name}={value}" for name, value in options.items())]
+    with (directory / "log").open("wb") as log:
+        process = subprocess.Popen(command, cwd=directory, stdout=log, stderr=log)
+    try:
+        wait_until(server.answers, 60, "Prometheus")
+        yield server
+    finally:
+        process.terminate()
+        process.wait()
+
+
+def dashboard_queries() -> list[str]:
+    """What the panels ask, for all systems and servers."""
+    panels = json.loads((MONITORING / "grafana-dashboard.json").read_text(encoding="utf-8"))["panels"]
+    found = [target["expr"] for panel in panels for target in panel.get("targets", [])]
+    for variable, value in (("$system", ".*"), ("$node", ".*"), ("$__rate_interval", "3s")):
+        found = [expression.replace(variable, value) for expression in found]
+    return found
+
+
+@pytest.mark.peers
+def test_prometheus_finds_what_the_dashboard_and_the_rules_ask_for(tmp_path: Path) -> None:
+    try:
+        cluster = ClusterOfProcesses(["redis-server"], 1, 1, ["--maxmemory", "1gb"])
+    except ServerAbsent as absent:
+        pytest.skip(f"{absent} is not installed")
+    with cluster, served(cluster.nodes[0]) as page, prometheus(page.port, tmp_path) as server:
+        with cluster.nodes[0].client() as waiting, cluster.nodes[0].client() as client:
+            waiting.send("BLPOP", "nothing", 0)
+
+            def all_found() -> bool:
+                client.call("GET", "nothing")  # so that there is a hit rate
+                healthy[:] = [expression for expression in healthy if not server.finds(expression)]
+                return not healthy
+
+            healthy = [expression for expression in dashboard_queries() if "redis_alert" not in expression]
+            assert len(healthy) >= 15
+            with contextlib.suppress(AssertionError):
+                wait_until(all_found, 60)
+            assert healthy == [], "these found nothing"
+        cluster.nodes[1].crash()
+        wait_until(
+            lambda: server.finds("redis_alert == 1") and server.finds("redis_up == 0"), 60, "the alert"
+        )
+        rules = [rule for group in server.ask("rules")["groups"] for rule in group["rules"]]
+        assert {rule["health"] for rule in rules} == {"ok"}, rules
+        wait_until(lambda: server.finds('ALERTS{alertname="RedisDown"}'), 60, "the rule")

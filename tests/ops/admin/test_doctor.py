@@ -1,0 +1,100 @@
+"""The doctor says what will go wrong, with what helps, and nothing of what is right."""
+
+from __future__ import annotations
+
+import pytest
+
+from gossamer.ops.admin.doctor import Evidence, Finding, examine
+from gossamer.ops.monitor.alerts import CRITICAL, NOTICE, WARNING
+from gossamer.ops.monitor.readings import Readings
+from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample, Sample, SystemSample
+
+MB = 1 << 20
+SETTINGS = {"save": "3600 1", "appendonly": "no", "bind": "* -::*", "protected-mode": "no"}
+HEALTHY = {
+    "maxmemory": 100 * MB, "used_memory": 50 * MB, "used_memory_rss": 60 * MB, "total_system_memory": 1000 * MB,
+    "repl_backlog_size": 64 * MB, "uptime_in_seconds": 1000, "connected_slaves": 1, "master_link_status": "up",
+}  # fmt: skip
+
+
+def node(address: str, role: str, **fields: object) -> NodeSample:
+    given = {"run_id": address, "role": "master" if role == PRIMARY else "slave", **HEALTHY, **fields}
+    return NodeSample(address, "s", 1, role, fields={name: str(value) for name, value in given.items()})
+
+
+def findings(
+    *nodes: NodeSample,
+    kind: str = "sentinel",
+    settings: dict[str, str] | None = None,
+    written_bytes: float = 0.0,
+    quorums: dict[str, str] | None = None,
+    is_open: bool = False,
+) -> dict[str, Finding]:
+    reading = Readings().take(Sample(1.0, [SystemSample("s", kind)], list(nodes)))
+    addresses = [found.address for found in nodes]
+    evidence = Evidence(
+        reading,
+        {address: SETTINGS | (settings or {}) for address in addresses},
+        {address: written_bytes for address in addresses},
+        addresses if is_open else [],
+        quorums or {},
+    )
+    return {finding.kind: finding for finding in examine(evidence)}
+
+
+def test_a_sound_system_has_no_findings() -> None:
+    assert findings(node("a:1", PRIMARY), node("b:1", REPLICA)) == {}
+
+
+@pytest.mark.parametrize(
+    ("kind", "severity", "fields"),
+    [
+        ("no-maxmemory", WARNING, {"maxmemory": 0}),
+        ("no-room-to-fork", WARNING, {"maxmemory": 600 * MB}),
+        ("slow-fork", WARNING, {"latest_fork_usec": 900_000}),
+        ("persistence", CRITICAL, {"rdb_last_bgsave_status": "err"}),
+    ],
+)
+def test_what_a_server_says_of_itself_is_judged(kind: str, severity: str, fields: dict[str, object]) -> None:
+    found = findings(node("a:1", PRIMARY, **fields), node("b:1", REPLICA))
+    assert list(found) == [kind] and found[kind].severity == severity
+    assert found[kind].where.startswith("a") and found[kind].remedy
+
+
+def test_a_backlog_is_measured_in_seconds() -> None:
+    pair = node("a:1", PRIMARY), node("b:1", REPLICA)
+    assert "short-backlog" not in findings(*pair, written_bytes=1 * MB)
+    found = findings(*pair, written_bytes=8 * MB)["short-backlog"]
+    assert found.text == "The backlog lasts 8 s" and "repl-backlog-size 2400mb" in found.remedy
+
+
+def test_copies_on_one_host_count_for_nothing() -> None:
+    assert "same-host" in findings(node("a:1", PRIMARY), node("a:2", REPLICA))
+    assert "same-host" not in findings(node("a:1", PRIMARY), node("a:2", REPLICA), node("b:1", REPLICA))
+
+
+def test_a_primary_that_forgets_everything_is_graver_than_a_cache() -> None:
+    off = {"save": ""}
+    pair = findings(node("a:1", PRIMARY), node("b:1", REPLICA), settings=off)
+    assert pair["persistence-off"].where == "b:1" or pair["persistence-off"].severity == CRITICAL
+    alone = findings(node("a:1", PRIMARY, connected_slaves=0), kind="single", settings=off)
+    assert alone["persistence-off"].severity == WARNING
+
+
+def test_a_door_without_a_lock_is_grave_where_strangers_pass() -> None:
+    pair = node("a:1", PRIMARY), node("b:1", REPLICA)
+    assert findings(*pair, is_open=True)["no-password"].severity == CRITICAL
+    assert (
+        findings(*pair, is_open=True, settings={"bind": "127.0.0.1 -::1"})["no-password"].severity == NOTICE
+    )
+
+
+def test_sentinels_without_a_majority_are_found() -> None:
+    quorums = {"c:1": "OK 3 usable Sentinels.", "d:1": "NOQUORUM 1 usable Sentinels."}
+    found = findings(node("a:1", PRIMARY), node("b:1", REPLICA), quorums=quorums)
+    assert found["no-quorum"].where == "d:1"
+
+
+def test_the_same_finding_names_all_its_servers_once() -> None:
+    found = findings(node("a:1", PRIMARY, maxmemory=0), node("b:1", REPLICA, maxmemory=0))
+    assert found["no-maxmemory"].where == "a:1, b:1"

@@ -1,0 +1,281 @@
+"""Every write is archived, and a restore ends at the moment that was asked for."""
+
+from __future__ import annotations
+
+import random
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from gossamer.ops.backup.archive import (
+    UNENDING_MS,
+    Segment,
+    SegmentWriter,
+    Window,
+    chain,
+    frames_of,
+    window_of,
+)
+from gossamer.ops.backup.create import Options
+from gossamer.ops.backup.follow import FollowOptions, follow
+from gossamer.ops.backup.records import backups_in
+from gossamer.ops.backup.restore import Options as RestoreOptions
+from gossamer.ops.backup.restore import restore
+from gossamer.ops.backup.restore_target import RestoreError
+from gossamer.ops.backup.scratch import UnitCutter
+from gossamer.ops.common.progress import Progress
+from gossamer.ops.common.targets import Access, parse_target
+from gossamer.ops.stores.stores import open_place
+from support.clusters import ClusterOfProcesses
+from support.data_set import change, content, fill
+from support.servers import ServerProcess, wait_until
+
+pytest.importorskip("zstandard", reason="zstandard is not installed")
+
+KEY = bytes(range(32))
+AT_ONCE = ["--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "1"]
+
+
+@contextmanager
+def following(port: int, place: Path, key: bytes | None = None, base_s: float = 1e9) -> Iterator[list[str]]:
+    """`backup follow` while the block runs; its lines."""
+    lines: list[str] = []
+    stop = threading.Event()
+    options = FollowOptions(Options(key), 0.05, base_s)
+    target = parse_target(f"127.0.0.1:{port}")
+    problems: list[Exception] = []
+
+    def run() -> None:
+        try:
+            follow(target, lambda: open_place(str(place)), options, stop, lines.append)
+        except Exception as error:
+            problems.append(error)
+
+    thread = threading.Thread(target=run)
+    thread.start()
+    try:
+        wait_until(
+            lambda: bool(problems) or any("archived" in line for line in lines), 30.0, "the first backup"
+        )
+        yield lines
+    finally:
+        stop.set()
+        thread.join()
+        assert not problems
+
+
+def now_ms() -> int:
+    return int(time.time() * 1000)
+
+
+def archived_until(place: Path, at_ms: int, key: bytes | None = None) -> None:
+    """Wait for a window beyond a moment."""
+    store = open_place(str(place))
+
+    def is_there() -> bool:
+        windows = [window_of(store, backup) for backup in backups_in(store, key)]
+        return any(window is not None and window.holds(at_ms) for window in windows)
+
+    wait_until(is_there, 30.0, "the archive")
+
+
+def bring(place: Path, server: ServerProcess, **options: Any) -> None:
+    target = parse_target(f"127.0.0.1:{server.port}")
+    progress = Progress(sys.stderr, False)
+    restore(str(place), target, Access(), RestoreOptions(**options), progress, lambda line: None)
+
+
+def settle() -> int:
+    """A moment that lies behind all that was done before, and before all that comes: what has arrived was seen."""
+    begun_ms = now_ms()
+    wait_until(lambda: now_ms() > begun_ms + 150)
+    middle_ms = now_ms()
+    wait_until(lambda: now_ms() > middle_ms + 20)
+    return middle_ms
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize("kind", ["redis-server", "valkey-server", "gossamer"])
+def test_a_restore_ends_at_the_moment_that_was_asked_for(kind: str, tmp_path: Path) -> None:
+    key = KEY if kind == "redis-server" else None
+    history: list[tuple[int, Any]] = []
+    with ServerProcess(kind, AT_ONCE) as server, server.client() as client:
+        fill(client)
+        with following(server.port, tmp_path, key):
+            for number in range(3):
+                change(client, number)
+                client.pipeline([["MULTI"], ["INCR", "together"], ["SET", "and", number], ["EXEC"]])
+                client.call("SET", "gone-soon", number, "PX", 1)
+                wait_until(lambda: client.call("EXISTS", "gone-soon").plain() == 0)
+                history.append((settle(), content(client)))
+            archived_until(tmp_path, history[-1][0], key)
+    rounds = [1] if kind == "gossamer" else range(3)
+    with ServerProcess("valkey-server") as other, other.client() as client:
+        for number in rounds:
+            at_ms, wanted = history[number]
+            client.call("FLUSHALL")
+            bring(tmp_path, other, to_ms=at_ms, key=key, ttl="keep")
+            assert content(client) == wanted
+        for at_ms in (history[0][0] - 3_600_000, now_ms() + 1000):
+            with pytest.raises(RestoreError, match="nothing leads to .* there is 20"):
+                bring(tmp_path, other, to_ms=at_ms, key=key)
+
+
+@pytest.mark.peers
+def test_a_gap_is_told_with_the_size_that_would_have_been_enough(tmp_path: Path) -> None:
+    with ServerProcess("redis-server", [*AT_ONCE, "--repl-backlog-size", "16384"]) as server:
+        with server.client() as client, following(server.port, tmp_path) as lines:
+            client.call("MULTI")
+            client.call("CLIENT", "KILL", "TYPE", "replica")
+            for _ in range(50):
+                client.call("SET", "large", "x" * 10_000)
+            client.call("EXEC")
+            wait_until(lambda: sum("archived" in line for line in lines) == 2, 30.0, "another backup")
+            gap = next(line for line in lines if "gap" in line)
+            assert int(gap.split("repl-backlog-size of ")[1].split()[0]) > 500_000
+            at_ms = settle()
+            client.call("SET", "after", 1)
+            archived_until(tmp_path, at_ms)
+        assert len(backups_in(open_place(str(tmp_path)))) == 2
+
+
+@pytest.mark.peers
+def test_a_lost_connection_leaves_no_gap(tmp_path: Path) -> None:
+    with ServerProcess("valkey-server", AT_ONCE) as server, server.client() as client:
+        with following(server.port, tmp_path) as lines:
+            for number in range(5):
+                client.call("RPUSH", "list", number)
+                client.call("CLIENT", "KILL", "TYPE", "replica")
+            at_ms = settle()
+            archived_until(tmp_path, at_ms)
+        assert len(lines) == 2
+        client.call("FLUSHALL")
+        bring(tmp_path, server, to_ms=at_ms)
+        assert client.call("LRANGE", "list", 0, -1).plain() == [b"0", b"1", b"2", b"3", b"4"]
+
+
+@pytest.mark.peers
+def test_a_failover_leaves_no_gap(tmp_path: Path) -> None:
+    with ServerProcess("redis-server", AT_ONCE) as first:
+        options = [*AT_ONCE, "--replicaof", f"127.0.0.1 {first.port}"]
+        with ServerProcess("redis-server", options) as second, second.client() as client:
+            wait_until(lambda: b"master_link_status:up" in client.call("INFO", "replication").raw)
+            with first.client() as primary:
+                primary.call("SET", "before", 1)
+                assert primary.call("WAIT", 1, 5000).plain() == 1
+            with following(first.port, tmp_path) as lines:
+                first.stop()
+                client.call("REPLICAOF", "NO", "ONE")
+                client.call("SET", "after", 2)
+                at_ms = settle()
+                archived_until(tmp_path, at_ms)
+                at_ms = settle()
+                client.call("DEL", "after")
+                archived_until(tmp_path, at_ms)
+            assert len(lines) == 2
+            client.call("FLUSHALL")
+            bring(tmp_path, second, to_ms=at_ms)
+            assert client.call("MGET", "before", "after").plain() == [b"1", b"2"]
+
+
+@pytest.mark.peers
+def test_a_cluster_comes_back_as_of_a_moment_with_other_shards(tmp_path: Path) -> None:
+    chance = random.Random(7)
+    names = [b"key:%d" % number for number in range(60)]
+    recorded: dict[bytes, bytes] = {}
+    with ClusterOfProcesses(["redis-server"], 2, 0, AT_ONCE) as cluster:
+        clients = [node.client() for node in cluster.nodes]
+
+        def write(rounds: int) -> None:
+            for _ in range(rounds):
+                name, value = chance.choice(names), b"%d" % chance.randrange(10**9)
+                assert any(not client.call("SET", name, value).is_error for client in clients)
+                recorded[name] = value
+
+        write(100)
+        with following(cluster.nodes[0].port, tmp_path):
+            write(200)
+            at_ms, wanted = settle(), dict(recorded)
+            write(200)
+            archived_until(tmp_path, at_ms)
+        for client in clients:
+            client.close()
+    assert wanted != recorded
+    with ClusterOfProcesses(["valkey-server"], 3) as cluster:
+        bring(tmp_path, cluster.nodes[0], to_ms=at_ms)
+        found: dict[bytes, bytes] = {}
+        for node in cluster.nodes:
+            with node.client() as client:
+                for name in client.call("KEYS", "*").plain():
+                    found[name] = client.call("GET", name).plain()
+        assert found == wanted
+
+
+# -- segments -----------------------------------------------------------------------------------------------
+
+
+def test_segments_join_without_losing_a_byte_or_a_moment(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clock = [1000.0]
+    monkeypatch.setattr("gossamer.ops.backup.archive.time.time", lambda: clock[0])
+    monkeypatch.setattr("gossamer.ops.backup.archive.time.monotonic", lambda: clock[0])
+    store = open_place(str(tmp_path))
+    writer = SegmentWriter(store, "b/stream/0", 500, KEY)
+    sent: list[tuple[int, bytes]] = []
+    for number in range(100):
+        data = b"%d," % number
+        writer.add(data)
+        sent.append((int(clock[0] * 1000), data))
+        if number % 3 == 0:
+            writer.flush()
+        clock[0] += 1.5 if number != 50 else -20
+    writer.flush()
+    files = list(store.files())
+    assert len(files) < 25
+    segments = chain(files, 500)
+    assert segments[-1].end == writer.offset == 500 + sum(len(data) for _, data in sent)
+    assert b"".join(frames_of(store, segments, 500, 1 << 60, KEY)) == b"".join(data for _, data in sent)
+    until_ms = sent[30][0]
+    assert b"".join(frames_of(store, segments, 500, until_ms, KEY)) == b"".join(d for _, d in sent[:31])
+    assert b"".join(frames_of(store, segments, 502, until_ms, KEY)) == b"".join(d for _, d in sent[1:31])
+
+
+def test_what_came_late_is_no_moment_to_go_back_to() -> None:
+    window = Window(100, 900, [], [(100, 150), (400, 500), (450, 600)])
+    assert window.periods() == [(150, 400), (600, 900)]
+    assert [at for at in (99, 100, 149, 150, 400, 401, 599, 600, 900, 901) if window.holds(at)] == [
+        150,
+        400,
+        600,
+        900,
+    ]
+    assert Window(100, 900, [], [(500, UNENDING_MS)]).periods() == [(100, 500)]
+    assert Window(100, 900, [], []).periods() == [(100, 900)]
+
+
+def test_a_chain_ends_before_a_gap_and_passes_over_what_is_held_twice() -> None:
+    spans = [(0, 10), (10, 20), (0, 20), (20, 25), (26, 40)]
+    files = [f"s/{start:016x}-{end:016x}-1-2.zst" for start, end in spans]
+    assert [(each.start, each.end) for each in chain(files, 0)] == [(0, 20), (20, 25)]
+    assert [(each.start, each.end) for each in chain(files, 12)] == [(0, 20), (20, 25)]
+    assert chain(files, 30) == [Segment(26, 40, 1, 2, files[-1])]
+    assert chain(["s/notes.txt"], 0) == []
+
+
+def test_only_whole_commands_and_transactions_pass() -> None:
+    ping, multi = b"*1\r\n$4\r\nPING\r\n", b"*1\r\n$5\r\nMULTI\r\n"
+    command, run = b"*2\r\n$3\r\nDEL\r\n$5\r\na\r\nbc\r\n", b"*1\r\n$4\r\nexec\r\n"
+    stream = ping + multi + command + command + run + command + multi + command
+    ends = {len(ping), len(stream) - len(multi + command), len(stream) - len(command + multi + command)}
+    for cut in range(len(stream) + 1):
+        pieces = [stream[start : min(start + 7, cut)] for start in range(0, cut, 7)]
+        passed = b"".join(UnitCutter().whole(pieces))
+        assert stream.startswith(passed)
+        assert len(passed) == max([end for end in ends if end <= cut], default=0)

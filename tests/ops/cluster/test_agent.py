@@ -1,0 +1,116 @@
+"""`gossamer cluster join` on real servers; the pods that come and go are in tests/campaigns/pods.py."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import pytest
+
+import gossamer
+from support import namespaces
+from support.clusters import ClusterOfProcesses
+from support.manager import run
+from support.servers import free_port, wait_until
+
+TESTS = Path(__file__).resolve().parents[2]
+SERVICE = "_redis._tcp.redis.test"
+
+
+class Records:
+    """A DNS server that tells ports too, as that of Kubernetes does for a named port."""
+
+    def __init__(self, directory: Path) -> None:
+        self.file = directory / "dnsmasq.conf"
+        self.port = free_port()
+        self.process: subprocess.Popen[bytes] | None = None
+
+    def set(self, ports: Sequence[int]) -> None:
+        self.stop()
+        lines = [f"port={self.port}", "listen-address=127.0.0.1", "bind-interfaces", "no-resolv", "no-hosts"]
+        for index, port in enumerate(ports):
+            lines += [
+                f"srv-host={SERVICE},redis-{index}.redis.test,{port}",
+                f"host-record=redis-{index}.redis.test,127.0.0.1",
+            ]
+        self.file.write_text("\n".join([*lines, "user=root", "pid-file", ""]))
+        self.process = subprocess.Popen(["dnsmasq", "--keep-in-foreground", f"--conf-file={self.file}"])
+
+    def stop(self) -> None:
+        if self.process is not None:
+            self.process.kill()
+            self.process.wait()
+
+
+@pytest.fixture
+def records(tmp_path: Path) -> Iterator[Records]:
+    if shutil.which("dnsmasq") is None:
+        pytest.skip("dnsmasq is not installed")
+    pytest.importorskip("dns", reason="dnspython is not installed")
+    service = Records(tmp_path)
+    yield service
+    service.stop()
+
+
+def words_for(records: Records, *more: str) -> list[str]:
+    return ["join", "--dns", SERVICE, "--resolver", f"127.0.0.1:{records.port}", *more]
+
+
+def join(records: Records, *more: str) -> tuple[int, str, str]:
+    return run(words_for(records, "--once", "--wait", "60", *more))
+
+
+def start_agent(records: Records, *more: str) -> subprocess.Popen[bytes]:
+    words = [sys.executable, "-m", "gossamer", "cluster", *words_for(records, *more)]
+    return subprocess.Popen(words, stdout=subprocess.DEVNULL)
+
+
+@pytest.mark.peers
+def test_two_agents_make_one_cluster_that_grows_with_what_dns_says(records: Records) -> None:
+    with ClusterOfProcesses(["redis-server"], shards=4, replicas=1, join=False) as nodes:
+        ports = [node.port for node in nodes.nodes]
+        at = f"127.0.0.1:{ports[0]}"
+        records.set(ports[:6])
+        agents = [start_agent(records, "--shards", "3", "--replicas", "1", "--once") for _ in range(2)]
+        assert [agent.wait(60) for agent in agents] == [0, 0]
+        assert run(["check", at])[1].count("1 additional replica(s)") == 3
+        for number in range(30):
+            assert run(["call", at, "set", f"k{number}", "x", "--only-masters"])[0] in (0, 1)
+
+        records.set(ports)
+        status, output, errors = join(records, "--shards", "4", "--replicas", "1")
+        assert status == 0, output + errors
+        info = run(["info", at])[1]
+        assert info.count("4096 slots | 1 slaves.") == 4 and "[OK] 30 keys in 4 masters." in info
+        assert run(["check", at])[0] == 0
+
+
+def test_pods_come_back_with_other_addresses_and_are_one_cluster_again() -> None:
+    if namespaces.unshare_command() is None or shutil.which("dnsmasq") is None:
+        pytest.skip("network namespaces are not allowed here, or dnsmasq is absent")
+    paths = f"{Path(gossamer.__file__).resolve().parents[1]}:{TESTS}"
+    done = subprocess.run(
+        [sys.executable, "-m", "campaigns.pods", "--runs", "1", "--short", "--stale", "1", "--kind", "redis-server"],
+        capture_output=True, text=True, timeout=200,
+        env={"PYTHONPATH": paths, "PATH": "/usr/sbin:/sbin:/usr/bin:/bin"},
+    )  # fmt: skip
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.peers
+def test_the_agent_stays_small(records: Records) -> None:
+    """It stands beside servers for whose memory people pay."""
+    with ClusterOfProcesses(["redis-server"], join=False) as nodes:
+        records.set([node.port for node in nodes.nodes])
+        agent = start_agent(records, "--shards", "3")
+        try:
+            wait_until(lambda: b"cluster_state:ok" in nodes.call(0, "CLUSTER", "INFO"), 60, "the cluster")
+            status = Path(f"/proc/{agent.pid}/status").read_text()
+            resident_kb = int(status.partition("VmRSS:")[2].split()[0])
+            assert resident_kb < 40_000
+        finally:
+            agent.terminate()
+            assert agent.wait(10) == 0, "the first process of a container has to hear of its end"

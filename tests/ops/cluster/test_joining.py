@@ -1,0 +1,211 @@
+"""From whatever state some nodes are in, the steps lead to one cluster, and never to two."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Sequence
+from typing import cast
+
+import pytest
+
+from gossamer.ops.cluster.joining import (
+    Attach,
+    Carry,
+    Deal,
+    Forget,
+    Meet,
+    Release,
+    State,
+    Step,
+    Wait,
+    Wanted,
+    next_step,
+)
+from gossamer.ops.cluster.view import Member, ranges_of
+from gossamer.ops.common.client import Connection
+from gossamer.ops.common.discovery import SLOTS, Node
+from gossamer.ops.common.targets import Address
+
+ROUNDS = 400
+
+
+class ToyNode:
+    """A node as far as the agent can tell: whom it knows, and where it looks for them."""
+
+    def __init__(self, name: str, address: Address) -> None:
+        self.name, self.address = name, address
+        self.known = {name: address}
+        self.slots: set[int] = set()
+        self.primary = ""
+
+
+class ToyCluster:
+    """Nodes that gossip at once with whom they can find."""
+
+    def __init__(self, rng: random.Random) -> None:
+        self.rng = rng
+        self.nodes: dict[str, ToyNode] = {}
+        self.hosts = 0
+        self.dead: set[str] = set()
+
+    def add(self, count: int) -> None:
+        for _ in range(count):
+            self.hosts += 1
+            name = f"{self.rng.getrandbits(40):040x}"
+            self.nodes[name] = ToyNode(name, Address(f"10.0.{self.hosts // 250}.{self.hosts % 250}"))
+
+    def renumber(self, some: Sequence[ToyNode]) -> None:
+        free = [node.address for node in some]
+        for node in some:
+            self.hosts += 1
+            taken = self.rng.random() < 0.3  # another pod's former address
+            new = free.pop() if taken else Address(f"10.0.{self.hosts // 250}.{self.hosts % 250}")
+            node.address = node.known[node.name] = new
+
+    def gossip(self) -> None:
+        for _ in range(3):
+            for one in self.nodes.values():
+                for name, address in list(one.known.items()):
+                    other = self.nodes.get(name)
+                    if other is not None and other.address == address and one.name in other.known:
+                        other.known[one.name] = one.address
+                        for each, place in one.known.items():
+                            other.known.setdefault(each, place)
+
+    def members(self) -> list[Member]:
+        found = []
+        self.ranges = {node.name: ranges_of(node.slots) for node in self.nodes.values()}
+        for node in self.nodes.values():
+            known = [self.seen(node, name, address) for name, address in node.known.items()]
+            me = next(each for each in known if each.node_id == node.name)
+            found.append(Member(node.address, cast(Connection, None), me, known))
+        self.rng.shuffle(found)
+        return found
+
+    def seen(self, by: ToyNode, name: str, address: Address) -> Node:
+        other = self.nodes.get(name)
+        reached = other is not None and other.address == address and by.name in other.known
+        node = Node(address, node_id=name, is_connected=reached or name == by.name)
+        if other is not None:
+            node.role = "replica" if other.primary else "primary"
+            node.primary, node.slots = other.primary, self.ranges[name]
+        return node
+
+    def take(self, step: Step) -> None:
+        """Do it, or a part of it, as if the agent were killed."""
+        if isinstance(step, Meet):
+            for one, other in step.pairs[: self.cut(len(step.pairs))]:
+                for a, b in ((one, other), (other, one)):
+                    self.nodes[a].known[b] = self.nodes[b].address
+        elif isinstance(step, Deal):
+            for name in list(step.slots)[: self.cut(len(step.slots))]:
+                self.nodes[name].slots |= set(step.slots[name])
+        elif isinstance(step, Carry):
+            for move in step.moves[: self.cut(len(step.moves))]:
+                self.nodes[move.source].slots.remove(move.slot)
+                self.nodes[move.target].slots.add(move.slot)
+        elif isinstance(step, Attach):
+            assert not self.nodes[step.replica].slots
+            self.nodes[step.replica].primary = step.primary
+        elif isinstance(step, Release):
+            node = self.nodes[step.replica]
+            node.primary, node.known = "", {node.name: node.address}
+        elif isinstance(step, Forget):
+            for node in self.nodes.values():
+                node.known.pop(step.node_id, None)
+
+    def cut(self, count: int) -> int:
+        return self.rng.randint(0, count) if self.rng.random() < 0.3 else count
+
+    def settle(self, wanted: Wanted, has_lived: bool = False) -> str:
+        """Until there is nothing to do, or nothing can be done; what is waited for."""
+        is_balancing = False
+        for _ in range(ROUNDS):
+            self.gossip()
+            members = self.members()
+            places = {member.address: member.node_id for member in members}
+            absent = {node.node_id: 1e9 for member in members for node in member.known}
+            state = State(members, places, absent_s=absent, has_lived=has_lived, is_balancing=is_balancing)
+            step = next_step(state, wanted)
+            if step is None:
+                return ""
+            if isinstance(step, Wait):
+                return step.why
+            is_balancing = isinstance(step, Carry)
+            self.take(step)
+        raise AssertionError(f"no end: {step}")
+
+    def shards(self) -> list[tuple[int, int]]:
+        """Slots and replicas of each primary with slots."""
+        followers = [node.primary for node in self.nodes.values()]
+        return sorted(
+            (len(node.slots), followers.count(node.name)) for node in self.nodes.values() if node.slots
+        )
+
+    def check_whole(self) -> None:
+        assert sorted(slot for node in self.nodes.values() for slot in node.slots) == list(range(SLOTS))
+        everybody = {name: node.address for name, node in self.nodes.items()}
+        assert all(node.known == everybody for node in self.nodes.values())
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_any_story_ends_in_one_cluster(seed: int) -> None:
+    rng = random.Random(seed)
+    world = ToyCluster(rng)
+    world.add(5)
+    assert world.settle(Wanted(3, 1)) == "5 of 6 nodes answer"
+    world.add(1)
+    assert world.settle(Wanted(3, 1)) == ""
+    world.check_whole()
+    assert [replicas for _, replicas in world.shards()] == [1, 1, 1]
+
+    world.renumber(list(world.nodes.values()))
+    world.add(rng.randrange(4))
+    assert world.settle(Wanted(3, 1)) == ""
+    world.check_whole()
+
+    world.add(max(0, 8 - len(world.nodes)))
+    assert world.settle(Wanted(4, 1)) == ""
+    world.check_whole()
+    assert len(world.shards()) == 4 and world.shards()[0][0] >= SLOTS // 8
+
+    assert world.settle(Wanted(3, 1)) == "" and len(world.shards()) == 4, "nobody said that they may go"
+    assert world.settle(Wanted(3, 1, scales_in=True)) == ""
+    world.check_whole()
+    assert len(world.shards()) == 3
+
+    spare = next(node for node in world.nodes.values() if node.primary)
+    del world.nodes[spare.name]
+    assert world.settle(Wanted(3, 1)) == ""
+    world.check_whole()
+
+
+def test_there_is_no_second_cluster_where_a_first_one_may_live() -> None:
+    world = ToyCluster(random.Random(1))
+    world.add(6)
+    assert "does not answer" in world.settle(Wanted(3, 1), has_lived=True)
+    state = State(world.members(), silent=[Address("10.1.1.1")])
+    step = next_step(state, Wanted(3, 1))
+    assert isinstance(step, Wait) and "may belong to a cluster" in step.why
+
+
+def test_two_clusters_are_left_alone() -> None:
+    world = ToyCluster(random.Random(1))
+    world.add(3)
+    assert world.settle(Wanted(3, 0)) == ""
+    first = set(world.nodes)
+    other = ToyCluster(random.Random(2))
+    other.hosts = 100
+    other.add(3)
+    assert other.settle(Wanted(3, 0)) == ""
+    world.nodes |= other.nodes
+    assert "two clusters" in world.settle(Wanted(3, 0))
+    assert all(set(world.nodes[name].known) == first for name in first)
+
+
+def test_a_node_with_keys_of_its_own_is_not_taken_in() -> None:
+    world = ToyCluster(random.Random(1))
+    world.add(6)
+    stranger = next(iter(world.nodes))
+    step = next_step(State(world.members(), with_keys=frozenset([stranger])), Wanted(3, 1))
+    assert isinstance(step, Wait) and step.why == "5 of 6 nodes answer"

@@ -1,0 +1,102 @@
+"""Which slots go where, how fast, and what a journal keeps."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import cast
+
+import pytest
+
+from gossamer.ops.cluster.create import over_hosts, spread
+from gossamer.ops.cluster.plan import Journal, Move, moves_from_journal, moves_json, moves_to_journal
+from gossamer.ops.cluster.rebalance import Share, by_load, by_slots
+from gossamer.ops.cluster.reshard import choose_slots
+from gossamer.ops.cluster.slot_mover import Pace
+from gossamer.ops.cluster.view import Member, ranges_text
+from gossamer.ops.common.client import Connection
+from gossamer.ops.common.discovery import Node
+from gossamer.ops.common.targets import Address
+
+
+def member(name: str, host: str = "h", first: int = 0, last: int = -1) -> Member:
+    address = Address(host, ord(name[0]))
+    node = Node(address, node_id=name, slots=[(first, last)] if last >= first else [])
+    return Member(address, cast(Connection, SimpleNamespace()), node)
+
+
+def test_each_source_gives_its_share_and_the_largest_one_what_rounding_leaves() -> None:
+    sources = [member("a", first=0, last=5457), member("b", first=10923, last=16383)]
+    moves = choose_slots(sources, member("c"), 7)
+    assert [move.slot for move in moves] == [10923, 10924, 10925, 10926, 0, 1, 2]
+
+
+def test_slots_are_balanced_with_the_fewest_moves() -> None:
+    sizes = {"a": 8192, "b": 4096, "c": 4096, "d": 0}
+    first, shares = 0, []
+    for name, size in sizes.items():
+        shares.append(Share(member(name, first=first, last=first + size - 1), 1.0, size, 4096))
+        first += size
+    (batch,) = by_slots(shares)
+    assert (len(batch), {(move.source, move.target) for move in batch}) == (4096, {("a", "d")})
+
+
+def test_by_load_the_heavy_slots_are_shared_out_and_the_light_ones_stay() -> None:
+    loads = {0: 50.0, 1: 30.0, 2: 20.0, 3: 0.0}
+    shares = [
+        Share(member("a", first=0, last=99), 1.0, 100, 50),
+        Share(member("b", first=100, last=199), 1.0, 0, 50),
+    ]
+    assert by_load(shares, loads) == [[Move(0, "a", "b")]]
+
+
+def test_replicas_stand_away_from_their_primary_and_from_each_other() -> None:
+    hosts = {name: f"host{index % 3}" for index, name in enumerate("abcdefghi")}
+    members = [member(name, host) for name, host in hosts.items()]
+    ordered = over_hosts(members)
+    assert len({node.address.host for node in ordered[:3]}) == 3
+    for replica, primary in spread(ordered[:3], ordered[3:], dict.fromkeys(hosts, "")):
+        assert replica.address.host != primary.address.host
+    places = {
+        (r.address.host, p.node_id) for r, p in spread(ordered[:3], ordered[3:], dict.fromkeys(hosts, ""))
+    }
+    assert len(places) == 6
+
+
+def test_a_zone_counts_where_the_hosts_all_differ() -> None:
+    members = [member(name, name) for name in "abcd"]
+    zones = {"a": "east", "b": "west", "c": "east", "d": "west"}
+    assert {(r.node_id, p.node_id) for r, p in spread(members[:2], members[2:], zones)} == {
+        ("d", "a"),
+        ("c", "b"),
+    }
+
+
+def test_the_pace_follows_how_long_keys_take(monkeypatch: pytest.MonkeyPatch) -> None:
+    rests: list[float] = []
+    monkeypatch.setattr("time.sleep", rests.append)
+    pace = Pace(0, 5.0)
+    for _ in range(4):
+        pace.note(pace.keys, 0.0005)
+    assert (pace.keys, len(rests)) == (16, 4)
+    pace.note(pace.keys, 0.01)
+    assert pace.keys == 3, "so many as would have taken less than half of the bound"
+    fixed = Pace(10, 0.0)
+    fixed.note(10, 5.0)
+    assert fixed.keys == 10
+
+
+def test_a_journal_is_found_by_the_same_words_until_the_work_is_done(tmp_path: Path) -> None:
+    moves = [Move(1, "a", "b"), Move(2, "a", "b"), Move(9, "a", "c")]
+    assert Journal("reshard", ["x"], str(tmp_path)).write({"moves": moves_to_journal(moves)}) == ""
+    assert Journal("reshard", ["y"], str(tmp_path)).read() == {}
+    found = Journal("reshard", ["x"], str(tmp_path))
+    assert moves_from_journal(found.read()["moves"]) == moves
+    found.end()
+    assert found.read() == {} and list(tmp_path.iterdir()) == []
+    assert moves_json(moves)[0] == {"from": "a", "to": "b", "slots": "1-2", "count": 2}
+    assert "no journal in" in Journal("reshard", ["x"], "/proc/none").write({})
+
+
+def test_ranges_are_written_short() -> None:
+    assert ranges_text([5, 1, 2, 3, 9]) == "1-3,5,9"

@@ -1,0 +1,150 @@
+"""What users write where a server is asked for."""
+
+from pathlib import Path
+
+import pytest
+
+from gossamer.cli.main import main
+from gossamer.ops.common.targets import (
+    Access,
+    Address,
+    TargetError,
+    Tls,
+    access_from_environment,
+    named_target,
+    parse_address,
+    parse_target,
+)
+
+
+@pytest.mark.parametrize(
+    ("text", "address"),
+    [
+        ("10.0.0.1", Address("10.0.0.1", 6379)),
+        ("10.0.0.1:7000", Address("10.0.0.1", 7000)),
+        (":7000", Address("127.0.0.1", 7000)),
+        ("[::1]:7000", Address("::1", 7000)),
+        ("[::1]", Address("::1", 6379)),
+        ("fe80::1", Address("fe80::1", 6379)),
+    ],
+)
+def test_an_address_is_a_host_a_port_or_both(text: str, address: Address) -> None:
+    assert parse_address(text) == address
+
+
+def test_an_address_prints_as_it_is_written() -> None:
+    for text in ("10.0.0.1:7000", "[::1]:7000"):
+        assert str(parse_address(text)) == text
+
+
+@pytest.mark.parametrize(
+    "text", ["host:", "host:0", "host:65536", "host:7a", "host:-1", "[::1", "[::1]7000", "host:٣", "-1"]
+)
+def test_what_is_no_address_is_refused_with_its_text(text: str) -> None:
+    with pytest.raises(TargetError, match="not a"):
+        parse_address(text)
+
+
+@pytest.mark.parametrize(
+    ("text", "user", "password"),
+    [
+        ("ada:secret@host", "ada", "secret"),
+        ("secret@host", "", "secret"),
+        ("ada:a@b@host", "ada", "a@b"),
+        ("host:7000/secret", "", "secret"),
+        ("redis://ada:s%40cret@host", "ada", "s@cret"),
+        ("redis://:secret@host", "", "secret"),
+        ("redis://secret@host", "", "secret"),
+    ],
+)
+def test_user_and_password_stand_before_or_behind_the_host(text: str, user: str, password: str) -> None:
+    target = parse_target(text)
+    assert (target.access.user, target.access.password) == (user, password)
+    assert target.seeds[0].host == "host"
+
+
+def test_a_url_may_name_the_database_and_ask_for_tls() -> None:
+    target = parse_target("rediss://host/3")
+    assert (target.seeds, target.database, target.access.tls) == ((Address("host"),), 3, Tls())
+    assert parse_target("unix:///run/redis.sock").seeds == (Address("", 0, "/run/redis.sock"),)
+    sentinel = parse_target("sentinel://host/orders")
+    assert (sentinel.seeds, sentinel.sentinel_name) == ((Address("host", 26379),), "orders")
+
+
+@pytest.mark.parametrize("text", ["http://host", "redis://host/x", "redis://host:99999", "redis://[::1"])
+def test_a_url_that_no_server_has_is_refused(text: str) -> None:
+    with pytest.raises(TargetError):
+        parse_target(text)
+
+
+def write_names(tmp_path: Path, text: str) -> Path:
+    path = tmp_path / "targets.toml"
+    path.write_text(text)
+    return path
+
+
+def test_a_name_stands_for_seeds_and_access(tmp_path: Path) -> None:
+    path = write_names(
+        tmp_path,
+        '[orders]\nseeds = ["a", "b:7"]\nuser = "ada"\npassword-command = "echo secret"\n'
+        "tls = true\nread-only = true\n",
+    )
+    target = named_target("orders", path, Access())
+    assert target.seeds == (Address("a"), Address("b", 7))
+    assert target.access == Access("ada", "secret", Tls())
+    assert target.read_only and str(target) == "@orders"
+
+
+@pytest.mark.parametrize(
+    ("text", "complaint"),
+    [
+        ("[other]\nseeds = ['a']", "no target orders in .*; known are other"),
+        ("[orders]", "needs seeds"),
+        ("[orders]\nseeds = ['a']\nport = 7", "has port, which is not known"),
+        ("[orders]\nseeds = ['a']\npassword-command = 'false'", "password command failed"),
+        ("[orders", "targets.toml"),
+        ("seeds = ['a']", "outside of a"),
+    ],
+)
+def test_a_name_that_says_too_little_or_too_much_is_refused(
+    tmp_path: Path, text: str, complaint: str
+) -> None:
+    with pytest.raises(TargetError, match=complaint):
+        named_target("orders", write_names(tmp_path, text), Access())
+
+
+def test_the_password_of_the_environment_counts_where_none_is_given(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("REDISCLI_AUTH", "secret")
+    assert access_from_environment(Access()).password == "secret"
+    assert access_from_environment(Access("", "mine")).password == "mine"
+
+
+def test_a_password_does_not_show_in_messages() -> None:
+    assert "secret" not in repr(parse_target("ada:secret@host"))
+
+
+@pytest.mark.parametrize(
+    ("word", "shown"),
+    [
+        ("redis://ada:s3cret@host:99999", "redis://ada:***@host:99999"),
+        ("redis://ada:s3c:r/e@t@host/x", "redis://ada:***@host/x"),
+        ("redis://s3cret@host:abc", "redis://***@host:abc"),
+        ("http://:s3cret@host", "http://:***@host"),
+        ("sftp://ada@host", "sftp://ada@host"),
+    ],
+)
+def test_no_complaint_about_a_target_tells_its_password(word: str, shown: str) -> None:
+    with pytest.raises(TargetError) as caught:
+        parse_target(word)
+    assert shown in str(caught.value) and "s3c" not in str(caught.value)
+
+
+def test_neither_does_one_about_a_file_or_a_store(capfd: pytest.CaptureFixture[str]) -> None:
+    for words in (
+        "rdb ada:s3cret@host:x",
+        "backup list redis://ada:s3cret@host",
+        "backup list ada:s3cret@host",
+    ):
+        main(words.split())
+        out, err = capfd.readouterr()
+        assert "ada:***@host" in out + err and "s3cret" not in out + err, words

@@ -1,0 +1,105 @@
+"""The report: its sums are those of the keys, however the work was shared; its page has no foreign markup."""
+
+import gzip
+import json
+import re
+from typing import Any
+
+import pytest
+
+from gossamer.cli.main import main
+from gossamer.ops.files import rdb_summary
+from gossamer.rdb.summary import character_classes, prefix_above, prefix_of
+from ops.files.test_rdb_text import hostile, run  # noqa: F401
+from rdb.content import DATA
+from rdb.test_sizes import measured
+
+FILE = DATA / "redis-7.0.rdb"
+
+
+def report(capfd, *words: object) -> Any:
+    return json.loads(run(capfd, "--json", *words))
+
+
+@pytest.mark.parametrize(
+    ("key", "prefix"),
+    [
+        (b"plain", b""),
+        (b"user:17", b"user:"),
+        (b"user:17:name", b"user:*:"),
+        (b"s:9f86d081884c7d659a2feaa0c55ad015:x", b"s:*:"),
+        (b"s:deadbeef:x", b"s:deadbeef:"),
+        (b"123e4567-e89b-12d3-a456-426614174000:x", b"*:"),
+        (b"cafe:1:2:", b"cafe:*:*:"),
+        (b"::", b"::"),
+    ],
+)
+def test_a_prefix_has_a_star_for_each_number_and_identifier(key, prefix):
+    assert prefix_of(key, character_classes(b":")) == prefix
+
+
+def test_the_prefix_above_ends_somewhere():
+    classes = character_classes(b":")
+    assert [prefix_above(p, classes) for p in (b"a:b:", b"a:", b"", b"::")] == [b"a:", b"", b"", b":"]
+
+
+def test_sums_are_those_of_the_keys(capfd):
+    sizes = measured(FILE.read_bytes())
+    found = report(capfd, FILE)
+    for section in ("types", "databases", "prefixes", "expiry", "sizes", "slots"):
+        assert sum(row["memory_bytes"] for row in found[section]) == found["memory_bytes"]
+        assert sum(row["keys"] for row in found[section]) == found["keys"]
+    largest = max(sizes.keys.items(), key=lambda item: item[1][4])
+    assert found["largest"][0]["key"] == largest[0].decode()
+    assert found["largest"][0]["memory_bytes"] == largest[1][4]
+
+
+def test_shards_make_one_report_and_packed_ones_the_same(tmp_path, capfd):
+    (tmp_path / "b.rdb.gz").write_bytes(gzip.compress((DATA / "redis-6.2.rdb").read_bytes()))
+    parts = [report(capfd, path) for path in (FILE, DATA / "redis-6.2.rdb")]
+    both = report(capfd, FILE, tmp_path)
+    assert both["keys"] == sum(part["keys"] for part in parts)
+    assert both["server_bytes"] == sum(part["server_bytes"] for part in parts)
+
+
+def test_processes_that_share_a_file_find_what_one_finds(capfd, monkeypatch):
+    alone = report(capfd, "--jobs", 1, FILE)
+    monkeypatch.setattr(rdb_summary, "WORTH_SHARING_BYTES", 1)
+    assert report(capfd, "--jobs", 3, FILE) == alone
+
+
+def test_very_many_prefixes_are_counted_to_those_above(monkeypatch):
+    from gossamer.rdb import summary
+    from gossamer.rdb.measure import Facts
+    from gossamer.rdb.reader import KeyAttributes
+
+    sums = summary.Summary(0, b":", 3)
+    facts = Facts()
+    for number in range(summary.PREFIXES_MAX + 5000):
+        facts.memory_bytes = number
+        sums.on_facts(b"a:x%dy:k" % number, facts, KeyAttributes())
+    prefixes = sums.export()["prefixes"]
+    assert isinstance(prefixes, dict)
+    assert len(prefixes) <= summary.PREFIXES_MAX
+    assert sum(row[0] for row in prefixes.values()) == summary.PREFIXES_MAX + 5000
+
+
+def test_the_page_is_one_file_whose_data_cannot_end_its_place(hostile, tmp_path, capfd):  # noqa: F811
+    page = tmp_path / "page.html"
+    run(capfd, "--html", page, hostile)
+    text = page.read_text()
+    assert len(re.findall("<script", text)) == 2 and "alert(1)</" not in text
+    assert not re.search(r"(src|href)=|https?://", text)
+    data = json.loads(text.partition('id="data">')[2].partition("</script>")[0])
+    assert "<script>alert(1)</script>" in {row["key"] for row in data["largest"]}
+    assert data["tree"]["keys"] == data["keys"]
+
+
+def test_an_empty_snapshot_is_no_error(capfd):
+    assert "0 keys" in run(capfd, DATA / "legacy" / "empty_database.rdb")
+    assert json.loads(run(capfd, "-c", "json", DATA / "legacy" / "empty_database.rdb")) == []
+
+
+def test_what_cannot_be_found_is_a_one(capfd):
+    assert main(["rdb", "absent.rdb"]) == 1
+    assert "absent.rdb" in capfd.readouterr().err

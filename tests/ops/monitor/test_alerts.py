@@ -1,0 +1,136 @@
+"""What is wrong is said once, with its reason, and not said when it is right."""
+
+from typing import Any
+
+from gossamer.ops.monitor.alerts import CRITICAL, NOTICE, WARNING, Alert
+from gossamer.ops.monitor.readings import Readings
+from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample, Sample, SystemSample
+
+MB = 1 << 20
+
+
+def primary(address: str = "a:1", **fields: object) -> NodeSample:
+    given = {
+        "role": "master",
+        "run_id": address,
+        "maxmemory": 0,
+        "used_memory": MB,
+        "repl_backlog_size": MB,
+        **fields,
+    }
+    return NodeSample(address, "s", 1, PRIMARY, fields={name: str(value) for name, value in given.items()})
+
+
+def replica(address: str = "b:1", **fields: object) -> NodeSample:
+    given = {"role": "slave", "run_id": address, "master_link_status": "up", "slave_repl_offset": 0, **fields}
+    return NodeSample(address, "s", 1, REPLICA, fields={name: str(value) for name, value in given.items()})
+
+
+def down(node: NodeSample) -> NodeSample:
+    return NodeSample(node.address, node.system, node.shard, node.role, problem="Connection refused")
+
+
+class Story:
+    """Samples a second apart, and what is said of the last one."""
+
+    def __init__(self) -> None:
+        self.readings = Readings()
+        self.at = 1000.0
+
+    def tell(self, *nodes: NodeSample, kind: str = "replication", uncovered: int = 0) -> dict[str, Alert]:
+        self.at += 1
+        for node in nodes:
+            node.at = self.at
+        sample = Sample(self.at, [SystemSample("s", kind, uncovered)], list(nodes))
+        return {alert.kind: alert for alert in self.readings.take(sample).alerts}
+
+
+def test_a_healthy_system_has_no_alerts() -> None:
+    story = Story()
+    for offset in range(10):
+        assert (
+            story.tell(primary(master_repl_offset=offset * MB), replica(slave_repl_offset=offset * MB)) == {}
+        )
+
+
+def test_the_loss_of_a_primary_is_graver_than_that_of_a_replica() -> None:
+    story = Story()
+    story.tell(primary(), replica())
+    assert story.tell(primary(), down(replica()))["down"].severity == WARNING
+    assert story.tell(down(primary()), replica())["down"].severity == CRITICAL
+
+
+def test_a_failover_is_told_of_with_the_former_primary_for_ten_minutes() -> None:
+    story = Story()
+    story.tell(primary("a:1"), replica("b:1"))
+    alerts = story.tell(down(primary("a:1")), primary("b:1"))
+    assert (alerts["failover"].where, alerts["failover"].severity) == ("b:1", NOTICE)
+    assert "a:1" in alerts["failover"].why and alerts["down"].severity == WARNING
+    story.at += 500
+    assert "failover" in story.tell(replica("a:1"), primary("b:1"))
+    story.at += 100
+    assert "failover" not in story.tell(replica("a:1"), primary("b:1"))
+
+
+def test_two_primaries_of_one_shard_are_critical() -> None:
+    story = Story()
+    assert story.tell(primary("a:1"), primary("b:1"))["two-primaries"].severity == CRITICAL
+    assert story.tell(primary("a:1"), primary("b:1"), kind="single") == {}
+
+
+def test_lag_alarms_only_where_it_grows_each_time() -> None:
+    story = Story()
+    lags = [2, 3, 4, 5, 5, 6, 7, 8]
+    said = ["lag" in story.tell(primary(master_repl_offset=lag * MB), replica()) for lag in lags]
+    assert said == [False, False, False, True, False, False, False, True]
+
+
+def test_memory_near_its_limit_is_an_alarm_unless_keys_make_room() -> None:
+    full: dict[str, Any] = {"maxmemory": 10 * MB, "used_memory": int(9.5 * MB)}
+    assert Story().tell(primary(**full))["memory"].severity == WARNING
+    assert Story().tell(primary(**full, maxmemory_policy="allkeys-lru"))["memory"].severity == NOTICE
+    assert Story().tell(primary(maxmemory=10 * MB, used_memory=8 * MB)) == {}
+
+
+def test_a_cut_that_the_backlog_does_not_cover_is_told_with_the_size_that_would() -> None:
+    story = Story()
+    story.tell(primary(master_repl_offset=100), replica(slave_repl_offset=100))
+    assert "backlog" not in story.tell(primary(master_repl_offset=MB // 2), down(replica()))
+    assert "backlog" in story.tell(primary(master_repl_offset=5 * MB), down(replica()))
+    alert = story.tell(primary(master_repl_offset=5 * MB), replica(slave_repl_offset=5 * MB))["backlog"]
+    assert "5.0 MB" in alert.why and "1.0 MB" in alert.why
+
+
+def test_a_short_cut_is_forgotten() -> None:
+    story = Story()
+    story.tell(primary(master_repl_offset=100), replica(slave_repl_offset=100))
+    story.tell(primary(master_repl_offset=200), down(replica()))
+    assert story.tell(primary(master_repl_offset=300), replica(slave_repl_offset=300)) == {}
+
+
+def test_slots_failed_writes_and_refused_clients_are_told() -> None:
+    story = Story()
+    story.tell(primary(rejected_connections=1))
+    alerts = story.tell(
+        primary(rejected_connections=4, rdb_last_bgsave_status="err"), kind="cluster", uncovered=7
+    )
+    assert set(alerts) == {"slots", "persistence", "rejected"}
+    assert "7 slots" in alerts["slots"].text and alerts["rejected"].why.startswith("3 connections")
+
+
+def test_an_alert_keeps_the_time_when_it_began() -> None:
+    story = Story()
+    story.tell(primary(), replica())
+    began = story.tell(primary(), down(replica()))["down"].since
+    assert began == story.at
+    assert story.tell(primary(), down(replica()))["down"].since == began
+
+
+def test_an_answer_that_lay_unread_makes_no_peak() -> None:
+    """A busy machine reads one answer late and the next at once; the server's clock tells when they were made."""
+    readings = Readings()
+    for at, second, commands in ((10.0, 9, 0), (19.99, 10, 1000), (20.0, 20, 11_000)):
+        node = primary(server_time_usec=second * 1_000_000, total_commands_processed=commands)
+        node.at = at
+        reading = readings.take(Sample(at, [SystemSample("s", "single")], [node]))
+    assert reading.columns["cmd/s"] == reading.rows[0].commands == 1000

@@ -1,0 +1,125 @@
+"""The full screen shows the readings, obeys its keys, and changes nothing unless allowed."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from gossamer.ops.common.targets import Address, Target
+from gossamer.ops.monitor.stat import Options
+from support.servers import ServerProcess, wait_until
+
+pytest.importorskip("textual", reason="textual is not installed")
+
+from textual.widgets import DataTable, Static
+
+from gossamer.ops.monitor.stat_screen import StatScreen, TableScreen
+
+
+def use(
+    options: Options, story: Callable[[StatScreen, Any], Awaitable[None]], allows_actions: bool = False
+) -> None:
+    """Run the screen without a terminal, and a story with it."""
+
+    async def run() -> None:
+        app = StatScreen(options, allows_actions, [])
+        app.start_feed()
+        try:
+            async with app.run_test(size=(160, 40)) as pilot:
+                await until(pilot, lambda: bool(app.shown))
+                await story(app, pilot)
+        finally:
+            app.goes_on.set()
+            app.stack.close()
+
+    asyncio.run(run())
+
+
+async def until(pilot: Any, condition: Callable[[], bool]) -> None:
+    for _ in range(200):
+        if condition():
+            return
+        await pilot.pause(0.05)
+    raise AssertionError("it did not come")
+
+
+def options_for(*servers: ServerProcess, **more: Any) -> Options:
+    return Options([Target((Address("127.0.0.1", s.port),)) for s in servers], interval_s=0.2, **more)
+
+
+def test_the_table_has_the_servers_and_the_filter_chooses() -> None:
+    with ServerProcess("gossamer") as one, ServerProcess("gossamer") as other:
+
+        async def story(app: StatScreen, pilot: Any) -> None:
+            assert {line[1] for line in app.shown} == {f"127.0.0.1:{one.port}", f"127.0.0.1:{other.port}"}
+            await pilot.press("slash", *str(other.port), "enter")
+            await until(pilot, lambda: [line[1] for line in app.shown] == [f"127.0.0.1:{other.port}"])
+            await pilot.press("escape")
+            await until(pilot, lambda: len(app.shown) == 2)
+            other.crash()
+            await until(pilot, lambda: "down" in {line[3] for line in app.shown})
+            await until(pilot, lambda: "does not answer" in str(app.query_one("#alerts", Static).render()))
+
+        use(options_for(one, other), story)
+
+
+def test_the_slow_log_shows_strangers_bytes_as_text() -> None:
+    with ServerProcess("gossamer", ["--slowlog-log-slower-than", "0"]) as server:
+        server.client().call("SET", b"[red]\x1b[2J", "1")
+
+        async def story(app: StatScreen, pilot: Any) -> None:
+            await pilot.press("l")
+            await until(pilot, lambda: isinstance(app.screen, TableScreen))
+            table = app.screen.query_one(DataTable)
+            await until(pilot, lambda: table.row_count > 0)
+            commands = [str(table.get_row_at(i)[2]) for i in range(table.row_count)]
+            assert "SET [red]\\x1b[2J 1" in commands
+            await pilot.press("escape")
+            assert not isinstance(app.screen, TableScreen)
+
+        use(options_for(server), story)
+
+
+def test_a_failover_is_asked_about_and_needs_permission() -> None:
+    with ServerProcess("gossamer") as primary, ServerProcess("gossamer") as replica:
+        replica.client().call("REPLICAOF", "127.0.0.1", primary.port)
+        wait_until(
+            lambda: b"state=online" in primary.client().call("INFO", "replication").raw, 20, "the replica"
+        )
+
+        def is_primary() -> bool:
+            return b"role:master" in replica.client().call("INFO", "replication").raw
+
+        async def forbidden(app: StatScreen, pilot: Any) -> None:
+            await pilot.press("down", "f", "y")
+            await pilot.pause(0.3)
+            assert not is_primary()
+
+        async def allowed(app: StatScreen, pilot: Any) -> None:
+            await pilot.press("down", "f")
+            await pilot.pause(0.1)
+            await pilot.press("y")
+            await until(pilot, is_primary)
+            place = f"127.0.0.1:{replica.port}"
+            await until(pilot, lambda: ["1", place, "primary"] in [line[:3] for line in app.shown])
+
+        use(options_for(primary), forbidden)
+        use(options_for(primary), allowed, allows_actions=True)
+
+
+def test_a_recording_is_shown_at_its_own_pace(tmp_path: Path) -> None:
+    from gossamer.ops.monitor.stat import run
+
+    with ServerProcess("gossamer") as server:
+        run(options_for(server, count=3, record=tmp_path / "a", csv_output=True))
+
+    async def story(app: StatScreen, pilot: Any) -> None:
+        assert app.shown[0][1] == f"127.0.0.1:{server.port}"
+        await pilot.press("l")  # there is nobody to ask
+        await until(pilot, lambda: app.feed is not None and app.feed.number == 3)
+
+    use(Options([], replay=tmp_path / "a", speed=1.0), story)

@@ -1,0 +1,462 @@
+"""Cluster nodes that break one rule each: the simulator must convict every one of them.
+
+    PYTHONPATH=src:tests python -m sim.cluster.broken
+    PYTHONPATH=src:tests python -m sim.cluster.broken --variant "needs one vote"               the first seed
+    PYTHONPATH=src:tests python -m sim.cluster.broken --variant "needs one vote" --seed 17     told event by event
+
+Owns the variants, each a patch of the real machine. The nodes are run from their sources, and call one another's
+functions through their modules, so a function or a method can be replaced where it stands.
+
+Random worlds judge a variant, unless `STAGED` names a scene for it. The sound node must pass every scene. An exception
+convicts nobody: it may come from the patch.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+from collections.abc import Callable, Iterable
+from concurrent.futures import ProcessPoolExecutor
+from typing import Any, Final
+
+from gossamer.cluster import (
+    election,
+    epochs,
+    failure,
+    gossip,
+    manual_failover,
+    membership,
+    ownership,
+    replica_migration,
+    roles,
+    slot_jobs,
+    voters,
+)
+from gossamer.cluster.core import Core
+from gossamer.cluster.machine import Cluster
+from gossamer.cluster.nodes import Link, Node, State
+from gossamer.cluster.slot_jobs import WAITING_FOR_PAUSED, SlotJobs
+from gossamer.cluster.wire import FAILED, FORCE_ACK, MIGRATE_TO, PFAIL
+from sim import simulation
+from sim.cluster import scenes
+from sim.cluster import world as cluster_world
+from sim.cluster.campaign import tell
+from sim.cluster.migrations import AtomicRun
+from sim.cluster.run import Run
+from sim.cluster.scenes import SCENES, Scene, Stage
+from sim.simulation import Conviction, Patch, patched
+
+LIMIT: Final = 500  # seeds within which each variant has to be convicted
+SCENE_SEEDS: Final = 5  # the same for a scene; the sound node must pass with all of them
+
+Original = Callable[..., Any]
+
+
+def nothing(original: Original) -> Original:
+    return lambda *arguments: None
+
+
+def answers(value: object) -> Callable[[Original], Original]:
+    return lambda original: lambda *arguments: value
+
+
+# -- votes --------------------------------------------------------------------------------------------------
+
+
+def votes_again(original: Original) -> Original:
+    def refusal_of(core: Core, message: Any, sender: Node) -> bytes:
+        kept = core.state.last_vote_epoch
+        core.state.last_vote_epoch = -1
+        if sender.primary is not None:
+            sender.primary.voted_ms = 0
+        refusal: bytes = original(core, message, sender)
+        core.state.last_vote_epoch = kept
+        return refusal
+
+    return refusal_of
+
+
+def unsaved_vote(original: Original) -> Original:
+    """The vote leaves, the file is written afterwards."""
+
+    def on_request(core: Core, message: Any, sender: Node) -> None:
+        def later() -> bool:
+            core.unsaved = True
+            return True
+
+        core.save_now = later  # type: ignore[method-assign]
+        try:
+            original(core, message, sender)
+        finally:
+            del core.save_now
+
+    return on_request
+
+
+def all_primaries_count(original: Original) -> Original:
+    return lambda node: node.is_primary()
+
+
+def forced(original: Original) -> Original:
+    """Votes whether the primary has failed or not."""
+
+    def refusal_of(core: Core, message: Any, sender: Node) -> bytes:
+        message.message_flags |= FORCE_ACK
+        refusal: bytes = original(core, message, sender)
+        return refusal
+
+    return refusal_of
+
+
+def stands_too_early(original: Original) -> Original:
+    def may_stand(core: Core) -> bool:
+        primary = core.state.myself.primary
+        return primary is not None and primary.slot_count > 0 and primary.flags & (PFAIL | FAILED) != 0
+
+    return may_stand
+
+
+def one_vote_is_enough(original: Original) -> Original:
+    return lambda core: 1
+
+
+def counts_old_votes(original: Original) -> Original:
+    """A vote for an earlier epoch counts as well, and so does one that comes twice."""
+
+    def on_vote(core: Core, message: Any, sender: Node) -> None:
+        core.election.voters[b"%d" % len(core.election.voters)] = None
+        core.look_at_failover = True
+
+    return on_vote
+
+
+def keeps_no_own_vote(original: Original) -> Original:
+    """Who stands votes for itself, and then for another one in the same epoch."""
+
+    def ask_for_votes(core: Core) -> None:
+        before = core.state.last_vote_epoch
+        original(core)
+        core.state.last_vote_epoch = before
+
+    return ask_for_votes
+
+
+# -- epochs and slots ---------------------------------------------------------------------------------------
+
+
+def larger_bumps_too(original: Original) -> Original:
+    def resolve_collision(core: Core, sender: Node) -> None:
+        myself = core.state.myself
+        if myself.is_primary() and sender.is_primary() and sender.config_epoch == myself.config_epoch:
+            myself.config_epoch += 1
+
+    return resolve_collision
+
+
+def takes_equal_claims(original: Original) -> Original:
+    return lambda core, node, epoch, claimed: original(core, node, epoch + 1, claimed)
+
+
+def forgets_epochs(original: Original) -> Original:
+    """The file does not say which epoch it was."""
+
+    def file_text(state: State) -> bytes:
+        kept = state.current_epoch, state.last_vote_epoch
+        state.current_epoch = state.last_vote_epoch = 0
+        text: bytes = original(state)
+        state.current_epoch, state.last_vote_epoch = kept
+        return text
+
+    return file_text
+
+
+def keeps_the_old_epoch(original: Original) -> Original:
+    """The winner claims its slots with the epoch of its predecessor."""
+
+    def replace_primary(core: Core) -> None:
+        primary = core.state.myself.primary
+        if primary is not None:
+            core.state.myself.config_epoch = primary.config_epoch
+        original(core)
+
+    return replace_primary
+
+
+# -- failure ------------------------------------------------------------------------------------------------
+
+
+def fails_alone(original: Original) -> Original:
+    """What one node does not reach has failed."""
+
+    def judge(core: Core, node: Node) -> None:
+        if node.flags & PFAIL:
+            failure.mark_failed(core, node)
+            message = core.new_message(3)
+            message.about = node.node_id
+            core.broadcast(message)
+
+    return judge
+
+
+def goes_on_in_minority(original: Original) -> Original:
+    def update_state(core: Core) -> None:
+        was = core.state.is_ok
+        original(core)
+        core.state.is_ok = core.state.is_ok or was
+
+    return update_state
+
+
+def serves_at_once(original: Original) -> Original:
+    return lambda core: False
+
+
+def takes_back_at_once(original: Original) -> Original:
+    """Who answers again has not failed, whatever the others are deciding."""
+
+    def take_back(core: Core, node: Node) -> None:
+        node.flags &= ~FAILED
+        core.changed()
+
+    return take_back
+
+
+def counts_twice(original: Original) -> Original:
+    """Each node that does not reach another counts for two."""
+
+    def most_suspect(core: Core, node: Node) -> bool:
+        own = 1 if core.state.myself.votes() else 0
+        return own + 2 * len(failure.reporters(core, node)) >= failure.majority(core)
+
+    return most_suspect
+
+
+def believes_strangers(original: Original) -> Original:
+    """The gossip of a node that is no member is read as well."""
+
+    def on_heartbeat(machine: Cluster, link: Link, message: Any, sender: Node | None) -> None:
+        original(machine, link, message, sender)
+        if sender is None:
+            gossip.read_gossip(machine.core, message, Node(message.sender, 0, machine.core.now_ms))
+
+    return on_heartbeat
+
+
+def last_one_moves(original: Original) -> Original:
+    """A replica goes to a primary without one, though its own has no other."""
+
+    def look(core: Core) -> None:
+        for node in core.state.order:
+            if node.votes() and node.working_replicas() == 0 and not node.is_failed():
+                if node.flags & MIGRATE_TO and core.state.is_ok:
+                    roles.follow(core, node)
+                    return
+
+    return look
+
+
+def never_suspects(original: Original) -> Original:
+    return nothing(original)
+
+
+# -- data ---------------------------------------------------------------------------------------------------
+
+
+def any_replica(original: Original) -> Original:
+    """The replica with the least data goes first."""
+
+    def replicas_before_me(core: Core) -> list[Node]:
+        primary = core.state.myself.primary
+        assert primary is not None
+        return [replica for replica in primary.replicas if replica.offset < core.door.offset()]
+
+    return replicas_before_me
+
+
+def does_not_pause(original: Original) -> Original:
+    return nothing(original)
+
+
+def starts_at_once(original: Original) -> Original:
+    """A manual failover does not wait for the data of the primary."""
+
+    def advance(core: Core) -> None:
+        if core.manual.end_ms:
+            core.manual.can_start = True
+            core.look_at_failover = True
+        original(core)
+
+    return advance
+
+
+def stays_behind(original: Original) -> Original:
+    """A replica goes on with the address that its primary had."""
+
+    def move_to(core: Core, node: Node, *place: Any) -> None:
+        core.door.primary_moved = lambda ip, port: None  # type: ignore[method-assign]
+        try:
+            original(core, node, *place)
+        finally:
+            del core.door.primary_moved
+
+    return move_to
+
+
+def takes_early(original: Original) -> Original:
+    """The target takes the slots when the keys are there, while the source still takes writes."""
+
+    def on_source_word(jobs: SlotJobs, client: Any, word: bytes) -> bool:
+        known: bool = original(jobs, client, word)
+        for job in jobs.active():
+            if job.client is client and job.state == WAITING_FOR_PAUSED:
+                jobs.take_over(job)
+        return known
+
+    return on_source_word
+
+
+MOVING: Final[dict[str, list[Patch]]] = {  # judged by atomic migrations that are interrupted
+    "keeps the keys of slots that it has lost": [(cluster_world.WorldDoor, "delete_keys", nothing)],
+    "takes slots before its replicas have the keys": [(slot_jobs, "REPLICAS_MS", lambda original: 0)],
+    "takes slots before the source stands still": [(SlotJobs, "on_source_word", takes_early)],
+}
+VARIANTS: Final[dict[str, list[Patch]]] = {
+    "votes twice in an epoch": [(election, "refusal_of", votes_again)],
+    "sends the vote before it is saved": [(election, "on_request", unsaved_vote)],
+    "votes for replicas of primaries that are well": [
+        (election, "refusal_of", forced),
+        (election, "may_stand", stands_too_early),
+    ],
+    "needs one vote": [(failure, "majority", one_vote_is_enough)],
+    "counts any vote": [(election, "on_vote", counts_old_votes)],
+    "counts all primaries for the majority": [(Node, "votes", all_primaries_count)],
+    "votes for itself and for another": [(election, "ask_for_votes", keeps_no_own_vote)],
+    "needs no majority of the voters": [(voters, "are_most", answers(True))],
+    "counts voters beside a primary that counts none": [(voters, "all_count_alike", answers(True))],
+    "never resolves equal epochs": [(epochs, "resolve_collision", nothing)],
+    "takes a new epoch of its own accord": [(epochs, "resolve_collision", larger_bumps_too)],
+    "takes slots at equal epochs": [(ownership, "take_claim", takes_equal_claims)],
+    "does not answer old claims": [(ownership, "answer_old_claim", nothing)],
+    "does not take over the current epoch": [(epochs, "hear", nothing)],
+    "does not keep epochs": [(cluster_world, "file_text", forgets_epochs)],
+    "wins with the old epoch": [(election, "replace_primary", keeps_the_old_epoch)],
+    "gives nodes up alone": [(failure, "judge", fails_alone)],
+    "never suspects": [(failure, "watch", never_suspects)],
+    "never gives up": [(failure, "judge", nothing)],
+    "never takes back": [(failure, "take_back", nothing)],
+    "takes back at once": [(failure, "take_back", takes_back_at_once)],
+    "believes reports for ever": [(failure, "report_ms", answers(1 << 50))],
+    "counts every report twice": [(failure, "most_suspect", counts_twice)],
+    "believes strangers": [(Cluster, "on_heartbeat", believes_strangers)],
+    "believes PONGs from the future": [(gossip, "FUTURE_MS", lambda original: 1 << 50)],
+    "sends the last replica to another shard": [(replica_migration, "look", last_one_moves)],
+    "takes a slot without a new epoch": [(epochs, "bump", answers(False))],
+    "goes on in a minority": [(failure, "update_state", goes_on_in_minority)],
+    "lets the least complete replica go first": [(election, "replicas_before_me", any_replica)],
+    "does not pause writes for a manual failover": [
+        (cluster_world.WorldDoor, "pause_writes", does_not_pause),
+    ],
+    "does not wait for the paused primary's data": [(manual_failover, "advance", starts_at_once)],
+    "does not follow a primary that moved": [(membership, "move_to", stays_behind)],
+    "does not learn addresses": [(membership, "move_to", nothing)],
+    "forgets nodes for a moment only": [(membership, "is_forgotten", answers(False))],
+    "does not believe gossip": [(gossip, "read_gossip", nothing)],
+    "does not become a replica when its slots are gone": [(ownership, "follow_the_slots", nothing)],
+    "does not read roles": [(roles, "read_role", nothing)],
+    "answers although its replicas have more data": [(cluster_world.WorldDoor, "lacks_data", answers(False))],
+    "stands without data": [(cluster_world.WorldDoor, "data_age_ms", answers(0))],
+    "does not save": [(cluster_world.WorldDoor, "save", nothing)],
+    "takes writes as soon as it is back": [(failure, "must_wait", serves_at_once)],
+    **MOVING,
+}
+STAGED: Final[dict[str, Scene]] = {
+    "votes for replicas of primaries that are well": scenes.few_miss_a_primary,
+    "gives nodes up alone": scenes.few_miss_a_primary,
+    "counts every report twice": scenes.few_miss_a_primary,
+    "believes reports for ever": scenes.an_old_report,
+    "counts all primaries for the majority": scenes.empty_primaries_end,
+    "takes back at once": scenes.a_crash_loop,
+    "believes strangers": scenes.a_stranger_at_an_address,
+    "votes for itself and for another": scenes.two_voters_stand,
+    "counts any vote": scenes.late_votes,
+    "counts voters beside a primary that counts none": scenes.two_ways_to_count,
+    "never resolves equal epochs": scenes.two_takeovers,
+    "takes slots at equal epochs": scenes.two_takeovers,
+    "takes a slot without a new epoch": scenes.only_the_target_is_told,
+    "never gives up": scenes.a_replaced_primary_returns,
+    "does not answer old claims": scenes.a_replaced_primary_returns,
+    "takes writes as soon as it is back": scenes.a_replaced_primary_returns,
+    "lets the least complete replica go first": scenes.the_better_replica_is_slow,
+    "does not pause writes for a manual failover": scenes.a_failover_under_load,
+    "does not wait for the paused primary's data": scenes.a_failover_under_load,
+}
+
+
+def run_of(name: str, seed: int) -> Run:
+    """The scene or the world that judges a variant."""
+    if name in STAGED:
+        return Stage(STAGED[name], seed)
+    return AtomicRun(seed) if name in MOVING else Run(seed)
+
+
+def evidence(name: str, seed: int) -> list[str]:
+    """The rules that a variant breaks with a seed, if the sound node breaks none with it."""
+    with patched(VARIANTS[name]):
+        broken = [text for text in run_of(name, seed).violations if not text.startswith("survival:")]
+    return broken if broken and not run_of(name, seed).violations else []
+
+
+def convict(name: str, seeds: range) -> Conviction:
+    """Run seeds until one breaks a rule."""
+    tried = seeds[:SCENE_SEEDS] if name in STAGED else seeds
+    return simulation.convict(name, tried, lambda seed: evidence(name, seed))
+
+
+def rehearse(scene: Scene) -> list[str]:
+    """What the sound node does wrong in a scene."""
+    stages = (Stage(scene, seed) for seed in range(SCENE_SEEDS))
+    return [f"{stage.title()}: {stage.violations[0]}" for stage in stages if stage.violations]
+
+
+def print_verdicts(convictions: Iterable[Conviction]) -> bool:
+    """The table; whether all were found out."""
+    print(f"\n{'judged by':<34}{'broken variant':<52}{'seed':>6}  rule that convicts it")
+    by_world = by_scene = missed = 0
+    for conviction in convictions:
+        scene = STAGED.get(conviction.name)
+        judge = f"scene {scene.__name__}" if scene else "random world"
+        print(f"{judge:<34}{conviction.line()}", flush=True)
+        if conviction.seed < 0:
+            missed += 1
+        elif scene:
+            by_scene += 1
+        else:
+            by_world += 1
+    print(f"{by_world} found out by random worlds, {by_scene} by scenes, {missed} not at all")
+    return missed == 0
+
+
+def main() -> int:
+    arguments = argparse.ArgumentParser(description="Run broken nodes until they are found out.")
+    arguments.add_argument("--variant", choices=list(VARIANTS), action="append", help="these only")
+    arguments.add_argument("--seeds", type=int, default=LIMIT)
+    arguments.add_argument("--seed", type=int, help="tell what happens with the first variant in this world")
+    arguments.add_argument("--parallel", type=int, default=os.cpu_count() or 1)
+    options = arguments.parse_args()
+    names = options.variant or list(VARIANTS)
+    if options.seed is not None:
+        with patched(VARIANTS[names[0]]):
+            return tell(run_of(names[0], options.seed))
+    played = [scene for scene in SCENES if not options.variant or scene in map(STAGED.get, names)]
+    with ProcessPoolExecutor(options.parallel) as pool:
+        failed = [problems[0] for problems in pool.map(rehearse, played) if problems]
+        for problem in failed:
+            print("BROKEN", problem)
+        print(f"the sound node passes {len(played) - len(failed)} of {len(played)} scenes")
+        all_found = print_verdicts(pool.map(convict, names, [range(options.seeds)] * len(names)))
+    return 0 if all_found and not failed else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,258 @@
+"""Atomic migrations in the simulated world, interrupted in every state, on either side.
+
+    PYTHONPATH=src:tests python -m sim.cluster.migrations --atomic --seeds 1000
+
+Owns what stands in for the engine and for the connection of two nodes; `cluster/slot_jobs.py` is the real one.
+Nobody mends anything afterwards: the nodes themselves must leave each key at one primary.
+"""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any, Final
+
+from gossamer.base.compat import REDIS_72
+from gossamer.cluster import slot_jobs
+from gossamer.cluster.nodes import Node
+from gossamer.cluster.slot_jobs import ExportLink, ExportLinks, Job, SlotJobs
+from gossamer.engine.replication_door import ReplicationDoor
+from sim.cluster.data import Version, contains
+from sim.cluster.moves import drop_keys
+from sim.cluster.world import TICK_MS, Process, World
+from sim.simulation import Crash
+
+SENDING_MS: Final = 300
+REPL_TIMEOUT_S: Final = 5
+STATES: Final = (
+    slot_jobs.SNAPSHOTTING, slot_jobs.STREAMING, slot_jobs.WAITING_TO_PAUSE, slot_jobs.PAUSED, slot_jobs.GRANTED,
+    slot_jobs.RECEIVING, slot_jobs.WAITING_FOR_PAUSED, slot_jobs.REQUESTED, slot_jobs.SUCCESS,
+)  # fmt: skip
+
+
+class Pausing:
+    def __init__(self, process: Process) -> None:
+        self.process = process
+
+    @property
+    def holders(self) -> int:
+        return int(self.process.world.now < self.process.held_until_ms)
+
+    def hold_writes(self, holder: int) -> None:
+        self.process.held_until_ms = self.process.world.now + slot_jobs.PAUSE_MS
+
+    def release_writes(self, holder: int) -> None:
+        self.process.held_until_ms = 0
+
+
+class Replicas(ReplicationDoor):
+    def __init__(self, process: Process) -> None:
+        self.process = process
+
+    def count_followers_of_slots(self, version: int) -> int:
+        return 0
+
+    def offset(self) -> int:
+        return self.process.version.offset
+
+    def count_at(self, offset: int) -> int:
+        """Those that can be reached, with so much of the data."""
+        return sum(
+            other.alive
+            and other.has_data
+            and other.upstream == self.process.ip
+            and other.version.offset >= offset
+            for other in self.process.world.processes
+        )
+
+
+class Connection(ExportLink):
+    """From the source to the target: the source's link, and the target's client."""
+
+    def __init__(self, exports: Exports, source: Process, job: Job, target_ip: bytes) -> None:
+        self.exports = exports
+        self.world = exports.world
+        self.source, self.source_life, self.job = source, source.life, job
+        target = self.world.at_ip[target_ip]
+        self.target, self.target_life = target, target.life
+        self.closed = False
+        self.sends = False
+        self.brings_own_data = False
+        self.due_ms = 0
+        self.later(self.target, self.establish)
+
+    def later(self, process: Process, function: Any, *arguments: Any) -> None:
+        """Something arrives, in order, while the connection stands."""
+        self.due_ms = max(self.due_ms, self.world.now + self.world.latency())
+        self.world.after(self.due_ms - self.world.now, self.arrive, process, function, *arguments)
+
+    def arrive(self, process: Process, function: Any, *arguments: Any) -> None:
+        if self.closed:
+            return
+        lives = (self.source.life, self.target.life)
+        if lives != (self.source_life, self.target_life) or not (self.source.alive and self.target.alive):
+            self.lose()
+            return
+        process.machine.core.now_ms = self.world.now
+        process.guard(function, *arguments)
+        process.guard(process.machine.settle, self.world.now)
+
+    def lose(self) -> None:
+        """Both ends learn of it, if they are there."""
+        self.closed = True
+        if self.source.life == self.source_life and self.source.alive and self.job.state != slot_jobs.GRANTED:
+            self.source.guard(self.exports.jobs[self.source].fail, self.job, b"lost")
+
+    # -- the target's client ------------------------------------------------------------------------------
+
+    def establish(self) -> None:
+        arriving = Job(self.job.name, True, self.job.ranges, 0)
+        arriving.source = self.job.source
+        self.exports.jobs[self.target].establish(self, arriving)  # type: ignore[arg-type]
+        self.later(self.source, self.exports.jobs[self.source].on_established, self.job)
+
+    def set_reply_mode(self, mode: int) -> None: ...
+
+    def mark_pending(self) -> None: ...
+
+    def close_soon(self) -> None:
+        self.world.after(1, self.lose)
+
+    def push_writer(self, always: bool) -> Connection:
+        return self
+
+    def raw(self, request: bytes) -> None:
+        word = request.split(b"\r\n")[-2].lower()
+        self.later(self.source, self.exports.jobs[self.source].on_word, self.job, word)
+
+    # -- the source's link --------------------------------------------------------------------------------
+
+    def say(self, word: bytes) -> None:
+        self.later(self.target, self.exports.jobs[self.target].on_source_word, self, word.lower())
+
+    def send_keys(self) -> None:
+        self.sends = True
+        for slot, number in sorted(self.source.version.writes()):
+            self.tell(slot, number)
+        self.due_ms = self.world.now + self.world.random.randrange(1, SENDING_MS)
+        self.world.after(self.due_ms - self.world.now, self.arrive, self.source, self.keys_sent)
+
+    def keys_sent(self) -> None:
+        self.exports.jobs[self.source].on_keys_sent(self.job)
+
+    def tell(self, slot: int, number: int) -> None:
+        """A write, old or new."""
+        if self.sends and slot in self.job.slots and not self.closed:
+            self.later(self.target, self.target.write, slot, number)
+
+    def close(self) -> None:
+        self.sends = False
+        self.world.after(self.world.latency(), self.lose)
+
+
+class Links(ExportLinks):
+    def __init__(self, exports: Exports, process: Process) -> None:
+        self.exports = exports
+        self.process = process
+
+    def open(self, job: Job, target: Node) -> ExportLink:
+        connection = Connection(self.exports, self.process, job, target.ip)
+        self.exports.connections.append(connection)
+        return connection
+
+
+class Exports:
+    """The jobs of all nodes; and who ends when one comes to a state."""
+
+    def __init__(self, world: World, state: bytes, ends_other: bool, back_after_ms: int) -> None:
+        self.world = world
+        self.wanted = (state, ends_other, back_after_ms)
+        self.interrupted = False
+        self.jobs: dict[Process, SlotJobs] = {}
+        self.lives: dict[Process, int] = {}
+        self.arriving: dict[Process, list[int]] = {}  # as its disk says
+        self.connections: list[Connection] = []
+        self.markers: list[tuple[Version, bytes]] = []  # what the stream says of imports, and where
+        self.seen: dict[Process, bytes] = {}
+        for process in world.processes:
+            self.begin(process)
+            self.listen(process)
+        self.tick()
+
+    def listen(self, process: Process) -> None:
+        write, take_version = process.write, process.take_version
+
+        def told_write(slot: int, number: int) -> Version:
+            for connection in self.connections:
+                if connection.source is process:
+                    connection.tell(slot, number)
+            return write(slot, number)
+
+        def read_version(ip: bytes, version: Version) -> None:
+            take_version(ip, version)
+            text = next(
+                (text for marker, text in reversed(self.markers) if contains(process.version, marker)), b""
+            )
+            if text != self.seen.get(process, b"") and process.upstream:
+                self.seen[process] = text
+                self.jobs[process].read_imports(text)
+
+        process.write = told_write  # type: ignore[method-assign]
+        process.take_version = read_version  # type: ignore[method-assign]
+
+    def begin(self, process: Process) -> None:
+        """A process has started: what was arriving when it ended goes."""
+        for slot in self.arriving.pop(process, []):
+            if process.state.owners[slot] is not process.state.myself:
+                drop_keys(process, slot)
+        engine: Any = SimpleNamespace(
+            turn=SimpleNamespace(unix_us=lambda: self.world.now * 1000, running=None),
+            limits=SimpleNamespace(compat=REDIS_72),
+            config=SimpleNamespace(settings=SimpleNamespace(repl_timeout=REPL_TIMEOUT_S)),
+            state=SimpleNamespace(hidden_slots=frozenset()),
+            pausing=Pausing(process),
+            doors=SimpleNamespace(replication=Replicas(process)),
+            effects=SimpleNamespace(add_message=lambda db, words: self.mark(process), flush=lambda now: None),
+        )
+        jobs = self.jobs[process] = SlotJobs(process.machine.core, engine)
+        jobs.links = Links(self, process)
+        self.lives[process] = process.life
+        self.seen.pop(process, None)
+        door: Any = process.machine.door
+        door.keep_arriving = lambda slots: self.arriving.__setitem__(process, slots)
+        enter = jobs.enter
+
+        def watched(job: Job, state: bytes) -> None:
+            enter(job, state)
+            self.look(process, job, state)
+
+        jobs.enter = watched  # type: ignore[method-assign]
+
+    def mark(self, process: Process) -> None:
+        process.version = process.synced = Version(process.version, None, frozenset())
+        self.markers.append((process.version, self.jobs[process].imports_text()))
+
+    def look(self, process: Process, job: Job, state: bytes) -> None:
+        wanted, ends_other, back_after_ms = self.wanted
+        if state != wanted or self.interrupted:
+            return
+        self.interrupted = True
+        connection = next(c for c in self.connections if c.job.name == job.name)
+        other = connection.target if process is connection.source else connection.source
+        ends = other if ends_other else process
+        self.world.after(back_after_ms + 1, lambda: None if ends.alive else ends.start())
+        if not ends_other:
+            raise Crash
+        other.crash()
+
+    def tick(self) -> None:
+        for process in self.world.processes:
+            if not process.alive:
+                continue
+            if self.lives[process] != process.life:
+                self.begin(process)
+            process.machine.core.now_ms = self.world.now
+            process.guard(self.jobs[process].tick)
+        for connection in self.connections:
+            if not connection.closed and connection.target.life != connection.target_life:
+                connection.lose()
+        self.world.after(TICK_MS // 2, self.tick)

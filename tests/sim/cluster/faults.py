@@ -1,0 +1,305 @@
+"""What goes wrong in a world of cluster nodes, drawn from its seed.
+
+Owns the kinds of faults and when they begin and end; every one can end, and `heal` ends all.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from gossamer.cluster import election, handing_over, manual_failover, membership, roles
+from sim.cluster.moves import FIX_MS, Moves
+from sim.cluster.world import BUS_PORT, PORT, Process, World
+
+FORGET_MS: Final = 100  # from node to node
+
+
+class Faults:
+    """A plan for one world."""
+
+    def __init__(self, world: World) -> None:
+        self.world = world
+        self.random = world.random
+        self.healed = False
+        self.renumbered = False
+        self.data_lost = False
+        self.moves = Moves(world)
+        self.cuts: list[list[tuple[int, int]]] = []
+        self.kinds: list[tuple[int, Callable[[], None]]] = [
+            (6, self.crash_primary),
+            (3, self.crash_anybody),
+            (3, self.crash_at_some_step),
+            (3, self.crash_after_vote),
+            (3, self.pause),
+            (3, self.split),
+            (4, self.isolate_primary),
+            (3, self.cut_one_way),
+            (2, self.fail_disk),
+            (2, self.lose_packets),
+            (2, self.set_clock),
+            (2, self.reset_links),
+            (2, self.switch_by_hand),
+            (1, self.renumber_all),
+            (2, self.lose_data),
+            (2, self.terminate_primary),
+            (3, self.move_slots),
+            (2, self.change_shard),
+            (2, self.forget_replica),
+        ]
+
+    def plan(self, start_ms: int, length_ms: int) -> None:
+        """Most worlds have a few kinds of faults only, so that each kind is seen at its worst."""
+        functions = [function for weight, function in self.kinds for _ in range(weight)]
+        if self.random.random() < 0.7:
+            functions = [self.random.choice(functions) for _ in range(3)]
+        first = self.random.choice((self.crash_primary, self.isolate_primary, self.random.choice(functions)))
+        self.world.after(start_ms - self.world.now, self.begin, first)
+        for _ in range(self.random.randrange(2, 7)):
+            when = start_ms + self.random.randrange(length_ms)
+            self.world.after(when - self.world.now, self.begin, self.random.choice(functions))
+
+    def begin(self, fault: Callable[[], None]) -> None:
+        if not self.healed:
+            self.world.record(None, fault.__name__)
+            fault()
+
+    def later(self, least_ms: int, most_ms: int, function: Callable[..., None], *arguments: object) -> None:
+        self.world.after(self.random.randrange(least_ms, most_ms), function, *arguments)
+
+    def anybody(self) -> Process:
+        return self.random.choice(self.world.processes)
+
+    def a_primary(self) -> Process:
+        primaries = [p for p in self.world.processes if p.alive and p.state.myself.slot_count]
+        return self.random.choice(primaries or self.world.processes)
+
+    # -- processes ----------------------------------------------------------------------------------------
+
+    def crash(self, process: Process, least_ms: int, most_ms: int) -> None:
+        if process.alive:
+            process.crash()
+            self.later(least_ms, most_ms, self.start, process)
+
+    def start(self, process: Process) -> None:
+        if not process.alive:
+            self.world.record(process, "start")
+            process.start()
+            if self.renumbered:  # whoever starts later than the others has not heard where they are
+                self.world.after(1000, self.introduce)
+
+    def crash_primary(self) -> None:
+        self.crash(self.a_primary(), 50, 4 * self.world.node_timeout_ms)
+
+    def lose_data(self) -> None:
+        """One node comes back without its data: a replica has all of it. Once in a world."""
+        process = self.random.choice((self.a_primary(), self.anybody()))
+        replicas = [p for p in self.world.processes if p.upstream == process.ip]
+        is_copied = process.upstream != b"" or any(
+            p.alive and p.has_data and not p.forgotten for p in replicas
+        )
+        is_alike = all(p is not self.world.without_list for p in [process, *replicas])  # else nobody votes
+        if not self.data_lost and process.alive and is_copied and is_alike:
+            self.data_lost = process.loses_data = True
+            self.crash(process, 50, 2 * self.world.node_timeout_ms)
+
+    def terminate_primary(self) -> None:
+        """SIGTERM: it hands over first, and ends in any case."""
+        process = self.a_primary()
+        if process.alive and not process.paused:
+            process.machine.core.now_ms = self.world.now
+            process.guard(handing_over.ask, process.machine.core, False)
+            self.later(100, 3000, self.crash, process, 50, 4 * self.world.node_timeout_ms)
+
+    def crash_anybody(self) -> None:
+        self.crash(self.anybody(), 50, 4 * self.world.node_timeout_ms)
+
+    def crash_at_some_step(self) -> None:
+        """Soon, in the middle of what it does."""
+        process = self.anybody()
+        process.crash_after_steps = self.random.randrange(1, 80)
+        for wait_ms in range(500, 20_000, 1500):
+            self.world.after(wait_ms, self.start, process)
+
+    def crash_after_vote(self) -> None:
+        """As soon as the vote has left; they are back at once, and may be asked again."""
+        for process in self.world.processes:
+            process.crashes_after_vote = self.random.random() < 0.7
+            for wait_ms in range(200, 20_000, 700):
+                self.world.after(wait_ms, self.start, process)
+
+    def pause(self) -> None:
+        process = self.anybody()
+        if process.alive and not process.paused:
+            process.paused = True
+            self.later(200, 3 * self.world.node_timeout_ms, self.resume, process, process.life)
+
+    def resume(self, process: Process, life: int) -> None:
+        if process.paused and process.life == life:
+            process.resume()
+
+    def fail_disk(self) -> None:
+        process = self.anybody()
+        process.disk_fails = True
+        self.later(1000, 10_000, self.mend_disk, process)
+
+    def mend_disk(self, process: Process) -> None:
+        process.disk_fails = False
+
+    def set_clock(self) -> None:
+        """Somebody sets the wall clock: packets tell other times of PONGs."""
+        self.anybody().clock_step_ms += self.random.choice((-1, 1)) * self.random.choice(
+            (400, 5000, 3_600_000)
+        )
+
+    # -- the operator -------------------------------------------------------------------------------------
+
+    def switch_by_hand(self) -> None:
+        """CLUSTER FAILOVER, sometimes with FORCE, on a replica."""
+        replicas = [
+            p for p in self.world.processes if p.alive and not p.paused and p.state.myself.primary is not None
+        ]
+        if replicas:
+            process = self.random.choice(replicas)
+            process.machine.core.now_ms = self.world.now
+            process.guard(manual_failover.begin, process.machine.core, self.random.random() < 0.3)
+
+    def change_shard(self) -> None:
+        """CLUSTER REPLICATE: a replica goes to another primary, which may end before it has given its data."""
+        replicas = [
+            p for p in self.world.processes if p.alive and not p.paused and p.state.myself.primary is not None
+        ]
+        primary = self.a_primary()
+        if not replicas or not primary.alive:
+            return
+        process = self.random.choice(replicas)
+        left = self.world.at_ip.get(process.upstream)
+        if self.data_lost and left is not None and (left.loses_data or left.doubts_until_ms):
+            return  # it may have the only copy of its shard's data
+        node = self.world.node_of(primary, process)
+        if node is not None and node.votes() and node is not process.state.myself.primary:
+            process.machine.core.now_ms = self.world.now
+            process.guard(roles.follow, process.machine.core, node)
+            self.later(20, 1000, self.crash, primary, 50, 4 * self.world.node_timeout_ms)
+
+    def forget_replica(self) -> None:
+        """CLUSTER FORGET at every node, while all are there; the replica runs on. Once in a world."""
+        processes = self.world.processes
+        replicas = [p for p in processes if p.state.myself.primary is not None]
+        if (
+            self.renumbered
+            or self.data_lost  # it may be the one that has them
+            or not replicas
+            or not all(p.alive and not p.paused and not p.forgotten and not p.disk_fails for p in processes)
+        ):
+            return
+        process = self.random.choice(replicas)
+        if election.may_stand(process.machine.core):
+            return  # it is a primary before all are told, and its slots would be forgotten with it
+        process.forgotten = True
+        for turn, other in enumerate(processes):
+            if other is not process:
+                self.world.after(1 + turn * FORGET_MS, self.forget, other, process.state.myself.node_id)
+
+    def forget(self, process: Process, node_id: bytes) -> None:
+        if not process.alive or process.paused:
+            self.world.after(500, self.forget, process, node_id)
+            return
+        node = process.state.nodes.get(node_id)
+        if node is not None:
+            process.machine.core.now_ms = self.world.now
+            process.guard(membership.forget, process.machine.core, node, process.state.settings.forgotten_ms)
+            process.guard(process.machine.settle, self.world.now)  # it is in the file before the reply leaves
+
+    def renumber_all(self) -> None:
+        """Every process is started again with another address, as pods are."""
+        if any(process.forgotten for process in self.world.processes):
+            return  # it would be introduced again
+        for process in self.world.processes:
+            if process.alive:
+                process.crash()
+        self.world.renumber(self.world.processes)
+        self.renumbered = True
+        for process in self.world.processes:
+            self.later(50, 2000, self.start, process)
+        self.world.after(3000, self.introduce)
+
+    def introduce(self) -> None:
+        """An operator, or an agent, tells one node where all others are now."""
+        alive = [p for p in self.world.processes if p.alive and not p.paused]
+        if not alive:
+            return
+        teller = alive[0]
+        teller.machine.core.now_ms = self.world.now
+        for other in alive[1:]:
+            teller.guard(membership.meet, teller.machine.core, other.ip, PORT, BUS_PORT)
+
+    def move_slots(self) -> None:
+        """Some slots with data go from one primary to another."""
+        source, target = self.a_primary(), self.a_primary()
+        slots = sorted({slot for slot, _ in source.version.writes() if source.serves(slot)})
+        if source is not target and slots:
+            for slot in self.random.sample(slots, min(len(slots), 3)):
+                self.moves.begin(source, target, slot)
+
+    # -- the network --------------------------------------------------------------------------------------
+
+    def cut(self, pairs: list[tuple[int, int]]) -> None:
+        self.world.change_cut(pairs, 1)
+        self.cuts.append(pairs)
+        self.later(500, 5 * self.world.node_timeout_ms, self.mend, pairs)
+
+    def mend(self, pairs: list[tuple[int, int]]) -> None:
+        if pairs in self.cuts:
+            self.cuts.remove(pairs)
+            self.world.change_cut(pairs, -1)
+
+    def between(self, one: list[Process], other: list[Process]) -> list[tuple[int, int]]:
+        return [pair for a in one for b in other for pair in ((a.index, b.index), (b.index, a.index))]
+
+    def split(self) -> None:
+        one = [process for process in self.world.processes if self.random.random() < 0.5]
+        self.cut(self.between(one, [process for process in self.world.processes if process not in one]))
+
+    def isolate_primary(self) -> None:
+        process = self.a_primary()
+        self.cut(self.between([process], [other for other in self.world.processes if other is not process]))
+
+    def cut_one_way(self) -> None:
+        pairs = []
+        for _ in range(self.random.randrange(1, 6)):
+            a, b = self.random.sample(self.world.processes, 2)
+            pairs.append((a.index, b.index))
+        self.cut(pairs)
+
+    def lose_packets(self) -> None:
+        self.world.loss = self.random.choice((0.05, 0.3))
+        self.later(1000, 10_000, self.lose_none)
+
+    def lose_none(self) -> None:
+        self.world.loss = 0.0
+
+    def reset_links(self) -> None:
+        for wire in list(self.world.wires):
+            if self.random.random() < 0.5:
+                self.world.lose(wire)
+
+    # -- the end ------------------------------------------------------------------------------------------
+
+    def heal(self) -> None:
+        """Everything works again."""
+        self.healed = True
+        self.world.record(None, "heal")
+        self.world.cuts.clear()
+        self.cuts = []
+        self.world.loss = 0.0
+        for process in self.world.processes:
+            process.disk_fails = False
+            process.crash_after_steps = 0
+            process.crashes_after_vote = False
+            self.resume(process, process.life)
+            self.start(process)
+        if self.moves.moved:
+            self.world.after(FIX_MS, self.moves.fix)
+        if self.renumbered:  # whoever was introduced behind a cut has not heard of it
+            self.world.after(1000, self.introduce)

@@ -1,0 +1,160 @@
+"""What must be true in every world of cluster nodes, at every moment and in the end.
+
+votes        a node votes once in an epoch, also over its crashes
+winners      an epoch has one winner
+epochs       the current epoch of a node never falls, also over its crashes, unless its disk failed; a config epoch is
+             not above it
+owners       two nodes never claim a slot with one config epoch
+minority     a primary that has not reached most of the others for long takes no writes
+places       two nodes do not take writes to the same slots for long
+writes       what a replica acknowledged, and then was confirmed to the client, is there in the end
+agreement    after everything has healed, all agree on members, roles and slots, soon
+forgotten    a node that all were told to forget does not come back
+"""
+
+from __future__ import annotations
+
+from typing import Final
+from zlib import crc32
+
+from gossamer.base.crc16 import SLOT_COUNT
+from gossamer.cluster.wire import AUTH_REQUEST, NO_ID, PING, Message
+from sim.cluster.world import Observer, Process, World
+
+MINORITY_GRACE_MS: Final = 300
+
+
+class Rules(Observer):
+    """Listens, remembers, and says what was broken."""
+
+    def __init__(self) -> None:
+        self.violations: list[str] = []
+        self.votes: dict[tuple[int, int], bool] = {}  # (process, epoch) -> whether for itself
+        self.winners: dict[int, int] = {}  # epoch -> process
+        self.epochs: dict[int, int] = {}  # process -> the greatest epoch that it told
+        self.claims: dict[tuple[int, bytes], bytes] = {}  # (config epoch, sender) -> slots
+        self.claimers: dict[int, set[bytes]] = {}
+        self.by_hand = False  # epochs without votes
+        self.doubles: dict[tuple[int, int], tuple[int, int]] = {}  # processes -> since when, and until when
+        self.confirmed: list[tuple[int, int]] = []
+        self.taken: list[tuple[int, int, tuple[int, int]]] = []  # every write: when, by which process
+        self.lost = 0  # of them
+        self.lost_span_ms = 0  # the longest time of which a node lost every write
+        self.elections = 0
+        self.trace = 0  # tells one history from another
+
+    def broken(self, rule: str, text: str) -> None:
+        self.violations.append(f"{rule}: {text}")
+
+    # -- at every moment ----------------------------------------------------------------------------------
+
+    def on_vote(self, process: Process, message: Message) -> None:
+        """It votes for another node; or for itself, as it asks others."""
+        key = (process.index, message.current_epoch)
+        is_own = message.kind == AUTH_REQUEST
+        if key in self.votes and not (is_own and self.votes[key]):
+            self.broken("votes", f"n{process.index} votes twice in epoch {message.current_epoch}")
+        self.votes[key] = is_own
+
+    def on_promotion(self, process: Process) -> None:
+        if process.machine.core.election.asked:
+            self.elections += 1
+            epoch = process.machine.core.election.epoch
+            if self.winners.setdefault(epoch, process.index) != process.index:
+                self.broken("winners", f"n{process.index} and n{self.winners[epoch]} win epoch {epoch}")
+
+    def on_message(self, process: Process, message: Message) -> None:
+        facts = (process.world.now, process.index, message.kind, message.config_epoch, message.offset)
+        self.trace = crc32(b"%d %d %d %d %d" % facts, self.trace)
+        told = self.epochs.get(process.index, 0)
+        if message.current_epoch < told:
+            self.broken("epochs", f"n{process.index} goes back from epoch {told} to {message.current_epoch}")
+        if not process.has_not_saved:  # it votes for nobody then, and goes on with what others tell
+            self.epochs[process.index] = message.current_epoch
+        if message.kind == AUTH_REQUEST and process.state.myself.node_id in process.state.settings.voters:
+            self.on_vote(process, message)
+        if message.kind != PING or message.primary != NO_ID or not process.state.myself.slot_count:
+            return
+        if message.config_epoch > message.current_epoch:
+            self.broken("epochs", f"n{process.index} claims an epoch that is not there yet")
+        self.claims[message.config_epoch, message.sender] = message.slots
+        claimers = self.claimers.setdefault(message.config_epoch, set())
+        claimers.add(message.sender)
+        if len(claimers) > 1 and not self.by_hand:
+            mine = int.from_bytes(message.slots, "little")
+            for other in claimers:
+                if other != message.sender:
+                    if int.from_bytes(self.claims[message.config_epoch, other], "little") & mine:
+                        text = f"two nodes claim a slot with config epoch {message.config_epoch}"
+                        self.broken("owners", text)
+
+    def on_write(self, world: World, process: Process, alone_since_ms: int) -> None:
+        """A node takes a write; since when it has not reached most of the others, 0: it does."""
+        limit_ms = world.node_timeout_ms * 3 // 2 + MINORITY_GRACE_MS
+        if alone_since_ms and world.now - alone_since_ms > limit_ms:
+            text = f"n{process.index} takes writes {world.now - alone_since_ms} ms after it was cut off"
+            self.broken("minority", text)
+
+    def on_two_places(self, world: World, takers: list[Process]) -> None:
+        """Two nodes have taken writes to a slot: for how long they do."""
+        pair = (takers[0].index, takers[1].index)
+        first_ms, last_ms = self.doubles.get(pair, (0, 0))
+        if world.now - last_ms > world.node_timeout_ms:
+            first_ms = world.now
+        self.doubles[pair] = (first_ms, world.now)
+        if world.now - first_ms > world.node_timeout_ms * 3 // 2 + MINORITY_GRACE_MS:
+            self.broken("places", f"n{pair[0]} and n{pair[1]} take writes for {world.now - first_ms} ms")
+
+    # -- in the end ---------------------------------------------------------------------------------------
+
+    def unsettled(self, world: World) -> str:
+        """What not all agree on yet; nothing where they do."""
+        alive = [process for process in world.processes if process.alive and not process.forgotten]
+        ids = {process.state.myself.node_id for process in alive}
+        first = alive[0].state
+        for process in alive:
+            state = process.state
+            if not state.is_ok:
+                return f"n{process.index} calls the cluster down"
+            if set(state.nodes) != ids:
+                return f"n{process.index} knows {len(state.nodes)} nodes of {len(ids)}"
+            for node in state.order:
+                if node.flags & 0b11111100 & ~16:  # fail?, fail, handshake, noaddr, meet
+                    return f"n{process.index} has node {node.node_id[:6].decode()} with flags {node.flags}"
+                if node.is_replica() and (node.primary is None or not node.primary.slot_count):
+                    return f"n{process.index} sees a replica without a primary that serves"
+            for slot in range(0, SLOT_COUNT, 64):
+                owner, other = state.owners[slot], first.owners[slot]
+                if owner is None or other is None or owner.node_id != other.node_id:
+                    return f"n{process.index} has another owner of slot {slot}"
+            if state.myself.primary is not None:
+                followed = world.at_ip.get(process.upstream)
+                if followed is None or followed.state.myself.node_id != state.myself.primary.node_id:
+                    return f"n{process.index} does not get its primary's data"
+            if state.migrating or state.importing:
+                return f"n{process.index} has open slots"
+        epochs = [process.state.myself.config_epoch for process in alive if process.state.myself.slot_count]
+        if len(set(epochs)) != len(epochs):
+            return f"equal config epochs: {epochs}"
+        return ""
+
+    def check_writes(self, world: World) -> None:
+        """Every write that was confirmed is at the node that serves its slot; of the others, count the lost ones."""
+        kept: set[tuple[int, int]] = set()
+        for process in world.processes:
+            myself = process.state.myself
+            if process.alive and myself.slot_count:
+                kept.update([write for write in process.version.writes() if myself.owns(write[0])])
+        for write in self.confirmed:
+            if write not in kept:
+                self.broken("writes", f"write {write[1]} to slot {write[0]} is not at the slot's owner")
+                return
+        losing: dict[int, tuple[int, int]] = {}  # process -> since when, and until when
+        for when_ms, index, write in self.taken:
+            first_ms, last_ms = losing.pop(index, (when_ms, when_ms))
+            if write not in kept:
+                if when_ms - last_ms > world.node_timeout_ms:
+                    first_ms = when_ms
+                losing[index] = (first_ms, when_ms)
+                self.lost += 1
+                self.lost_span_ms = max(self.lost_span_ms, when_ms - first_ms)

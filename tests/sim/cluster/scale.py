@@ -1,0 +1,264 @@
+"""A world for thousands of cluster nodes: the real machines, in virtual time, with as little around them as possible.
+
+Owns: a network without faults but dead nodes, clusters that know one another from the start, and how one is joined by a
+chain of MEETs. What goes wrong in smaller clusters is cluster_world.py's.
+
+Messages are handed on as the objects that they are: nobody changes them. A node that is killed is gone at once, and
+whoever had a link to it hears of that, as the kernel of its machine would tell.
+"""
+
+from __future__ import annotations
+
+import random
+from typing import Final
+
+from mypy_extensions import i64
+
+from gossamer.base.event_log import EventLog
+from gossamer.cluster import membership
+from gossamer.cluster.doors import ClusterDoor
+from gossamer.cluster.machine import Cluster
+from gossamer.cluster.nodes import Link, Node, State, new_myself
+from gossamer.cluster.wire import MYSELF, PRIMARY, REPLICA, Message, encode
+from sim.simulation import Timeline
+
+START_MS: Final = 1_000_000
+UNIX_MS: Final = 1_700_000_000_000
+PORT: Final = 7000
+BUS_PORT: Final = 17000
+TICK_MS: Final = 100
+LATENCY_MS: Final = 1
+SLOTS: Final = 16384
+SAMPLED: Final = 1000  # of so many messages one is turned into bytes, to know how much travels
+SILENT: Final = 9  # above all levels of the log
+
+
+class Member(ClusterDoor):
+    """One node, and the door of its machine."""
+
+    def __init__(self, world: ScaleWorld, index: int) -> None:
+        self.world = world
+        self.index = index
+        self.ip = b"10.%d.%d.1" % (index >> 8, index & 255)
+        self.node_id = b"%040x" % world.random.getrandbits(160)
+        self.alive = True
+        self.promoted_ms = 0
+        me = new_myself(self.node_id, world.now)
+        me.ip, me.port, me.bus_port = self.ip, PORT, BUS_PORT
+        me.shard_id = self.node_id
+        self.state = State(me)
+        self.state.unix_offset_ms = UNIX_MS
+        self.state.settings.node_timeout_ms = world.node_timeout_ms
+        self.state.settings.log_level = SILENT
+        self.machine = Cluster(self.state, self, EventLog())
+
+    def tick(self) -> None:
+        if self.alive:
+            world = self.world
+            self.machine.tick(world.now)
+            world.after(TICK_MS, self.tick)
+
+    # -- the network --------------------------------------------------------------------------------------
+
+    def connect(self, link: Link) -> bool:
+        world = self.world
+        assert link.node is not None
+        other = world.at_ip[link.node.ip]
+        if not other.alive:
+            return False
+        join(link, self, other, world.now)
+        world.after(2 * LATENCY_MS, self.connected, link)
+        return True
+
+    def connected(self, link: Link) -> None:
+        if self.alive and link.handle is not None:
+            self.machine.on_connected(link, self.world.now)
+            self.machine.settle(self.world.now)
+
+    def close(self, link: Link) -> None:
+        far = link.handle
+        link.handle = None
+        if isinstance(far, Link):
+            self.world.after(LATENCY_MS, self.world.at_ip[link.peer_ip].lost, far)
+
+    def lost(self, link: Link) -> None:
+        if self.alive and link.handle is not None:
+            link.handle = None
+            self.machine.on_lost(link, self.world.now)
+            self.machine.settle(self.world.now)
+
+    def send(self, link: Link, message: Message) -> None:
+        world = self.world
+        world.sent += 1
+        if world.sent % SAMPLED == 0:
+            world.sampled_bytes += len(encode(message))
+        world.after(LATENCY_MS, world.at_ip[link.peer_ip].heard, link.handle, message)
+
+    def heard(self, link: Link, message: Message) -> None:
+        if self.alive and link is not None and link.handle is not None:
+            now = self.world.now
+            self.machine.on_message(link, message, now)
+            self.machine.settle(now)
+
+    def end(self) -> None:
+        """SIGKILL: the kernel closes the links."""
+        self.alive = False
+        for node in self.state.order:
+            for link in (node.link, node.inbound):
+                if link is not None:
+                    self.close(link)
+
+    # -- everything else is well --------------------------------------------------------------------------
+
+    def save(self) -> None:
+        self.world.saves += 1
+
+    def save_soon(self) -> None:
+        self.world.saves += 1
+
+    def follow(self, ip: bytes, port: i64) -> None: ...
+
+    def promote(self) -> None:
+        self.promoted_ms = self.world.now
+
+    def follows_somebody(self) -> bool:
+        return True
+
+    def offset(self) -> int:
+        return 1
+
+    def data_age_ms(self) -> int:
+        return 0
+
+    def holds_keys(self, slot: i64) -> bool:
+        return False
+
+    def delete_keys(self, slots: list[int]) -> None: ...
+
+    def slots_changed(self, slots: list[int]) -> None: ...
+
+    def state_changed(self, is_ok: bool) -> None: ...
+
+    def normal_address(self, text: bytes) -> bytes:
+        return text
+
+    def random_below(self, limit: i64) -> int:
+        return self.world.random.randrange(int(limit))
+
+    def random_id(self) -> bytes:
+        return b"%040x" % self.world.random.getrandbits(160)
+
+
+def join(link: Link, source: Member, target: Member, now: int) -> Link:
+    """Lay a cable between two; the other end of the link."""
+    far = Link(None, True, now)
+    link.handle, far.handle = far, link
+    link.own_ip = far.peer_ip = source.ip
+    link.peer_ip = far.own_ip = target.ip
+    return far
+
+
+class ScaleWorld(Timeline):
+    """`shards` primaries, the first members, then as many replicas of each as there are."""
+
+    def __init__(self, shards: int, replicas: int, node_timeout_ms: int, seed: int = 1) -> None:
+        super().__init__(START_MS)
+        self.random = random.Random(seed)
+        self.node_timeout_ms = node_timeout_ms
+        self.shards = shards
+        self.sent = 0
+        self.sampled_bytes = 0
+        self.saves = 0
+        self.members = [Member(self, index) for index in range(shards * (1 + replicas))]
+        self.at_ip = {member.ip: member for member in self.members}
+
+    def start(self) -> None:
+        for member in self.members:
+            member.machine.start(self.now)
+            self.after(self.random.randrange(TICK_MS), member.tick)
+
+    def sent_bytes(self) -> int:
+        """What has travelled so far, by the sample."""
+        return self.sampled_bytes * SAMPLED
+
+    # -- clusters -----------------------------------------------------------------------------------------
+
+    def range_of(self, shard: int) -> tuple[int, int]:
+        """The first slot of a shard, and the one behind its last."""
+        return SLOTS * shard // self.shards, SLOTS * (shard + 1) // self.shards
+
+    def bitmaps(self) -> list[bytes]:
+        """The slots of each shard."""
+        ranges = [self.range_of(shard) for shard in range(self.shards)]
+        return [((1 << end) - (1 << first)).to_bytes(SLOTS // 8, "little") for first, end in ranges]
+
+    def meet_in_a_chain(self) -> None:
+        """Deal the slots, and let each node meet the one before it: all the others it has to hear of."""
+        for index, member in enumerate(self.members):
+            state = member.state
+            if index < self.shards:
+                state.take_over(state.myself, list(range(*self.range_of(index))), b"")
+                state.myself.config_epoch = state.current_epoch = index + 1
+            if index:
+                member.machine.core.now_ms = self.now
+                membership.meet(member.machine.core, self.members[index - 1].ip, PORT, BUS_PORT)
+
+    def is_joined(self) -> bool:
+        """Whether every node knows all others by their names, and has a link to each."""
+        count = len(self.members)
+        return all(
+            len(member.state.order) == count
+            and all(node.link is not None or node is member.state.myself for node in member.state.order)
+            for member in self.members
+        )
+
+    def know_one_another(self) -> None:
+        """A cluster that has been well for a while, without the time that it would take to get there."""
+        bitmaps = self.bitmaps()
+        for member in self.members:
+            self.know_everybody(member, bitmaps)
+        for member in self.members:
+            for node, other in zip(member.state.order, self.members_seen_by(member), strict=True):
+                if other is member:
+                    continue
+                link = Link(node, False, self.now)
+                far = join(link, member, other, self.now)
+                link.is_open = True
+                node.link = link
+                seen = other.state.nodes[member.node_id]
+                far.node, seen.inbound, seen.knows_me = seen, far, True
+
+    def members_seen_by(self, member: Member) -> list[Member]:
+        """In the order of its nodes."""
+        return [member, *[other for other in self.members if other is not member]]
+
+    def know_everybody(self, member: Member, bitmaps: list[bytes]) -> None:
+        state, shards = member.state, self.shards
+        views: list[Node] = []
+        for other in self.members:
+            if other is member:
+                node = state.myself
+            else:
+                node = Node(other.node_id, 0, START_MS - 600_000)
+                node.ip, node.port, node.bus_port = other.ip, PORT, BUS_PORT
+                node.pong_received_ms = self.now - self.random.randrange(self.node_timeout_ms // 2)
+                node.data_received_ms = node.offset_ms = self.now - 1000
+                node.offset = 1
+                node.speaks_extensions = True
+                state.add(node)
+            views.append(node)
+        owners: list[Node | None] = []
+        for shard, bitmap in enumerate(bitmaps):
+            first, end = self.range_of(shard)
+            primary = views[shard]
+            primary.slots, primary.slot_count, primary.config_epoch = bitmap, end - first, shard + 1
+            primary.flags |= PRIMARY
+            owners += [primary] * (end - first)
+        state.owners = owners
+        for index in range(shards, len(views)):
+            replica = views[index]
+            replica.flags = replica.flags & MYSELF | REPLICA
+            state.attach(replica, views[index % shards])
+        state.current_epoch = shards
+        state.is_ok = True
+        state.size = shards

@@ -1,0 +1,211 @@
+"""How large clusters behave, in virtual time: `make scale`.
+
+    PYTHONPATH=tests python -m sim.cluster.scale_runs                         all that docs/benchmarks.md tells
+    PYTHONPATH=tests python -m sim.cluster.scale_runs --shards 100 --killed 10,50 --rules valkey-9
+
+Owns: what is asked of a `ScaleWorld`: to join, to be idle for a minute, and to get over the death of many primaries.
+The recovery time is Valkey's: from the moment when any node suspects a primary until all slots are served, and every
+node that is left says that the cluster is up.
+"""
+
+from __future__ import annotations
+
+import argparse
+import gc
+import resource
+import sys
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import ProcessPoolExecutor
+from typing import Final, TypeVar
+
+from gossamer.base import build
+from sim.cluster.scale import Member, ScaleWorld
+
+Result = TypeVar("Result")
+
+NODE_TIMEOUT_MS: Final = 15_000
+IDLE_MS: Final = 1000
+LOOK_MS: Final = 100
+PATIENCE_MS: Final = 120_000  # after the first suspicion
+COMPARED_SHARDS_MAX: Final = 300  # of 2,000 nodes a second takes half a minute, and slow rules take hours
+VALKEY_S: Final = {0.1: 9, 10: 11, 25: 14, 33: 24, 50: 52}  # 1,000 + 1,000 nodes, as Valkey 9.0 was announced
+
+
+def take_ours(world: ScaleWorld) -> None:
+    """Nothing to do: the machine has them."""
+
+
+def take_valkey_8(world: ScaleWorld) -> None:
+    """Suspicion spreads by chance, all shards stand at once, and who loses waits for the end of the attempt."""
+    for member in world.members:
+        pace = member.machine.core.pace
+        pace.tells_heirs, pace.asks_again, pace.shard_delay_ms = False, False, 0
+
+
+def take_valkey_9(world: ScaleWorld) -> None:
+    """As before, but the shards stand one after the other, half a second apart."""
+    take_valkey_8(world)
+    for member in world.members:
+        member.machine.core.pace.shard_delay_ms = 500
+
+
+RULES: Final[dict[str, Callable[[ScaleWorld], None]]] = {
+    "ours": take_ours,
+    "valkey-8": take_valkey_8,
+    "valkey-9": take_valkey_9,
+}
+
+
+class Recovery:
+    """A cluster that loses a share of its primaries at one moment, and what becomes of it."""
+
+    def __init__(
+        self, shards: int, percent: float, rules: str, node_timeout_ms: int = NODE_TIMEOUT_MS
+    ) -> None:
+        self.world = world = ScaleWorld(shards, 1, node_timeout_ms)
+        RULES[rules](world)
+        self.killed = min(max(round(shards * percent / 100), 1), (shards - 1) // 2)  # a majority has to live
+        self.curve: list[
+            tuple[float, int]
+        ] = []  # seconds since the first suspicion, shards without a primary
+        self.suspected_ms = 0
+        self.recovered_s = -1.0
+        world.know_one_another()
+        world.start()
+        world.run_until(world.now + IDLE_MS)
+        self.run()
+
+    def run(self) -> None:
+        world, shards = self.world, self.world.shards
+        dead = world.random.sample(world.members[:shards], self.killed)
+        heirs = [world.members[member.index + shards] for member in dead]
+        for member in dead:
+            member.end()
+        alive = [member for member in world.members if member.alive]
+        world.run_until(world.now + IDLE_MS)
+        self.skip_the_silence(alive, dead)
+        while self.recovered_s < 0 and world.now - (self.suspected_ms or world.now) < PATIENCE_MS:
+            world.run_until(world.now + LOOK_MS)
+            if not self.suspected_ms:
+                if not any(member.machine.core.suspects for member in alive):
+                    continue
+                self.suspected_ms = world.now
+            since_s = (world.now - self.suspected_ms) / 1000
+            missing = sum(not heir.promoted_ms for heir in heirs)
+            if not self.curve or self.curve[-1][1] != missing:
+                self.curve.append((since_s, missing))
+            if missing == 0 and all(member.state.is_ok for member in alive):
+                self.recovered_s = since_s
+
+    def skip_the_silence(self, alive: list[Member], dead: list[Member]) -> None:
+        """Nothing happens until the node timeout is nearly over: let it be nearly over."""
+        for member in alive:
+            for other in dead:
+                node = member.state.nodes[other.node_id]
+                node.ping_sent_ms -= self.world.node_timeout_ms - 2 * IDLE_MS
+                node.data_received_ms = node.ping_sent_ms
+
+    def left_behind(self) -> int:
+        return self.curve[-1][1]
+
+    def text(self) -> str:
+        """When half, nine tenths and all of the shards had a primary again, and when everybody knew."""
+        parts = []
+        for share in (0.5, 0.9, 1.0):
+            times = [at_s for at_s, missing in self.curve if missing <= self.killed * (1 - share)]
+            parts.append(f"{times[0]:8.1f}" if times else "       -")
+        parts.append(f"{self.recovered_s:8.1f}" if self.recovered_s >= 0 else "       -")
+        return "".join(parts)
+
+
+def recover(shards: int, percent: float, rules: str) -> tuple[str, int]:
+    gc.disable()
+    begun_s = time.process_time()
+    recovery = Recovery(shards, percent, rules)
+    gigabytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 2**20
+    theirs = f"{VALKEY_S[percent]:8}" if shards == 1000 and percent in VALKEY_S else "        "
+    used = f"   {time.process_time() - begun_s:5.0f} s, {gigabytes:.1f} GB"
+    left = recovery.left_behind()
+    return (
+        f"{shards:>6}{percent:>7}%{recovery.killed:>7}  {rules:<10}{recovery.text()}{theirs}{left:>8}{used}",
+        left,
+    )
+
+
+def idle_minute(nodes: int) -> str:
+    """What a cluster without any trouble sends, and how long its minute takes here."""
+    gc.disable()
+    begun_s = time.process_time()
+    world = ScaleWorld(nodes, 0, NODE_TIMEOUT_MS)
+    world.know_one_another()
+    world.start()
+    world.run_until(world.now + 60_000)
+    took_s, gigabytes = (
+        time.process_time() - begun_s,
+        resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 2**20,
+    )
+    each = world.sent / nodes / 60
+    kilobytes = world.sent_bytes() / nodes / 60 / 1000
+    return (
+        f"{nodes} nodes, an idle minute: {took_s:.0f} s of processor time, {gigabytes:.1f} GB; "
+        f"each node sends {each:.1f} packets and {kilobytes:.0f} kB a second"
+    )
+
+
+def joining(nodes: int) -> str:
+    """Every node meets the one before it; how long until all know and reach all."""
+    gc.disable()
+    begun_s = time.process_time()
+    world = ScaleWorld(nodes, 0, NODE_TIMEOUT_MS)
+    world.start()
+    world.meet_in_a_chain()
+    begun_ms = world.now
+    while not world.is_joined() and world.now - begun_ms < 300_000:
+        world.run_until(world.now + LOOK_MS)
+    joined_s, took_s = (world.now - begun_ms) / 1000, time.process_time() - begun_s
+    how = f"know one another after {joined_s:.1f} s" if world.is_joined() else "do not know one another"
+    kilobytes = world.sent_bytes() / nodes / 1000
+    sent = f"{kilobytes:.0f} kB sent by each"
+    return f"{nodes} nodes, a chain of MEETs: all {how}, {sent} ({took_s:.0f} s of processor time)"
+
+
+def apart(function: Callable[..., Result], *arguments: object) -> Result:
+    """Call it in a process of its own, which gives its memory back."""
+    with ProcessPoolExecutor(1) as pool:
+        return pool.submit(function, *arguments).result()
+
+
+def numbers(text: str) -> Sequence[float]:
+    return [float(part) if "." in part else int(part) for part in text.split(",") if part]
+
+
+def main() -> int:
+    arguments = argparse.ArgumentParser(description="Simulate large clusters.")
+    arguments.add_argument(
+        "--nodes", default="1000", help="sizes for joining and for an idle minute, with commas"
+    )
+    arguments.add_argument("--shards", default="100,1000", help="primaries, with a replica each")
+    arguments.add_argument("--killed", default="0.1,10,25,33,50", help="percent of the primaries")
+    arguments.add_argument(
+        "--rules", help=f"whose: {', '.join(RULES)}; by default all, above {COMPARED_SHARDS_MAX} shards ours"
+    )
+    options = arguments.parse_args()
+    print(f"Gossamer {build.mode()}, node timeout {NODE_TIMEOUT_MS // 1000} s", flush=True)
+    for nodes in numbers(options.nodes):
+        for function in (joining, idle_minute):
+            print(apart(function, nodes), flush=True)
+    print("shards  killed         rules     half of it  90 %     all  known  Valkey    left")
+    lost = 0
+    for shards in numbers(options.shards):
+        usual = list(RULES) if shards <= COMPARED_SHARDS_MAX else ["ours"]
+        for percent in numbers(options.killed):
+            for rules in options.rules.split(",") if options.rules else usual:
+                line, left = apart(recover, shards, percent, rules)
+                print(line, flush=True)
+                lost += left if rules == "ours" else 0
+    return 1 if lost else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

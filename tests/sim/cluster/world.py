@@ -1,0 +1,563 @@
+"""A world for nodes of a cluster: virtual time, a network that can be cut, disks that keep and fail, replicated data.
+
+Owns: processes, links, what survives a crash, writes and where they are. The machines in it are the real ones, and
+their disks hold what the real nodes.conf says. Must not know what ought to be true (cluster_rules.py listens through
+`Observer`), nor when anything goes wrong (cluster_faults.py).
+
+Invariants: one seed, one history. A link keeps its order. What is sent into a cut is lost, and the link with it: its
+ends learn of it when something is sent after the cut has healed, or by their own means.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from typing import Any, Final
+
+from mypy_extensions import i64
+
+from gossamer.base.event_log import LOG_NOTICE, EventLog
+from gossamer.cluster import manual_failover, membership, voters
+from gossamer.cluster.doors import ClusterDoor
+from gossamer.cluster.machine import Cluster
+from gossamer.cluster.nodes import Link, Node, State, new_myself
+from gossamer.cluster.nodes_file import file_text, read_file
+from gossamer.cluster.wire import AUTH_ACK, Message
+from sim.cluster.data import EMPTY, Version, contains
+from sim.simulation import Crash, Timeline
+
+START_MS: Final = 1_000_000
+UNIX_MS: Final = 1_700_000_000_000
+PORT: Final = 7000
+BUS_PORT: Final = 17000
+TICK_MS: Final = 100
+FOLLOW_MS: Final = 50  # so often a replica hears of its primary
+SLOTS: Final = 16384
+DOUBTS_MS: Final = 60_000
+ASKS_WITHIN_MS: Final = 10_000
+
+
+class Observer:
+    """Who looks on. Nothing here may change anything."""
+
+    def on_vote(self, process: Process, message: Message) -> None: ...
+
+    def on_message(self, process: Process, message: Message) -> None: ...
+
+    def on_promotion(self, process: Process) -> None: ...
+
+
+class Wire:
+    """A link between two processes, as the network has it. `ends` are (process, its life, its Link)."""
+
+    def __init__(self, source: Process, link: Link, target: Process) -> None:
+        self.source, self.source_life, self.link = source, source.life, link
+        self.target, self.target_life = target, target.life
+        self.answering = Link(None, True, source.world.now)
+        self.dead = False  # something was lost on it
+        self.there_ms = 0
+        self.back_ms = 0
+
+
+class Process:
+    """A node as a process on a machine of its own, through all its lives."""
+
+    def __init__(self, world: World, index: int) -> None:
+        self.world = world
+        self.index = index
+        self.ip = b"10.0.0.%d" % (index + 1)
+        self.alive = False
+        self.paused = False
+        self.forgotten = False  # the others were told to forget it; it runs on
+        self.life = 0
+        self.last_heard: dict[int, int] = {}  # by process: what was on its way arrives behind a cut
+        self.inbox: list[tuple[Callable[..., None], tuple[Any, ...]]] = []  # what arrives while it is stopped
+        self.disk = b""
+        self.disk_fails = False
+        self.has_not_saved = False  # its last attempt failed
+        self.crash_after_steps = 0
+        self.crashes_after_vote = False
+        self.clock_step_ms = 0
+        # data
+        self.version = EMPTY
+        self.synced = EMPTY  # what a crash leaves
+        self.upstream: bytes = b""  # ip of whom it replicates
+        self.heard_ms = 0
+        self.has_data = False  # of the primary that it follows
+        self.loses_data = False  # with the next start
+        self.doubts_until_ms = 0  # it may have less than its replicas
+        self.asked_ms = 0  # when a replica with more last wanted to follow it
+        self.asked: dict[bytes, int] = {}  # by whom, and where its data ends
+        self.first_sync_ms = 0  # when the first copy of a new primary's data is whole
+        self.data_due_ms = 0  # when the last piece of its data arrives here
+        self.held_until_ms = 0  # writes wait
+        self.machine: Cluster = Cluster(State(new_myself(b"0" * 40, 0)), ClusterDoor(), EventLog())
+
+    @property
+    def state(self) -> State:
+        return self.machine.state
+
+    # -- life ---------------------------------------------------------------------------------------------
+
+    def start(self) -> None:
+        world = self.world
+        self.alive, self.paused = True, False
+        self.life += 1
+        state = read_file(self.disk, world.now) if self.disk else None
+        if state is None:
+            state = State(new_myself(world.new_id(), world.now))
+            state.myself.shard_id = world.new_id()
+        me = state.myself
+        me.ip, me.port, me.bus_port = self.ip, PORT, BUS_PORT
+        state.unix_offset_ms = UNIX_MS + self.clock_step_ms
+        world.configure(self, state)
+        self.doubts_until_ms = 0
+        if self.loses_data:  # else it has an append only file with everything
+            self.loses_data, self.synced = False, EMPTY
+        if self.synced is EMPTY and me.slot_count:
+            self.doubts_until_ms = world.now + DOUBTS_MS
+        self.version = self.synced
+        self.asked_ms = 0
+        self.asked = {}
+        self.has_data = False
+        self.upstream = b""
+        self.heard_ms = world.now
+        self.held_until_ms = 0
+        self.machine = Cluster(state, WorldDoor(self), WorldLog(self))
+        self.guard(self.machine.start, world.now)
+        if me.primary is not None and me.primary.ip:
+            self.follow(me.primary.ip)
+        world.after(world.random.randrange(TICK_MS), self.tick, self.life)
+
+    def crash(self) -> None:
+        """SIGKILL: the kernel closes the links."""
+        self.world.record(self, "crash")
+        self.alive, self.paused, self.inbox = False, False, []
+        self.life += 1
+        for wire in self.world.wires_of(self):
+            self.world.lose(wire)
+
+    def guard(self, function: Callable[..., Any], *arguments: Any) -> None:
+        """Call the machine; it may be made to end in the middle."""
+        try:
+            function(*arguments)
+        except Crash:
+            self.crash()
+
+    def receive(self, life: int, function: Callable[..., None], *arguments: Any) -> None:
+        """Something that concerns one life of the process."""
+        if not self.alive or life != self.life:
+            return
+        if self.paused:
+            self.inbox.append((function, arguments))
+        else:
+            self.guard(function, *arguments)
+
+    def resume(self) -> None:
+        """The time is looked at first, then what has come meanwhile."""
+        self.paused = False
+        self.guard(self.machine.tick, self.world.now)
+        waiting, self.inbox = self.inbox, []
+        for function, arguments in waiting:
+            self.receive(self.life, function, *arguments)
+
+    def tick(self, life: int) -> None:
+        if life != self.life or not self.alive:
+            return
+        if not self.paused:
+            self.state.unix_offset_ms = UNIX_MS + self.clock_step_ms
+            self.guard(self.machine.tick, self.world.now)
+        self.world.after(TICK_MS, self.tick, life)
+
+    # -- the machine's calls ------------------------------------------------------------------------------
+
+    def connected(self, wire: Wire) -> None:
+        wire.link.own_ip, wire.link.peer_ip = self.ip, wire.target.ip
+        self.machine.on_connected(wire.link, self.world.now)
+        self.machine.settle(self.world.now)
+
+    def lost(self, link: Link) -> None:
+        if link.handle is None:
+            return
+        link.handle = None
+        self.machine.on_lost(link, self.world.now)
+        self.machine.settle(self.world.now)
+
+    def heard(self, link: Link, message: Message) -> None:
+        wire = link.handle
+        if not isinstance(wire, Wire):
+            return
+        other = wire.target if link is wire.link else wire.source
+        self.last_heard[other.index] = self.world.now
+        self.machine.on_message(link, message, self.world.now)
+        self.machine.settle(self.world.now)
+
+    def take_over(self, forced: bool) -> None:
+        """CLUSTER FAILOVER, with FORCE or without."""
+        if self.state.myself.primary is not None:
+            self.machine.core.now_ms = self.world.now
+            manual_failover.begin(self.machine.core, forced)
+            self.machine.settle(self.world.now)
+
+    # -- data ---------------------------------------------------------------------------------------------
+
+    def follow(self, ip: bytes) -> None:
+        self.doubts_until_ms = 0
+        if ip != self.upstream:
+            self.has_data = False
+            self.upstream = ip
+            self.first_sync_ms = self.world.now + self.world.random.randrange(20, 400)
+            self.world.after(FOLLOW_MS, self.follow_on, self.life, ip)
+
+    def follow_on(self, life: int, ip: bytes) -> None:
+        """Have the primary's data of this moment, if it can be reached."""
+        world = self.world
+        if life != self.life or ip != self.upstream or not self.alive:
+            return
+        primary = world.at_ip.get(ip)
+        if (
+            primary is not None
+            and primary is not self
+            and primary.alive
+            and not primary.paused
+            and not self.paused
+        ):
+            if (
+                world.is_open(self, primary)
+                and world.is_open(primary, self)
+                and world.now >= self.first_sync_ms
+            ):
+                if primary.doubts_until_ms > world.now and not contains(primary.version, self.version):
+                    primary.asked_ms = world.now
+                    primary.asked[self.ip] = self.version.offset
+                elif not primary.upstream or primary.has_data:
+                    primary.doubts_until_ms = 0
+                    self.data_due_ms = max(
+                        world.now + world.latency(), self.data_due_ms
+                    )  # a stream keeps its order
+                    delay_ms = self.data_due_ms - world.now
+                    world.after(delay_ms, self.receive, self.life, self.take_version, ip, primary.version)
+        world.after(FOLLOW_MS, self.follow_on, life, ip)
+
+    def take_version(self, ip: bytes, version: Version) -> None:
+        if ip == self.upstream:
+            self.version = self.synced = version
+            self.heard_ms = self.world.now
+            self.has_data = True
+
+    def replica_count(self) -> int:
+        """How many copies of its data make it safe: all replicas of its shard, those that are out of reach included."""
+        return max(self.world.replicas, len(self.state.myself.replicas))
+
+    def serves(self, slot: int) -> bool:
+        """Whether a client's write to a slot runs here."""
+        state = self.state
+        return (
+            self.alive
+            and not self.paused
+            and state.is_ok
+            and state.owners[slot] is state.myself
+            and slot not in state.migrating
+            and self.world.now >= self.held_until_ms
+        )
+
+    def write(self, slot: int, number: int) -> Version:
+        self.version = self.synced = Version(self.version, (slot, number), frozenset())
+        return self.version
+
+
+class WorldDoor(ClusterDoor):
+    """One life of one process."""
+
+    def __init__(self, process: Process) -> None:
+        self.process = process
+        self.world = process.world
+
+    def step(self) -> None:
+        """Something that can be seen from outside is about to be done: a crash may come just before it."""
+        process = self.process
+        if process.crash_after_steps:
+            process.crash_after_steps -= 1
+            if process.crash_after_steps == 0:
+                raise Crash
+
+    def connect(self, link: Link) -> bool:
+        world, process = self.world, self.process
+        assert link.node is not None
+        target = world.at_ip.get(link.node.ip)
+        if target is None:
+            return False
+        wire = Wire(process, link, target)
+        link.handle = wire
+        world.wires.append(wire)
+        if not world.is_open(process, target) or not world.is_open(target, process):
+            wire.dead = True
+        elif not target.alive:
+            world.lose(wire)
+        else:
+            world.after(world.latency() + world.latency(), world.accept, wire)
+        return True
+
+    def close(self, link: Link) -> None:
+        wire = link.handle
+        link.handle = None
+        if isinstance(wire, Wire):
+            self.world.lose(wire)
+
+    def send(self, link: Link, message: Message) -> None:
+        self.step()
+        wire = link.handle
+        if not isinstance(wire, Wire):
+            return
+        self.world.observer.on_message(self.process, message)
+        if message.kind == AUTH_ACK:
+            self.world.observer.on_vote(self.process, message)
+        self.world.transmit(wire, link is wire.link, message)
+        if message.kind == AUTH_ACK and self.process.crashes_after_vote:
+            self.process.crashes_after_vote = False
+            raise Crash
+
+    def save(self) -> None:
+        self.step()
+        self.process.has_not_saved = self.process.disk_fails
+        if self.process.disk_fails:
+            raise OSError(28, "No space left on device")
+        self.process.disk = file_text(self.process.state)
+        self.step()
+
+    def follow(self, ip: bytes, port: i64) -> None:
+        self.process.follow(ip)
+
+    def primary_moved(self, ip: bytes, port: i64) -> None:
+        had_data = self.process.has_data
+        self.process.follow(ip)
+        self.process.has_data = had_data
+
+    def promote(self) -> None:
+        self.process.upstream = b""
+        self.world.observer.on_promotion(self.process)
+
+    def follows_somebody(self) -> bool:
+        return self.process.upstream != b""
+
+    def offset(self) -> int:
+        process = self.process
+        return 0 if process.upstream and not process.has_data else process.version.offset
+
+    def data_age_ms(self) -> int:
+        return self.world.now - self.process.heard_ms if self.process.has_data else 1 << 50
+
+    def ask_to_take_over(self, replica: Node, forced: bool) -> None:
+        world, process = self.world, self.process
+        target = world.at_ip.get(replica.ip)
+        if target is not None and world.is_open(process, target) and world.is_open(target, process):
+            delay_ms = 3 * world.latency()
+            world.after(delay_ms, target.receive, target.life, target.take_over, forced)
+
+    def lacks_data(self) -> bool:
+        asked_ms = self.process.asked_ms
+        return (
+            asked_ms > 0 and self.process.doubts_until_ms > 0 and self.world.now - asked_ms < ASKS_WITHIN_MS
+        )
+
+    def offset_asked_by(self, replica: Node) -> int:
+        return self.process.asked.get(replica.ip, 0)
+
+    def pause_writes(self, until_ms: i64) -> None:
+        self.process.held_until_ms = until_ms
+
+    def resume_writes(self) -> None:
+        self.process.held_until_ms = 0
+
+    def holds_keys(self, slot: i64) -> bool:
+        return True
+
+    def delete_keys(self, slots: list[int]) -> None:
+        process = self.process
+        process.version = process.synced = Version(process.version, None, frozenset(slots))
+
+    def empty_data(self) -> None:
+        self.process.version = self.process.synced = EMPTY
+
+    def slots_changed(self, slots: list[int]) -> None:
+        return
+
+    def state_changed(self, is_ok: bool) -> None:
+        return
+
+    def publish(self, channel: bytes, message: bytes, is_sharded: bool) -> None:
+        return
+
+    def normal_address(self, text: bytes) -> bytes:
+        return text
+
+    def random_below(self, limit: i64) -> int:
+        return int(self.world.random.random() * int(limit))
+
+    def random_id(self) -> bytes:
+        return self.world.new_id()
+
+
+class WorldLog(EventLog):
+    """What a node logs is a part of the story."""
+
+    def __init__(self, process: Process) -> None:
+        self.process = process
+
+    def write(self, level: i64, text: str) -> None:
+        if level >= LOG_NOTICE:
+            self.process.world.record(self.process, text)
+
+
+class World(Timeline):
+    """All of it."""
+
+    def __init__(
+        self, seed: int, observer: Observer, shards: int = 0, replicas: int = 0, with_voters: bool = False
+    ) -> None:
+        super().__init__(START_MS)
+        self.random = random.Random(seed)
+        self.observer = observer
+        self.history: list[tuple[int, Process | None, str]] = []
+        self.delay_ms = self.random.choice((1, 1, 2, 20))
+        self.loss = 0.0  # share of packets that come late, since they were sent again
+        self.wires: list[Wire] = []
+        self.node_timeout_ms = self.random.choice((1000, 2000, 2000, 5000))
+        self.shards = shards or self.random.choice((1, 2) if with_voters else (3, 3, 4, 5))
+        self.replicas = replicas or self.random.choice((1, 1, 2))
+        count = min(self.shards * (1 + self.replicas), 12)
+        if with_voters:
+            count += 1 - count % 2  # an odd number of them; the last one may have no other task
+        self.processes = [Process(self, i) for i in range(count)]
+        self.voters: list[bytes] = []  # ids, as `cluster-voters` names them
+        self.without_list: Process | None = None  # as a node of another make
+        self.at_ip = {process.ip: process for process in self.processes}
+
+    def configure(self, process: Process, state: State) -> None:
+        voters.name_voters(state, self.voters_for(process), 0)
+        state.settings.node_timeout_ms = self.node_timeout_ms
+        state.settings.repl_ping_period_ms = 1000
+
+    def voters_for(self, process: Process) -> list[bytes]:
+        return [] if process is self.without_list else self.voters
+
+    def new_id(self) -> bytes:
+        return b"%040x" % self.random.getrandbits(160)
+
+    def record(self, process: Process | None, text: str) -> None:
+        self.history.append((self.now, process, text))
+
+    # -- the network --------------------------------------------------------------------------------------
+
+    def latency(self) -> int:
+        delay_ms = 1 + int(self.random.random() * self.delay_ms)
+        while self.loss and self.random.random() < self.loss:
+            delay_ms += 200
+        return delay_ms
+
+    def is_open(self, source: Process, target: Process) -> bool:
+        return not self.is_cut(source.index, target.index)
+
+    def accept(self, wire: Wire) -> None:
+        """The other side's kernel has taken the connection."""
+        if not wire.target.alive or wire.target_life != wire.target.life:
+            self.lose(wire)
+            return
+        wire.answering.own_ip, wire.answering.peer_ip = wire.target.ip, wire.source.ip
+        wire.answering.handle = wire
+        wire.source.receive(wire.source_life, wire.source.connected, wire)
+
+    def transmit(self, wire: Wire, there: bool, message: Message) -> None:
+        source, target = (wire.source, wire.target) if there else (wire.target, wire.source)
+        life = wire.target_life if there else wire.source_life
+        if not self.is_open(source, target):
+            wire.dead = True
+            return
+        if wire.dead:
+            if self.is_open(target, source):
+                self.lose(wire)  # the other side does not know it any more
+            return
+        link = wire.answering if there else wire.link
+        due = self.now + self.latency()
+        if there:
+            due = wire.there_ms = max(due, wire.there_ms)
+        else:
+            due = wire.back_ms = max(due, wire.back_ms)
+        self.after(due - self.now, target.receive, life, target.heard, link, message)
+
+    def lose(self, wire: Wire) -> None:
+        """The connection ends; both ends hear of it, if they can."""
+        if wire not in self.wires:
+            return
+        self.wires.remove(wire)
+        for process, life, link in (
+            (wire.source, wire.source_life, wire.link),
+            (wire.target, wire.target_life, wire.answering),
+        ):
+            if link.handle is not None:
+                self.after(self.latency(), process.receive, life, process.lost, link)
+
+    def wires_of(self, process: Process) -> list[Wire]:
+        return [wire for wire in self.wires if process in (wire.source, wire.target)]
+
+    def renumber(self, processes: list[Process]) -> None:
+        """They get other addresses, as pods do; they are down."""
+        for process in processes:
+            del self.at_ip[process.ip]
+            process.ip = b"10.%d.%d.%d" % (
+                self.random.randrange(1, 250),
+                self.random.randrange(250),
+                process.index + 1,
+            )
+            self.at_ip[process.ip] = process
+
+    # -- the cluster --------------------------------------------------------------------------------------
+
+    def found(self) -> None:
+        """Start everybody, deal the slots, let them meet, attach the replicas."""
+        for process in self.processes:
+            process.start()
+        for index, process in enumerate(self.processes):
+            process.machine.core.now_ms = self.now
+            if index < self.shards:
+                slots = list(range(SLOTS * index // self.shards, SLOTS * (index + 1) // self.shards))
+                process.state.take_over(process.state.myself, slots, b"")
+                process.state.myself.config_epoch = process.state.current_epoch = index + 1
+            if index:
+                membership.meet(process.machine.core, self.processes[0].ip, PORT, BUS_PORT)
+
+    def start_whole(self, with_voters: bool = False) -> None:
+        """Start everybody from the files of a cluster that was whole: many times cheaper than to let them meet."""
+        ids = [self.new_id() for _ in self.processes]
+        if with_voters:
+            self.voters = ids
+            self.without_list = self.random.choice((None, None, None, *self.processes))
+        replicated = self.shards * (1 + self.replicas)
+        for me in self.processes:
+            lines = []
+            for process, node_id in zip(self.processes, ids, strict=True):
+                index = process.index % self.shards
+                serves = process.index < self.shards
+                is_primary = serves or process.index >= replicated
+                role, primary = (b"master", b"-") if is_primary else (b"slave", ids[index])
+                slots = b" %d-%d" % (SLOTS * index // self.shards, SLOTS * (index + 1) // self.shards - 1)
+                lines.append(
+                    b"%b %b:%d@%d,,shard-id=%b %b%b %b 0 0 %d connected%b"
+                    % (
+                        node_id,
+                        process.ip,
+                        PORT,
+                        BUS_PORT,
+                        ids[index],
+                        b"myself," if process is me else b"",
+                        role,
+                        primary,
+                        process.index + 1,
+                        slots if serves else b"",
+                    )
+                )
+            me.disk = b"\n".join([*lines, b"vars currentEpoch %d lastVoteEpoch 0\n" % len(ids)])
+            me.start()
+
+    def node_of(self, process: Process, seen_by: Process) -> Node | None:
+        return seen_by.state.nodes.get(process.state.myself.node_id)

@@ -1,0 +1,512 @@
+"""Servers that replicate in a world of its own time: real engines with the replication and persistence that ship.
+
+Owns the clock, the network between the servers (bytes delayed, split anywhere, cut, kept apart), their disks, and their
+child processes, whose work takes time. What goes wrong and when is `replication_run.py`'s.
+
+Invariants: everything that happens follows from the seed; bytes of one direction of a connection arrive in order and
+only while it lives; a crash leaves of a server what it has on its disk and nothing else.
+"""
+
+from __future__ import annotations
+
+import heapq
+import random
+from collections.abc import Callable
+
+from mypy_extensions import i64
+
+from gossamer.base.clock import ManualClock
+from gossamer.base.event_log import LOG_NOTICE
+from gossamer.base.outgoing import OutgoingHandler
+from gossamer.base.processes import ChildPipe, Job
+from gossamer.base.rng import Random64
+from gossamer.config.config import Config
+from gossamer.engine.client import Client, ClientDoor
+from gossamer.engine.cron import Cron
+from gossamer.engine.doors import EngineHooks
+from gossamer.engine.engine import Engine
+from gossamer.engine.gates import GATE_LOADING
+from gossamer.engine.memory import MemoryAccount
+from gossamer.persistence.persistence import Persistence
+from gossamer.replication.doors import Surroundings
+from gossamer.replication.primary_link import CONNECTED, PrimaryLink
+from gossamer.replication.replicas import Replicas
+from gossamer.replication.replication import Replication
+from gossamer.resp.parser import RequestParser
+from gossamer.server.assembly import assemble_engine
+from gossamer.testing.guest import GuestPipe, GuestProcesses
+from sim.replication.fingerprint import fingerprint
+from sim.simulation import Timeline
+from support.engines import BugsKept
+from support.fakes import FakeBackground, FakeDisk, give_up
+
+LATENCY_MS = (1, 30)
+DIED = "the other side died"
+
+
+class World(Timeline):
+    """Time, chance, and everybody in it."""
+
+    def __init__(self, seed: int) -> None:
+        super().__init__()
+        self.random = random.Random(seed)
+        self.clock = ManualClock()
+        self.nodes: list[Node] = []
+        self.story: list[str] = []
+        self.counts: dict[str, int] = {}
+        self.after_step: Callable[[], None] = lambda: None
+
+    def step(self) -> None:
+        """The next event, and the end of the turn in which it came."""
+        when, _, function, arguments = heapq.heappop(self.queue)
+        self.advance(when)
+        function(*arguments)
+        for node in self.nodes:
+            node.end_turn()
+        self.after_step()
+
+    def run_until(self, when_ms: int) -> None:
+        while self.queue and self.queue[0][0] <= when_ms:
+            self.step()
+        self.advance(when_ms)
+
+    def advance(self, when: int) -> None:
+        if when > self.now:
+            self.clock.advance_ms(when - self.now)
+            self.now = when
+
+    def tell(self, text: str) -> None:
+        self.story.append(f"{self.now / 1000:9.3f}  {text}")
+
+    def count(self, what: str, by: int = 1) -> None:
+        self.counts[what] = self.counts.get(what, 0) + by
+
+    def latency(self) -> int:
+        return self.random.randint(*LATENCY_MS)
+
+
+class Pipe:
+    """One direction of a connection: pieces arrive in order, cut anywhere."""
+
+    def __init__(self, world: World, wire: Wire, deliver: Callable[[bytes], None]) -> None:
+        self.world = world
+        self.wire = wire
+        self.deliver = deliver
+        self.free_at = 0
+        self.underway_bytes = 0
+        self.is_held = False
+        self.kept: list[bytes] = []  # what has arrived while nobody wanted to read
+
+    def put(self, data: bytes) -> None:
+        rng = self.world.random
+        self.underway_bytes += len(data)
+        while data:
+            size = len(data) if rng.random() < 0.5 else rng.randint(1, len(data))
+            piece, data = data[:size], data[size:]
+            arrival = max(self.world.now + self.world.latency(), self.free_at)
+            self.free_at = arrival
+            self.world.at(arrival, self.arrive, piece)
+
+    def arrive(self, piece: bytes) -> None:
+        self.kept.append(piece)
+        self.read()
+
+    def read(self) -> None:
+        while self.kept and self.wire.alive and not self.is_held:
+            piece = self.kept.pop(0)
+            self.underway_bytes -= len(piece)
+            self.world.count("bytes", len(piece))
+            self.deliver(piece)
+
+    def hold(self, on: bool) -> None:
+        self.is_held = on
+        if not on:
+            self.world.after(0, self.read)
+
+
+class Wire(ClientDoor):
+    """A connection of a replica to its primary; the primary's engine knows it as the door of a client."""
+
+    def __init__(self, world: World, life: Life, handler: OutgoingHandler, primary: Node) -> None:
+        self.world = world
+        self.life = life
+        self.replica = life.node
+        self.handler: OutgoingHandler | None = handler
+        self.primary = primary
+        self.primary_life = primary.life
+        self.alive = True
+        self.client: Client = primary.engine.new_client()
+        self.client.address = b"node%d:1" % self.replica.number
+        self.client.door = self
+        self.parser = RequestParser(primary.engine.limits)
+        self.to_primary = Pipe(world, self, self.request)
+        self.to_replica = Pipe(world, self, self.respond)
+        self.window_bytes = world.random.choice(
+            [500, 4000, 1 << 20]
+        )  # that the network takes ahead of the replica
+        primary.wires.append(self)
+
+    def request(self, data: bytes) -> None:
+        """Bytes arrive at the primary."""
+        self.primary_life.act(lambda: self.execute(data))
+
+    def execute(self, data: bytes) -> None:
+        self.parser.feed(data)
+        while self.alive:
+            argv = self.parser.next()
+            if argv is None:
+                break
+            self.primary.engine.execute(self.client, argv)
+        self.client.mark_pending()
+
+    def respond(self, data: bytes) -> None:
+        """Bytes arrive at the replica."""
+        handler = self.handler
+        if handler is not None:
+            self.life.act(lambda: handler.on_data(data))
+
+    def flush(self) -> None:
+        out = self.client.reply.out
+        if len(out) and self.alive:
+            self.to_replica.put(out.getvalue())
+            out.truncate(0)
+        if self.client.close_after_reply:
+            self.cut("closed by the primary")
+
+    def close(self) -> None:
+        self.cut("closed by the primary")
+
+    def unsent_bytes(self) -> i64:
+        return max(0, self.to_replica.underway_bytes - self.window_bytes)
+
+    def cut(self, why: str) -> None:
+        """It ends, for both sides; what was on the way is lost."""
+        if not self.alive:
+            return
+        self.alive = False
+        if self in self.primary.wires:
+            self.primary.wires.remove(self)
+        if not self.primary_life.is_ending():
+            self.primary.engine.free_client(self.client)
+        self.world.after(self.world.latency(), lambda: self.life.act(lambda: self.lose(why)))
+
+    def lose(self, why: str) -> None:
+        """The replica hears of the end, unless it wanted it."""
+        handler = self.handler
+        self.handler = None
+        if handler is not None:
+            if self.life.wire is self:
+                self.life.wire = None
+            handler.on_lost(why)
+
+
+class SlowPipe(GuestPipe):
+    """The child's bytes come bit by bit."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__()
+        self.world = world
+
+    def read(self, size: int) -> bytes | None:
+        rng = self.world.random
+        return (
+            None if rng.random() < 0.7 else super().read(rng.randint(1, size) if rng.random() < 0.5 else size)
+        )
+
+
+class SlowProcesses(GuestProcesses):
+    """A child writes what there was when it began, and ends some time later."""
+
+    def __init__(self, world: World) -> None:
+        super().__init__()
+        self.world = world
+        self.ends_at = 0
+
+    def fork(self, job: Job) -> i64:
+        self.ends_at = self.world.now + self.world.random.randint(1, 400)
+        return super().fork(job)
+
+    def exit_status(self, process_id: i64) -> i64 | None:
+        return None if self.world.now < self.ends_at else super().exit_status(process_id)
+
+
+class Hooks(EngineHooks):
+    """What an engine asks of its server, with chance from the seed."""
+
+    def __init__(self, node: Node) -> None:
+        self.node = node
+
+    def random_bytes(self, count: int) -> bytes:
+        return self.node.world.random.randbytes(count)
+
+    def before_flush(self) -> None:
+        self.node.persistence.before_flush()
+        if self.node.replicas.stream.backlog is not None:
+            self.node.replication.before_flush()
+
+
+class Story(BugsKept):
+    """What a server logs is told."""
+
+    def __init__(self, node: Node) -> None:
+        super().__init__()
+        self.node = node
+
+    def write(self, level: int, text: str) -> None:
+        if level >= LOG_NOTICE:
+            self.node.world.tell(f"node {self.node.number}: {text}")
+
+
+class Life(Surroundings):
+    """A server from a start to its crash: whatever it still wants afterwards does not happen."""
+
+    def __init__(self, node: Node) -> None:
+        self.node = node
+        self.world = node.world
+        self.over = False
+        self.waits = 0  # within a command: then it has no timers
+        self.acts = 0
+        self.wire: Wire | None = None  # to its primary
+        self.attempt: Callable[[], None] | None = None  # to connect
+
+    def act(self, what: Callable[[], None]) -> None:
+        """Do something in a turn of this server, which the world ends."""
+        if self.over:
+            return
+        self.acts += 1
+        engine = self.node.engine
+        if self.waits:
+            engine.turn.now_us = engine.clock.wake_us()
+        else:
+            engine.begin_iteration()
+        what()
+
+    def is_ending(self) -> bool:
+        return self.over
+
+    def add_timer(self, delay_ms: i64, call: Callable[[], int]) -> None:
+        def run() -> None:
+            if self.waits:
+                self.add_timer(1, call)
+                return
+            next_ms = call()
+            if next_ms >= 0:
+                self.add_timer(next_ms, call)
+
+        self.world.after(int(delay_ms), lambda: self.act(run))
+
+    def serve_others(self, wait_s: float) -> None:
+        """The world goes on until this server has had something to do, or the time is over."""
+        world = self.world
+        until = world.now + int(wait_s * 1000)
+        acts = self.acts
+        self.waits += 1
+        while not self.over and self.acts == acts and world.queue and world.queue[0][0] <= until:
+            world.step()
+        if self.acts == acts:
+            world.advance(until)
+            self.node.engine.turn.now_us = self.node.engine.clock.wake_us()
+        self.waits -= 1
+
+    def open_pipe(self) -> ChildPipe:
+        return SlowPipe(self.world)
+
+    def role_changed(self) -> None:
+        role = "a replica" if self.node.engine.is_replica else "a primary"
+        self.world.tell(f"node {self.node.number} is {role}")
+
+    # -- the connection to the primary --------------------------------------------------------------------
+
+    def connect(self, host: bytes, port: i64, handler: OutgoingHandler) -> None:
+        other = self.world.nodes[int(port)]
+
+        def outcome() -> None:
+            if self.attempt is not outcome:
+                return
+            self.attempt = None
+            if not other.alive or self.world.is_cut(self.node.number, other.number):
+                handler.on_lost("unreachable")
+                return
+            self.wire = Wire(self.world, self, handler, other)
+            handler.on_connected()
+
+        self.attempt = outcome
+        self.world.after(self.world.latency(), lambda: self.act(outcome))
+
+    def has_connection(self) -> bool:
+        return self.wire is not None or self.attempt is not None
+
+    def send(self, data: bytes) -> None:
+        if self.wire is not None:
+            self.wire.to_primary.put(data)
+
+    def hold(self, on: bool) -> None:
+        if self.wire is not None:
+            self.wire.to_replica.hold(on)
+
+    def disconnect(self) -> None:
+        wire = self.wire
+        self.wire = None
+        self.attempt = None
+        if wire is not None:
+            wire.handler = None
+            wire.cut("closed by the replica")
+
+
+class Node:
+    """One server: what survives a crash is `disk`."""
+
+    def __init__(self, world: World, number: int, backlog_bytes: int) -> None:
+        self.world = world
+        self.number = number
+        self.backlog_bytes = backlog_bytes
+        self.settings: dict[str, object] = {}
+        self.disk = FakeDisk()
+        self.lives = 0
+        self.wires: list[Wire] = []  # of its replicas
+        self.configured: Node | None = None  # replicaof in its file
+        self.life: Life
+        self.engine: Engine
+        self.persistence: Persistence
+        self.replication: Replication
+        self.hooks: Hooks
+        self.log: Story
+        self.alive = False
+        self.checked: object = None  # what was looked at last
+        self.last_known: bytes | None = None  # the digest when it last knew its history
+        self.served = 0  # replicas that it had taken when it was last looked at
+
+    @property
+    def replicas(self) -> Replicas:
+        return self.replication.replicas
+
+    @property
+    def link(self) -> PrimaryLink:
+        return self.replication.link
+
+    # -- life ---------------------------------------------------------------------------------------------
+
+    def start(self) -> None:
+        """From its disk, as a replica where it was configured to be one."""
+        world = self.world
+        self.lives += 1
+        self.life = Life(self)
+        self.hooks = Hooks(self)
+        self.log = Story(self)
+        self.engine = assemble_engine(world.clock, self.new_config(), Random64(1), self.hooks, self.log)
+        self.persistence = Persistence(
+            self.engine,
+            self.engine.config,
+            self.log,
+            self.disk,
+            SlowProcesses(world),
+            FakeBackground(),
+            give_up,
+        )
+        self.replication = Replication(self.engine, self.persistence, self.life)
+        self.wires = []
+        self.alive = True
+        self.engine.begin_iteration()
+        self.persistence.begin_loading()
+        while self.persistence.loading is not None:
+            self.persistence.step()
+        self.start_cron()
+        self.last_known = self.digest()
+
+    def new_config(self) -> Config:
+        config = Config()
+        values: dict[str, object] = {
+            "save": (),
+            "port": self.number,
+            "repl-backlog-size": self.backlog_bytes,
+            "repl-ping-replica-period": 2,
+            "repl-timeout": 5,
+            "repl-diskless-sync-delay": 0,
+            "replicaof": () if self.configured is None else (b"node", self.configured.number),
+            **self.settings,
+        }
+        for name, value in values.items():
+            config.put(name, value)
+        return config
+
+    def crash(self) -> None:
+        self.world.tell(f"node {self.number} crashes")
+        self.world.count("crashes")
+        self.alive = False
+        self.life.over = True
+        for wire in [*self.wires, *([self.life.wire] if self.life.wire else [])]:
+            wire.cut(DIED)
+
+    def save(self) -> None:
+        """SAVE, where that may be."""
+        if self.alive and not self.persistence.replacing and not self.persistence.snapshots.in_background():
+            self.persistence.snapshots.save()
+
+    def start_cron(self) -> None:
+        """What happens by itself; each server begins at another moment of the world's time."""
+        cron = Cron(self.engine, self.engine.config, MemoryAccount(self.engine))
+        cron.tasks += [self.persistence.on_cron, self.replication.on_cron]
+        delay_ms = self.world.random.randint(0, 99)
+        cron.start(lambda after_ms, call: self.life.add_timer(after_ms + delay_ms, call))
+
+    def end_turn(self) -> None:
+        """The replies leave, and the replicas are told."""
+        if self.alive:
+            if self.life.waits:
+                self.engine.flush_replies()
+            else:
+                self.engine.end_iteration()
+
+    # -- what it holds ------------------------------------------------------------------------------------
+
+    def digest(self) -> bytes:
+        """Of everything, due keys too."""
+        state = self.engine.state
+        before = (state.expires_now, state.hides_expired)
+        state.expires_now = state.hides_expired = False
+        try:
+            return fingerprint(self.engine.keyspace, self.engine.functions.codes)
+        finally:
+            state.expires_now, state.hides_expired = before
+
+    def knows(self) -> bool:
+        """Whether its data set is that of a history at an offset."""
+        if not self.alive or self.engine.gates.closed & GATE_LOADING:
+            return False
+        if self.engine.is_replica:
+            return self.link.knows_history
+        return self.replicas.stream.backlog is not None
+
+    def place(self) -> tuple[bytes, int]:
+        return self.replicas.stream.replication_id, int(self.replicas.stream.offset())
+
+    def call(self, *words: bytes | str | int) -> bytes:
+        """A command of a client that leaves again; the reply as it was sent, nothing where it has to wait."""
+        client = self.engine.new_client()
+        self.engine.begin_iteration()
+        self.engine.execute(client, [w if isinstance(w, bytes) else str(w).encode() for w in words])
+        reply = bytes(client.reply.out.getvalue())
+        self.engine.free_client(client)
+        return reply
+
+    def follows(self) -> Node | None:
+        """Whom it follows now, or will when it is started."""
+        if not self.alive:
+            return self.configured
+        return self.world.nodes[int(self.link.port)] if self.engine.is_replica else None
+
+    def follow(self, other: Node | None) -> None:
+        self.configured = other
+        words = ("NO", "ONE") if other is None else ("node", str(other.number))
+        self.call("REPLICAOF", *words)
+
+
+def is_settled(nodes: list[Node], primary: Node) -> bool:
+    """Whether all hold what the primary holds, and know it."""
+    wanted = primary.place()
+    for node in nodes:
+        if not node.knows() or node.place() != wanted:
+            return False
+        if node is not primary and node.link.state != CONNECTED:
+            return False
+    return len({node.digest() for node in nodes}) == 1
