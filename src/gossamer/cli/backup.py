@@ -239,7 +239,7 @@ def verify(words: list[str]) -> int:
     add_progress(parser)
 
     def tool(arguments: argparse.Namespace) -> int:
-        from gossamer.ops.backup.jobs import prove
+        from gossamer.ops.backup.restore_jobs import prove
 
         return prove(arguments.store, key_of(arguments), arguments.progress)
 
@@ -283,8 +283,8 @@ def restore(words: list[str]) -> int:
     add_access(parser)
 
     def tool(arguments: argparse.Namespace) -> int:
-        from gossamer.ops.backup.jobs import bring_back, copy_live
         from gossamer.ops.backup.restore import Options
+        from gossamer.ops.backup.restore_jobs import bring_back, copy_live
 
         if arguments.follow:
             stop, switch = stop_event(), threading.Event()

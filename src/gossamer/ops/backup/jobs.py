@@ -1,4 +1,4 @@
-"""What the subcommands of `gossamer backup` and `gossamer restore` do, and what they print.
+"""What the subcommands of `gossamer backup` do, and what they print.
 
 Owns the lines and the exit status. The work is done by backup.py, follow.py, restore.py and backup_proof.py.
 """
@@ -16,17 +16,14 @@ from gossamer.base.errors import CorruptError
 from gossamer.ops.backup.archive import Window, window_of
 from gossamer.ops.backup.create import BackupError, Options, check_path, take_backup
 from gossamer.ops.backup.follow import FollowOptions, follow
-from gossamer.ops.backup.live_copy import LiveCopy
-from gossamer.ops.backup.records import Manifest, backups_in, read_manifest
-from gossamer.ops.backup.restore import Options as RestoreOptions
-from gossamer.ops.backup.restore import restore, store_and_name, window_text
+from gossamer.ops.backup.records import Manifest, backups_in
+from gossamer.ops.backup.restore import window_text
 from gossamer.ops.backup.restore_target import RestoreError
 from gossamer.ops.backup.scratch import ScratchError
-from gossamer.ops.backup.verify import verify
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.console import complain, say
 from gossamer.ops.common.discovery import SeveralPrimaries
-from gossamer.ops.common.progress import Progress, duration_text, size_text
+from gossamer.ops.common.progress import duration_text, size_text
 from gossamer.ops.common.targets import Access, TargetError, parse_target, without_passwords
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.data.sources import SourceError
@@ -36,7 +33,6 @@ from gossamer.ops.stores.stores import StoreError, open_place
 
 UNHEALTHY: Final = 3
 CLOCKS_DIFFER_S: Final = 300.0  # between machines; a backup from further in the future has a wrong time
-SNAPSHOT_ENDING: Final = ".rdb"
 OBJECTS_EVERY_S: Final = 10.0
 FAILURES: Final = (
     BackupError, StoreError, RestoreError, ScratchError, SourceError, SnapshotRefused, SeveralPrimaries, ToolError,
@@ -144,56 +140,3 @@ def print_metrics(place: str, backups: list[Manifest], newest_s: float, end_s: f
         say(f"# HELP gossamer_backup_{name} {text}")
         say(f"# TYPE gossamer_backup_{name} gauge")
         say(f'gossamer_backup_{name}{{store="{label}"}} {value:.3f}')
-
-
-# -- back ---------------------------------------------------------------------------------------------------
-
-
-def prove(word: str, key: bytes | None, show_progress: bool | None) -> int:
-    place, name = store_and_name(word)
-    store = open_place(place)
-    backups = [read_manifest(store, name, key)] if name else backups_in(store, key)
-    if not backups:
-        raise StoreError(f"{place}: no backup")
-    begun_s = time.monotonic()
-    verdict = verify(store, backups[-1], key, Progress(sys.stderr, show_progress))
-    say(f"backup   {verdict.backup}")
-    say(f"saved    {verdict.saved}")
-    say(f"restored {verdict.restored}")
-    for loss, count in verdict.losses.items():
-        say(f"lost     {count:,}: {loss}")
-    say(f"{'equal' if verdict.is_equal else 'NOT EQUAL'}, after {duration_text(time.monotonic() - begun_s)}")
-    return 0 if verdict.is_equal else UNHEALTHY
-
-
-def bring_back(
-    word: str, target: str, access: Access, options: RestoreOptions, show_progress: bool | None
-) -> int:
-    destination = target if target.endswith(SNAPSHOT_ENDING) else parse_target(target, access)
-    result = restore(word, destination, access, options, Progress(sys.stderr, show_progress), say)
-    if result is None:
-        return 0
-    verb = "would be written" if options.dry_run else "written"
-    say(f"{result.written:,} keys {verb}")
-    if result.expired:
-        say(f"{result.expired:,} keys had expired")
-    if result.existing:
-        complain(
-            f"{result.existing:,} keys are in the target already and were left alone; --replace writes over them"
-        )
-    for loss, count in result.losses.items():
-        complain(f"lost: {count:,} {loss}")
-    return 1 if result.existing or result.losses else 0
-
-
-def copy_live(
-    source: str,
-    target: str,
-    access: Access,
-    stop: threading.Event,
-    switch: threading.Event,
-    show_progress: bool | None,
-) -> int:
-    progress = Progress(sys.stderr, show_progress)
-    LiveCopy(parse_target(source, access), parse_target(target, access), progress, tell).run(stop, switch)
-    return 0
