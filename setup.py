@@ -93,9 +93,17 @@ def compiler_command() -> list[str]:
     return shlex.split(os.environ.get("CC") or str(sysconfig.get_config_var("CC") or "cc"))
 
 
+def for_architectures(words: list[str]) -> list[str]:
+    """On macOS, ARCHFLAGS (set by cibuildwheel) replaces the `-arch NAME` pairs that Python was built with."""
+    if sys.platform != "darwin" or "ARCHFLAGS" not in os.environ:
+        return words
+    kept = [word for before, word in zip(["", *words], words, strict=False) if "-arch" not in (before, word)]
+    return kept + shlex.split(os.environ["ARCHFLAGS"])
+
+
 def linker_command() -> list[str]:
     linker = shlex.split(str(sysconfig.get_config_var("LDSHARED") or "cc -shared"))
-    return compiler_command() + linker[1:] if "CC" in os.environ else linker
+    return for_architectures(compiler_command() + linker[1:] if "CC" in os.environ else linker)
 
 
 def python_flags() -> list[str]:
@@ -103,7 +111,7 @@ def python_flags() -> list[str]:
     words = f"{sysconfig.get_config_var('CFLAGS') or ''} {sysconfig.get_config_var('CCSHARED') or ''}"
     paths = sysconfig.get_paths()
     include_dirs = dict.fromkeys([paths["include"], paths["platinclude"]])
-    return shlex.split(words) + [f"-I{directory}" for directory in include_dirs]
+    return for_architectures(shlex.split(words)) + [f"-I{directory}" for directory in include_dirs]
 
 
 def reason_not_to_compile() -> str | None:

@@ -18,15 +18,13 @@ from gossamer.base.processes import (
     Processes,
 )
 from gossamer.server.process.oom_score import OomScore
-from gossamer.server.process.system import OPEN_FLAGS
+from gossamer.server.process.system import OPEN_FLAGS, nonblocking_pipe, sync_file
 from gossamer.server.process.title import ProcessTitle
 
 if TYPE_CHECKING:
     import queue
 
 PR_SET_PDEATHSIG: Final = 1  # prctl(2)
-# Bytes and size, without the times of the file, where the system can do that.
-SYNC_FILE: Final = os.fdatasync if hasattr(os, "fdatasync") else os.fsync
 
 
 @final
@@ -49,7 +47,7 @@ class SystemOutputFile(OutputFile):
         os.lseek(self.descriptor, int(size), os.SEEK_SET)
 
     def sync(self) -> None:
-        SYNC_FILE(self.descriptor)
+        sync_file(self.descriptor)
 
     def close(self) -> None:
         os.close(self.descriptor)
@@ -170,7 +168,7 @@ class SystemProcesses(Processes):
     def fork(self, job: Job) -> i64:
         self.close_pipe()
         parent_id = os.getpid()
-        reader, writer = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
+        reader, writer = nonblocking_pipe()
         try:
             process_id = os.fork()
         except OSError:
@@ -250,8 +248,9 @@ def end_with(parent_id: int) -> None:
 
 def close_sockets(kept: int = -1) -> None:
     """Close every socket of this child process, so that it keeps no port busy and no connection half open."""
+    listing = "/dev/fd" if sys.platform == "darwin" else "/proc/self/fd"
     try:
-        descriptors = [int(name) for name in os.listdir("/proc/self/fd") if int(name) > 2]
+        descriptors = [int(name) for name in os.listdir(listing) if int(name) > 2]
     except OSError:
         descriptors = list(range(3, os.sysconf("SC_OPEN_MAX")))
     for descriptor in descriptors:

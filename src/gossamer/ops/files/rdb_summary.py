@@ -96,7 +96,7 @@ def summarize(sources: Sequence[Source], wish: Wish, progress: Progress, jobs: i
     """The report over all snapshots."""
     report = Report(wish.largest, wish.separators)
     files = [source for source in sources if source.path]
-    units = list(units_of(files, jobs or len(os.sched_getaffinity(0))))
+    units = list(units_of(files, jobs or usable_cores()))
     if len(units) > 1 and jobs != 1:
         add_in_parallel(report, units, sum(source.size_bytes for source in files), wish, progress, jobs)
         sources = [source for source in sources if not source.path]
@@ -112,7 +112,7 @@ def add_in_parallel(
     done = context.Value("q", 0)
     title = os.path.basename(units[0].path) if len({unit.path for unit in units}) == 1 else "snapshots"
     progress.begin(title, total_bytes)
-    workers = min(jobs or len(os.sched_getaffinity(0)), len(units))
+    workers = min(jobs or usable_cores(), len(units))
     with ProcessPoolExecutor(workers, context, set_counter, (done,)) as pool:
         names: dict[Future[dict[str, object]], str] = {
             pool.submit(sum_unit, unit, wish): unit.path for unit in units
@@ -127,3 +127,8 @@ def add_in_parallel(
         finally:
             pool.shutdown(cancel_futures=True)
             progress.end()
+
+
+def usable_cores() -> int:
+    """The cores that this process may run on; all of them on systems without CPU affinity."""
+    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1

@@ -7,6 +7,7 @@ file.
 from __future__ import annotations
 
 import os
+import sys
 from typing import final
 
 from mypy_extensions import i64
@@ -56,13 +57,17 @@ class FileOfNodes:
                 rest = rest[taken:]
             if durable:
                 self.host.sync(descriptor)
-            os.replace(temporary, self.name)
+            if sys.platform != "win32":
+                os.replace(temporary, self.name)
         except BaseException:
             os.close(descriptor)
             os.unlink(temporary)
             raise
-        if self.descriptor >= 0:
-            os.close(self.descriptor)
+        self.unlock()
+        if sys.platform == "win32":  # which neither renames nor replaces an open file
+            os.close(descriptor)
+            os.replace(temporary, self.name)
+            descriptor = os.open(self.name, os.O_WRONLY | OPEN_FLAGS)
         self.descriptor = descriptor  # the lock is on the file that has the name now
         self.is_behind = not durable
         if durable:

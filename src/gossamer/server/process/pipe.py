@@ -29,7 +29,7 @@ class SystemPipe(ChildPipe):
         self.watched: bool = False
         self.reader: int = -1
         self.writer: int = -1
-        self.reader, self.writer = os.pipe2(os.O_CLOEXEC)
+        self.reader, self.writer = os.pipe()
         os.set_blocking(self.reader, False)
 
     def write(self, data: bytes) -> None:

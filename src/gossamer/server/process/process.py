@@ -11,6 +11,7 @@ import sys
 from collections.abc import Callable
 
 from gossamer.server.network.endpoint import Endpoint
+from gossamer.server.process.system import nonblocking_pipe
 
 DEFAULT_PID_FILE = b"/var/run/gossamer.pid"
 
@@ -112,7 +113,7 @@ def tell_supervisor(supervisor: str, message: str) -> bool:
     if address.startswith("@"):
         address = "\0" + address[1:]
     try:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as channel:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
             channel.sendto(message.encode(), address)
     except OSError:
         return False
@@ -128,7 +129,7 @@ class Signals(Endpoint):
 
     def __init__(self, on_stop: Callable[[str], None]) -> None:
         self.on_stop = on_stop
-        self.descriptor, self.writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        self.descriptor, self.writer = nonblocking_pipe()
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, ignore)
         signal.signal(signal.SIGHUP, signal.SIG_IGN)

@@ -3,6 +3,7 @@
 A value that a system does not tell is 0.
 """
 
+import errno
 import os
 import socket
 import sys
@@ -26,7 +27,7 @@ def resident_bytes() -> int:
     """Resident memory of this process; on systems without /proc the highest so far."""
     try:
         with open("/proc/self/statm", "rb") as file:
-            return int(file.read().split()[1]) * 4096
+            return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     except OSError:
         pass
     try:
@@ -54,6 +55,29 @@ def processor_times() -> tuple[float, float, float, float]:
     own = resource.getrusage(resource.RUSAGE_SELF)
     children = resource.getrusage(resource.RUSAGE_CHILDREN)
     return own.ru_stime, own.ru_utime, children.ru_stime, children.ru_utime
+
+
+def nonblocking_pipe() -> tuple[int, int]:
+    """The reading and the writing end of a pipe. macOS has no pipe2()."""
+    reader, writer = os.pipe()
+    os.set_blocking(reader, False)
+    os.set_blocking(writer, False)
+    return reader, writer
+
+
+def sync_file(descriptor: int) -> None:
+    """Return when the file's bytes and size are on the disk."""
+    if sys.platform == "darwin":
+        import fcntl
+
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)  # fsync() leaves the data in the drive's cache there
+        except OSError as error:
+            if error.errno not in (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY):
+                raise
+            os.fsync(descriptor)
+    else:
+        getattr(os, "fdatasync", os.fsync)(descriptor)
 
 
 def lock_file(descriptor: int) -> None:
