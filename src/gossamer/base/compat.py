@@ -1,67 +1,153 @@
-"""Whom the server answers as (the directive `compat`): what clients are told, and which behaviours follow.
+"""The releases that Gossamer emulates (the directive `compat`), and one table of how they differ.
 
-Redis and Valkey parted after Redis 7.2. Both went on from there, so versions have no order that a number could hold.
-Code therefore never compares versions; it asks for what a version has:
+A row is a behaviour and a column is a release. Code asks for the behaviour (`compat.hscan_novalues`) and never
+compares versions: Redis and Valkey forked after 7.2, so their releases have no common order. `since_72` stands for the
+many small differences of Redis 7.0 from all later releases, and `is_valkey` only chooses the product's name.
 
-    compat.since_72     Redis 7.2 and everything after it, Valkey too
-    compat.since_74     what both lines took on after they parted: Redis 7.4 and later, Valkey 8.0 and later
-    compat.is_valkey    what only Valkey does; `not compat.is_valkey` is what every Redis does
-
-What only the newer versions of one line have is named after what it does (`expires_fields`, `tells_io_thread`).
-
-Tables (commands, directives, fields of INFO) name the same in a word: "since_72", "before_72", "since_74", "valkey",
-"redis"; several words must all hold, none means every version. A new version is a new line in COMPATS.
+The tables of commands, directives and INFO fields mark their entries with the names of rows: "since_74 redis" needs
+both, "redis_88|valkey" either, "!valkey_91" the opposite, and "" is every release.
 """
 
 from typing import Final, final
 
+# The columns, oldest first within each product: name, version reported, RDB version of a DUMP payload.
+RELEASES: Final = [
+    ("redis:7.0", b"7.0.15", 10),
+    ("redis:7.2", b"7.2.4", 11),
+    ("redis:7.4", b"7.4.0", 12),
+    ("redis:8.0", b"8.0.0", 12),
+    ("redis:8.8", b"8.8.0", 12),
+    ("valkey:8.0", b"8.0.1", 11),
+    ("valkey:9.1", b"9.1.0", 11),
+]
+
+
+def row(cells: str, column: int) -> bool:
+    """One cell of a row, in which `x` is yes and `.` is no."""
+    marks = cells.split()
+    assert len(marks) == len(RELEASES), "a row needs a cell for every release"
+    return marks[column] == "x"
+
+
+def series_of(version: str) -> list[int]:
+    """The major and minor number of a version such as "7.2.4" or "8"."""
+    return [int(part) for part in (version + ".0").split(".")[:2]]
+
 
 @final
 class Compat:
-    """One of the servers that Gossamer can pass for.
+    """One emulated release. The class is large because it is the table.
 
     Valkey can pose as Redis in turn (extended-redis-compatibility): HELLO, INFO's redis_mode and the name in error
     texts are those of Redis then, and everything else stays.
     """
 
-    def __init__(self, name: str, server: bytes, version: bytes, poses_as_redis: bool = False) -> None:
+    def __init__(self, name: str, poses_as_redis: bool = False) -> None:
+        at = [release[0] for release in RELEASES].index(name)
         self.name: str = name  # the value of the directive `compat`
-        self.server: bytes = server  # HELLO's `server`
-        self.version: bytes = version
-        major, minor, _ = (int(part) for part in version.split(b"."))
-        self.major: int = major
-        self.minor: int = minor
-        self.is_valkey: bool = server == b"valkey"
-        self.says_valkey: bool = self.is_valkey and not poses_as_redis
-        self.since_72: bool = self.is_valkey or (major, minor) >= (7, 2)
-        self.since_74: bool = self.is_valkey or (major, minor) >= (7, 4)
-        # Hash fields can have a time to live there, so INFO tells of such fields even while there are none.
-        self.expires_fields: bool = (major, minor) >= ((9, 0) if self.is_valkey else (7, 4))
-        self.tells_io_thread: bool = not self.is_valkey and major >= 8  # in CLIENT LIST
-        self.dump_version: int = 10  # the RDB version behind a payload of DUMP
-        if self.since_72:
-            self.dump_version = 12 if self.since_74 and not self.is_valkey else 11
-        self.words: dict[str, bool] = {
-            "redis": not self.is_valkey,
-            "valkey": self.is_valkey,
-            "before_72": not self.since_72,
-            "since_72": self.since_72,
-            "since_74": self.since_74,
-        }
+        self.server: bytes = name.partition(":")[0].encode()  # HELLO's `server`
+        self.version: bytes = RELEASES[at][1]
+        self.dump_version: int = RELEASES[at][2]
+        self.says_valkey: bool = self.server == b"valkey" and not poses_as_redis
+        # fmt: off
+
+        # Release ranges: the marks of commands, directives and INFO fields.
+        #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
+        self.redis: bool =                      row("x   x   x   x   x   .   .", at)
+        self.valkey: bool =                     row(".   .   .   .   .   x   x", at)
+        self.before_72: bool =                  row("x   .   .   .   .   .   .", at)
+        self.since_72: bool =                   row(".   x   x   x   x   x   x", at)
+        self.since_74: bool =                   row(".   .   x   x   x   x   x", at)
+        self.redis_74: bool =                   row(".   .   x   x   x   .   .", at)
+        self.redis_80: bool =                   row(".   .   .   x   x   .   .", at)
+        self.redis_88: bool =                   row(".   .   .   .   x   .   .", at)
+        self.valkey_91: bool =                  row(".   .   .   .   .   .   x", at)
+
+        # Names and wording.
+        #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
+        self.is_valkey: bool =                  row(".   .   .   .   .   x   x", at)
+        self.valkey_wording: bool =             row(".   .   .   .   .   x   x", at)
+
+        # Configuration and ACL.
+        #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
+        self.primary_directives: bool =         row(".   .   .   .   .   x   x", at)
+        self.valkey_config_defaults: bool =     row(".   .   .   .   .   x   x", at)
+        self.rewrites_save_on_one_line: bool =  row(".   .   .   .   .   x   x", at)
+        self.refuses_empty_paths: bool =        row(".   .   .   .   .   x   x", at)
+        self.redacts_acl_user_names: bool =     row(".   .   x   x   x   x   x", at)
+
+        # Encodings and file formats.
+        #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
+        self.plain_list_nodes: bool =           row(".   .   .   .   .   x   x", at)
+        self.zset_presizes_by_length: bool =    row(".   .   .   .   .   x   x", at)
+        self.valkey_rdb_format: bool =          row(".   .   .   .   .   x   x", at)
+
+        # Keys, strings and collections.
+        #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
+        self.expires_fields: bool =             row(".   .   x   x   x   .   x", at)
+        self.set_in_past_deletes: bool =        row(".   .   .   .   .   x   x", at)
+        self.bitcount_end_optional: bool =      row(".   .   .   .   .   x   x", at)
+        self.bit_range_parsed_first: bool =     row(".   .   x   x   x   x   x", at)
+        self.scan_cursor_unsigned: bool =       row(".   .   x   x   x   x   x", at)
+        self.scan_checks_type_name: bool =      row(".   .   .   .   .   x   x", at)
+        self.scan_filters_type_first: bool =    row(".   .   x   x   x   x   x", at)
+        self.hscan_novalues: bool =             row(".   .   x   x   x   x   x", at)
+        self.zscan_noscores: bool =             row(".   .   .   .   .   x   x", at)
+        self.sort_patterns_in_cluster: bool =   row(".   .   x   x   x   x   x", at)
+        self.zrange_offset_from_end: bool =     row(".   .   .   .   .   x   x", at)
+
+        # Streams.
+        #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
+        self.xread_block_in_scripts: bool =     row(".   .   x   x   x   x   x", at)
+        self.xread_last_entry: bool =           row(".   .   x   x   x   x   x", at)
+
+        # Clients, transactions and pub/sub.
+        #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
+        self.tells_io_thread: bool =            row(".   .   .   x   x   .   .", at)
+        self.client_info_watch: bool =          row(".   .   x   x   x   x   x", at)
+        self.client_info_totals: bool =         row(".   .   .   .   x   x   x", at)
+        self.client_kill_maxage: bool =         row(".   .   x   x   x   x   x", at)
+        self.frees_aborted_transaction: bool =  row(".   .   .   .   .   x   x", at)
+        self.refuses_idle_unsubscribe: bool =   row(".   .   .   .   .   x   .", at)
+
+        # Scripts.
+        #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
+        self.evicts_eval_scripts: bool =        row(".   .   x   x   x   x   x", at)
+        self.lua_server_api: bool =             row(".   .   .   .   .   x   x", at)
+
+        # INFO, MEMORY and DEBUG.
+        #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
+        self.memory_stats_hashtables: bool =    row(".   .   x   x   x   x   x", at)
+        self.availability_zone: bool =          row(".   .   .   .   .   x   x", at)
+        self.debug_extra_arguments: bool =      row(".   .   .   .   .   x   x", at)
+        self.debug_push_after_reply: bool =     row(".   .   .   .   .   x   x", at)
+        self.debug_object_lfu: bool =           row(".   .   .   .   .   x   x", at)
+
+        # Replication and cluster.
+        #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
+        self.replconf_version: bool =           row(".   .   .   .   .   x   x", at)
+        self.replicates_setslot: bool =         row(".   .   .   .   .   x   x", at)
+        self.announces_client_ips: bool =       row(".   .   .   .   .   x   x", at)
+        self.script_slot_errors: bool =         row(".   .   x   x   x   x   x", at)
+        # fmt: on
 
     def __repr__(self) -> str:
         return self.name
 
     def has(self, marks: str) -> bool:
-        """Whether a line of a table that is marked with these words belongs to this version."""
-        for word in marks.split():
-            if not self.words[word]:
+        """Whether a table entry with these marks belongs to this release."""
+        for mark in marks.split():
+            if not any(getattr(self, word.lstrip("!")) != word.startswith("!") for word in mark.split("|")):
                 return False
         return True
 
+    def includes(self, version: str) -> bool:
+        """Whether this release is at least `version` of its own product."""
+        return series_of(version) <= series_of(self.version.decode())
+
     def posing(self, as_redis: bool) -> "Compat":
         """The same version, which says that it is Redis or who it is."""
-        return Compat(self.name, self.server, self.version, as_redis)
+        return Compat(self.name, as_redis)
 
     def signed(self, text: bytes) -> bytes:
         """A text for clients, which is written with the name Redis, with the name that this server says."""
@@ -72,11 +158,23 @@ class Compat:
         return b"7.2.4" if self.is_valkey else self.version
 
 
-REDIS_70: Final = Compat("redis:7.0", b"redis", b"7.0.15")
-REDIS_72: Final = Compat("redis:7.2", b"redis", b"7.2.4")
-REDIS_74: Final = Compat("redis:7.4", b"redis", b"7.4.0")
-REDIS_80: Final = Compat("redis:8.0", b"redis", b"8.0.0")
-VALKEY_80: Final = Compat("valkey:8.0", b"valkey", b"8.0.1")
-REDIS_88: Final = Compat("redis:8.8", b"redis", b"8.8.0")
-VALKEY_91: Final = Compat("valkey:9.1", b"valkey", b"9.1.0")
+REDIS_70: Final = Compat("redis:7.0")
+REDIS_72: Final = Compat("redis:7.2")
+REDIS_74: Final = Compat("redis:7.4")
+REDIS_80: Final = Compat("redis:8.0")
+REDIS_88: Final = Compat("redis:8.8")
+VALKEY_80: Final = Compat("valkey:8.0")
+VALKEY_91: Final = Compat("valkey:9.1")
 COMPATS: Final = (REDIS_70, REDIS_72, REDIS_74, REDIS_80, VALKEY_80, REDIS_88, VALKEY_91)
+
+
+def compat_for(product: str, version: str) -> Compat:
+    """The oldest emulated release that has everything of a real server, or else the newest of its product.
+
+    Any product but "valkey" counts as Redis. Raises ValueError if `version` does not begin with numbers.
+    """
+    releases = [compat for compat in COMPATS if compat.is_valkey == (product == "valkey")]
+    for compat in releases:
+        if compat.includes(version):
+            return compat
+    return releases[-1]

@@ -131,7 +131,7 @@ def check_length(argv: list[bytes], most: i64) -> None:
 
 def port_argument(client: Caller, text: bytes, kind: bytes) -> i64:
     if not is_int64(text):
-        invalid = b"ERR Invalid " if client.limits.compat.is_valkey else b"ERR Invalid TCP "
+        invalid = b"ERR Invalid " if client.limits.compat.valkey_wording else b"ERR Invalid TCP "
         raise CommandError(invalid + kind + b" port specified: " + text)
     return to_int64(text)
 

@@ -68,8 +68,8 @@ def further_names(node: Node, compat: Compat) -> bytes:
     for name, value in (
         (b"nodename", node.human_name),
         (b"shard-id", node.shard_id),
-        (b"client-ipv4", node.client_ipv4 if compat.is_valkey else b""),
-        (b"client-ipv6", node.client_ipv6 if compat.is_valkey else b""),
+        (b"client-ipv4", node.client_ipv4 if compat.announces_client_ips else b""),
+        (b"client-ipv6", node.client_ipv6 if compat.announces_client_ips else b""),
     ):
         if value:
             fields += [b",", name, b"=", value]

@@ -186,7 +186,7 @@ class Router(ClusterDoor):
             if refusal is not None:
                 return refusal
         myself = state.myself
-        on_replica: bool = myself.is_replica() and state.settings.compat.is_valkey
+        on_replica: bool = myself.is_replica() and state.settings.compat.replicates_setslot
         knows_moves: bool = owner is myself or (on_replica and owner is myself.primary)
         leaves_for = state.migrating.get(slot) if knows_moves else None
         arrives: bool = leaves_for is None and slot in state.importing
@@ -319,7 +319,7 @@ class Router(ClusterDoor):
             return SCRIPT_DOWN
         if refusal is DOWN_FOR_WRITES:
             return SCRIPT_DOWN_FOR_WRITES
-        if self.core.state.settings.compat.since_74:
+        if self.core.state.settings.compat.script_slot_errors:
             if refusal is CROSS_SLOT:
                 text = b"ERR Command '%b' in script attempted to access keys that don't hash to the same slot"
                 return text % command.full_name

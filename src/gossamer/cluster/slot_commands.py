@@ -185,7 +185,7 @@ def setslot(client: Caller, argv: list[bytes]) -> None:
     action = argv[3].lower()
     target: Node | None = None
     words: i64 = 4 if action == b"stable" else 5
-    takes_options: bool = client.limits.compat.is_valkey or obeys
+    takes_options: bool = client.limits.compat.replicates_setslot or obeys
     if len(argv) < words or (len(argv) > words and not takes_options):
         raise CommandError(BAD_SETSLOT)
     if not obeys:
@@ -204,7 +204,7 @@ def setslot(client: Caller, argv: list[bytes]) -> None:
     elif action != b"stable":
         raise CommandError(BAD_SETSLOT)
     timeout_ms: i64 = timeout_option(client, argv, words)
-    if client.limits.compat.is_valkey and not obeys:
+    if client.limits.compat.replicates_setslot and not obeys:
         acknowledgements = client.engine.acknowledgements
         replicas: i64 = client.engine.doors.replication.count_followers_of_slots(VERSION_THAT_FOLLOWS)
         if replicas >= 0 and acknowledgements.confirmed is not client:

@@ -186,8 +186,8 @@ def bitcount(session: Session, argv: list[bytes]) -> None:
     compat: Compat = session.limits.compat
     db = session.db
     wanted = BitRange()
-    if compat.since_74:
-        if size > 5 or (size == 3 and not compat.is_valkey):
+    if compat.bit_range_parsed_first:
+        if size > 5 or (size == 3 and not compat.bitcount_end_optional):
             raise CommandError(SYNTAX)
         wanted.parse_numbers(argv, 2)
         wanted.parse_unit(argv, 4)
@@ -195,14 +195,14 @@ def bitcount(session: Session, argv: list[bytes]) -> None:
         session.reply.integer(0)
         return
     length: i64 = db.found_string_length()
-    if not compat.since_74:
+    if not compat.bit_range_parsed_first:
         if size > 5 or size == 3:
             raise CommandError(SYNTAX)
         wanted.parse_numbers(argv, 2)
     if wanted.start < 0 and wanted.end < 0 and wanted.start > wanted.end:
         session.reply.integer(0)
         return
-    if not compat.since_74:
+    if not compat.bit_range_parsed_first:
         wanted.parse_unit(argv, 4)
     wanted.cut(length)
     if wanted.start > wanted.end:
@@ -256,13 +256,13 @@ def bitpos(session: Session, argv: list[bytes]) -> None:
     if bit != 0 and bit != 1:
         raise CommandError(_NOT_ONE_OR_ZERO)
     wanted = BitRange()
-    if compat.since_74:
+    if compat.bit_range_parsed_first:
         parse_bitpos_range(wanted, argv)
     if not db.find_read(argv[1]):
         session.reply.integer(-1 if bit else 0)
         return
     length: i64 = db.found_string_length()
-    if not compat.since_74:
+    if not compat.bit_range_parsed_first:
         parse_bitpos_range(wanted, argv)
     wanted.cut(length)
     if wanted.start > wanted.end:

@@ -38,7 +38,7 @@ def dump(session: Session, argv: list[bytes]) -> None:
     limits = session.limits
     version = limits.compat.dump_version
     if isinstance(value, Hash) and value.expiring() > 0:
-        version = version_with_field_expiry(version, limits.compat.is_valkey)
+        version = version_with_field_expiry(version, limits.compat.valkey_rdb_format)
     session.reply.bulk(dump_payload(value, version, limits.rdb_compression != 0))
 
 

@@ -57,7 +57,7 @@ class ScanOptions:
 def parse_scan_cursor(argument: bytes, compat: Compat) -> i64:
     """The cursor of a SCAN command (any unsigned 64-bit number); raises CommandError."""
     text = argument.split(b"\0", 1)[0]
-    if compat.is_valkey:
+    if compat.scan_cursor_unsigned:
         if not text or (text[:1] == b"-" and is_int64(argument)):
             raise CommandError(INVALID_CURSOR)
         text = text.lstrip(_BLANKS)
@@ -93,15 +93,15 @@ def parse_scan_options(argv: list[bytes], start: i64, kind: i64, compat: Compat)
             options.pattern = argv[i + 1] if argv[i + 1] != b"*" else None
         elif name == b"TYPE" and has_value and kind == SCAN_KEYSPACE:
             options.type_name = argv[i + 1].lower()
-            if compat.is_valkey and options.type_name not in _KNOWN_TYPES:
+            if compat.scan_checks_type_name and options.type_name not in _KNOWN_TYPES:
                 raise CommandError(b"ERR unknown type name '" + argv[i + 1].split(b"\0", 1)[0] + b"'")
-        elif name == b"NOVALUES" and compat.since_74:
+        elif name == b"NOVALUES" and compat.hscan_novalues:
             if kind != SCAN_HASH:
                 raise CommandError(b"ERR NOVALUES option can only be used in HSCAN")
             options.novalues = True
             i += 1
             continue
-        elif name == b"NOSCORES" and compat.is_valkey:
+        elif name == b"NOSCORES" and compat.zscan_noscores:
             if kind != SCAN_ZSET:
                 raise CommandError(b"ERR NOSCORES option can only be used in ZSCAN")
             options.noscores = True
@@ -173,7 +173,7 @@ def matching_keys(db: Database, names: list[bytes], options: ScanOptions, compat
     for name in db.shown(names):
         if not options.takes(name):
             continue
-        if type_name and compat.since_74 and not db.is_of_type(name, type_name):
+        if type_name and compat.scan_filters_type_first and not db.is_of_type(name, type_name):
             continue
         # Looking up a key removes it when it has expired.
         if db.find(name) and (not type_name or db.found_type_name() == type_name):

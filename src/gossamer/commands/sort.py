@@ -101,7 +101,7 @@ def leaves_slot(session: Session, key: bytes, pattern: bytes) -> bool:
     """Whether, in a node of a cluster, a pattern may name keys outside the slot of the sorted key."""
     if not session.keyspace.is_by_slot():
         return False
-    if not session.limits.compat.since_74:
+    if not session.limits.compat.sort_patterns_in_cluster:
         return True
     start = pattern.find(b"{")
     star = pattern.find(b"*")
@@ -114,7 +114,7 @@ def leaves_slot(session: Session, key: bytes, pattern: bytes) -> bool:
 
 def denied_in_cluster(session: Session, option: bytes) -> bytes:
     text = b"ERR " + option + b" option of SORT denied in Cluster mode"
-    if session.limits.compat.since_74:
+    if session.limits.compat.sort_patterns_in_cluster:
         text += b" when keys formed by the pattern may be in different slots"
     return text + b"."
 

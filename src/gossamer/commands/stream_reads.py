@@ -111,7 +111,7 @@ def parse_read_options(session: Session, argv: list[bytes], grouped: bool) -> Re
         word = argv[i].upper()
         more: i64 = size - i - 1
         if word == b"BLOCK" and more > 0:
-            if not session.limits.compat.since_74 and session.is_script():
+            if not session.limits.compat.xread_block_in_scripts and session.is_script():
                 name = argv[0].partition(b"\0")[0]
                 raise CommandError(b"ERR " + name + b" command is not allowed with BLOCK option from scripts")
             i += 1
@@ -199,7 +199,7 @@ def wanted_id(session: Session, argument: bytes, stream: Stream | None, grouped:
         if grouped:
             raise CommandError(_LAST_OF_GROUP)
         return ID_MIN if stream is None else stream.last_id
-    if argument == b"+" and session.limits.compat.since_74:
+    if argument == b"+" and session.limits.compat.xread_last_entry:
         if grouped:
             raise CommandError(_TOP_OF_GROUP)
         if stream is None or stream.entry_count == 0:

@@ -184,7 +184,11 @@ def set_until(session: Session, key: bytes, value: bytes, expire_ms: i64, relati
     `relative`: AOF and replicas need another command, which states the time in Unix ms.
     """
     db = session.db
-    if session.limits.compat.is_valkey and expire_ms <= session.state.now_ms and session.state.expires_now:
+    if (
+        session.limits.compat.set_in_past_deletes
+        and expire_ms <= session.state.now_ms
+        and session.state.expires_now
+    ):
         if db.delete(key):
             session.changed(key, NOTIFY_GENERIC, b"del")
             session.propagate_removal(key, session.limits.lazyfree_lazy_expire)

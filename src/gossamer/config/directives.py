@@ -82,12 +82,12 @@ def check_file_name(name: str, needed_in: str = "") -> Check:
 
 
 def check_directory(word: bytes, compat: Compat) -> None:
-    if not word and compat.is_valkey:
+    if not word and compat.refuses_empty_paths:
         raise ConfigError("dir can't be empty")
 
 
 def check_cluster_file(word: bytes, compat: Compat) -> None:
-    if not word and compat.is_valkey:
+    if not word and compat.refuses_empty_paths:
         raise ConfigError("cluster-config-file can't be empty")
 
 

@@ -49,7 +49,7 @@ class FileError(ConfigError):
     def report(self) -> str:
         """The lines that are printed before the process ends with status 1."""
         version = self.compat.version.decode()
-        who = f"Version {version}" if self.compat.is_valkey else f"Redis {version}"
+        who = f"Version {version}" if self.compat.valkey_wording else f"Redis {version}"
         text = f"\n*** FATAL CONFIG FILE ERROR ({who}) ***\n"
         if self.number:
             line = self.line.decode("utf-8", "surrogateescape")

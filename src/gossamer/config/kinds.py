@@ -111,7 +111,7 @@ class Directive:
         return [self.spell(value)]
 
     def default_for(self, compat: Compat) -> object:
-        return self.valkey_default if compat.is_valkey else self.default
+        return self.valkey_default if compat.valkey_config_defaults else self.default
 
     def is_forced(self, value: object, compat: Compat) -> bool:
         """Whether a rewritten file must name the directive even if the old file does not."""
@@ -138,7 +138,9 @@ class ActiveDefragmentation(YesNo):
         value = super().parse_word(word, compat)
         if value:
             server, source = (
-                ("a server", "the source") if compat.is_valkey else ("a Redis server", "the Redis source")
+                ("a server", "the source")
+                if compat.valkey_wording
+                else ("a Redis server", "the Redis source")
             )
             raise ConfigError(
                 f"Active defragmentation cannot be enabled: it requires {server} compiled with a modified "
@@ -166,7 +168,7 @@ class Number(Directive):
         return self.bounded(value, compat)
 
     def bounded(self, value: int, compat: Compat) -> int:
-        high = self.valkey_high if compat.is_valkey else self.high
+        high = self.valkey_high if compat.valkey_config_defaults else self.high
         if not self.low <= value <= high:
             raise ConfigError(f"argument must be between {self.low} and {high} inclusive")
         return min(max(value, self.clamp_low), self.clamp_high)
@@ -345,7 +347,7 @@ class SavePoints(Directive):
         assert isinstance(value, tuple)
         if not value:
             return [b'""']
-        if compat.is_valkey:
+        if compat.rewrites_save_on_one_line:
             return [self.spell(value)]
         return [b"%d %d" % (point[0], point[1]) for point in value]
 
@@ -504,7 +506,7 @@ class PrimaryAddress(Directive):
         except ValueError:
             port = -1
         if not 0 <= port <= 65535:
-            raise ConfigError("Invalid primary port" if compat.is_valkey else "Invalid master port")
+            raise ConfigError("Invalid primary port" if compat.valkey_wording else "Invalid master port")
         return (words[0], port)
 
     def spell(self, value: object) -> bytes:

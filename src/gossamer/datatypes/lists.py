@@ -278,7 +278,7 @@ class List(Value):
 
     def has_plain_nodes(self) -> bool:
         """Whether an element with a node of its own is held there as it is, not in a listpack."""
-        return self.limits.compat.is_valkey or self.limits.list_packed_threshold_bytes != 0
+        return self.limits.compat.plain_list_nodes or self.limits.list_packed_threshold_bytes != 0
 
     def node_containers(self) -> list[int]:
         """Per node, PLAIN or PACKED: how RDB is to hold it."""

@@ -141,7 +141,7 @@ class Quicklist:
         """Whether an element of that size gets a plain node between others."""
         if self.limits.list_packed_threshold_bytes != 0:
             return self.stands_alone(size)
-        return self.limits.compat.is_valkey and size > self.most_bytes
+        return self.limits.compat.plain_list_nodes and size > self.most_bytes
 
     def add_first_node(self, node: Node) -> None:
         if self.first == 0:
@@ -563,7 +563,7 @@ class Quicklist:
         at, offset = self.locate(index)
         node = self.nodes[at]
         large: bool = ruled and (len(element) > self.most_bytes or self.stands_alone(len(element)))
-        splits: bool = self.limits.compat.is_valkey or self.limits.list_packed_threshold_bytes != 0
+        splits: bool = self.limits.compat.plain_list_nodes or self.limits.list_packed_threshold_bytes != 0
         if node.raw and large:
             self.nodes_bytes += len(element) - node.size
             node.data = element

@@ -373,7 +373,7 @@ class ZSet(Value):
         if self.table is not None or not limits.compat.since_72:
             return False
         if count <= limits.zset_max_listpack_entries:
-            if not limits.compat.is_valkey or longest <= limits.zset_max_listpack_value:
+            if not limits.compat.zset_presizes_by_length or longest <= limits.zset_max_listpack_value:
                 return False
         self.become_large()
         return True

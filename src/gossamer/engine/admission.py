@@ -121,7 +121,11 @@ class Admission:
                 return for_command(command, refusal)
             if self.gates.closed & GATE_PAUSED and self.must_wait(client, command, argv):
                 return PAUSED
-            if client.queued is not None and command.name in UNSUBSCRIBING and client.limits.compat.is_valkey:
+            if (
+                client.queued is not None
+                and command.name in UNSUBSCRIBING
+                and client.limits.compat.refuses_idle_unsubscribe
+            ):
                 if not client.gate & GATE_SUBSCRIBED:
                     return not_subscribed(command.name)
         if client.queued is not None and command.name not in MULTI_CONTEXT:

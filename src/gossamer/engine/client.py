@@ -261,7 +261,7 @@ class Client(Session):
 
     def give_up_queue(self) -> None:
         """The transaction that is being queued can only fail: Valkey frees at once what it holds."""
-        if self.queued and self.limits.compat.is_valkey:
+        if self.queued and self.limits.compat.frees_aborted_transaction:
             self.queued = []
             self.queued_bytes = 0
 

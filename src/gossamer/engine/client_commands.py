@@ -195,7 +195,7 @@ def parse_kill_filter(client: Caller, argv: list[bytes]) -> KillFilter:
             if not is_int64(value) or to_int64(value) < 1:
                 raise CommandError(b"ERR client-id should be greater than 0")
             wanted.client_id = to_int64(value)
-        elif option == b"maxage" and client.limits.compat.since_74:
+        elif option == b"maxage" and client.limits.compat.client_kill_maxage:
             if not is_int64(value):
                 raise CommandError(b"ERR maxage is not an integer or out of range")
             if to_int64(value) < 1:

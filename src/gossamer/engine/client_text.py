@@ -86,7 +86,7 @@ def client_line(client: Client, now_us: i64) -> bytes:
         (b"ssub", len(client.shard_channels)),
         (b"multi", multi),
     ]
-    if compat.since_74:
+    if compat.client_info_watch:
         fields.append((b"watch", len(client.watches)))
     fields += [
         (b"qbuf", buffered),
@@ -109,7 +109,7 @@ def client_line(client: Client, now_us: i64) -> bytes:
         fields += [(b"lib-name", client.library_name), (b"lib-ver", client.library_version)]
     if compat.tells_io_thread:
         fields.append((b"io-thread", 0))
-    if compat.is_valkey:
+    if compat.client_info_totals:
         fields += [
             (b"tot-net-in", client.input_total_bytes),
             (b"tot-net-out", client.output_total_bytes),

@@ -131,7 +131,7 @@ class Transfer:
                 return  # due while others were sent
             ttl_ms = max(ttl_ms, 1)
         if isinstance(value, Hash) and value.expiring() > 0:
-            version = version_with_field_expiry(version, client.limits.compat.is_valkey)
+            version = version_with_field_expiry(version, client.limits.compat.valkey_rdb_format)
         payload = dump(value, version, client.limits.rdb_compression != 0)
         words = [restore, key, b"%d" % ttl_ms, payload]
         if self.migration.replace:

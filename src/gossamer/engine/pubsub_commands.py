@@ -24,7 +24,7 @@ def confirm(client: Caller, kind: bytes, name: bytes | None, count: i64) -> None
 
 def check_subscribed(client: Caller, name: bytes) -> None:
     """Valkey 8 refuses to unsubscribe a client that subscribes to nothing."""
-    if client.limits.compat.is_valkey and not client.gate & GATE_SUBSCRIBED:
+    if client.limits.compat.refuses_idle_unsubscribe and not client.gate & GATE_SUBSCRIBED:
         raise CommandError(not_subscribed(name))
 
 

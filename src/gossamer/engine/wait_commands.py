@@ -28,7 +28,7 @@ WAITAOF_ON_REPLICA: Final = (
 
 def wait(client: Caller, argv: list[bytes]) -> None:
     if client.engine.is_replica:
-        raise CommandError(WAIT_ON_VALKEY_REPLICA if client.limits.compat.is_valkey else WAIT_ON_REPLICA)
+        raise CommandError(WAIT_ON_VALKEY_REPLICA if client.limits.compat.valkey_wording else WAIT_ON_REPLICA)
     if not is_int64(argv[1]):
         raise CommandError(NOT_INTEGER)
     timeout_ms: i64 = parse_integer_timeout_ms(argv[2], client.limits.compat, client.state.now_ms)

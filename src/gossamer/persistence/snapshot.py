@@ -100,7 +100,7 @@ class SnapshotContent:
         """Whose newer format is to be taken where the common ones do not do: the reader's, else that of our kind."""
         if self.readers != READERS_UNKNOWN:
             return self.readers == READERS_VALKEY
-        return self.keyspace.state.limits.compat.is_valkey
+        return self.keyspace.state.limits.compat.valkey_rdb_format
 
     def version_for_replica(self, wanted: int) -> int:
         """The one that it asks for, or the next that holds everything; with `rdb-version 9` what must may be lost."""

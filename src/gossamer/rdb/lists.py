@@ -93,7 +93,7 @@ def write_list(output: Output, value: List) -> None:
     if value.quick is None:
         write_single_node(output, value.lp)
         return
-    plain_nodes = value.limits.compat.is_valkey
+    plain_nodes = value.limits.compat.plain_list_nodes
     nodes = value.sealed_nodes()
     if output.version < VERSION_WITH_LISTPACKS:
         output.length(value.length())

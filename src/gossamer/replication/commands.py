@@ -199,7 +199,7 @@ def configure(replicas: Replicas, client: Caller, name: bytes, value: bytes) -> 
         replica = replicas.replica_of(client)
         replica.says_valkey = True
         replica.valkey_version = int(parts[0]) if parts[0].isdigit() and len(parts[0]) < 4 else 0
-        if not client.limits.compat.is_valkey:  # Redis answers so; a replica goes on all the same
+        if not client.limits.compat.replconf_version:  # Redis answers so; a replica goes on all the same
             raise CommandError(b"ERR Unrecognized REPLCONF option: " + name)
         if len(parts) != 3 or not all([part.isdigit() for part in parts]):
             raise CommandError(b"ERR Unrecognized version format: " + value)

@@ -310,7 +310,7 @@ class PrimaryLink:
         self.send_request(ASKED_VERSION, [b"REPLCONF", b"version", READS_LIKE])
 
     def directive(self, what: str) -> str:
-        return ("primary" if self.engine.limits.compat.is_valkey else "master") + what
+        return ("primary" if self.engine.limits.compat.primary_directives else "master") + what
 
     def ask_for_stream(self) -> None:
         stream = self.replicas.stream

@@ -9,6 +9,7 @@ import weakref
 from collections.abc import Mapping
 from typing import Any, ClassVar
 
+from gossamer.base.compat import compat_for
 from gossamer.testing.directives import Value
 from gossamer.testing.server import Server
 from gossamer.testing.sockets import ClientSocket
@@ -17,18 +18,13 @@ SERVER_TYPES = ("redis", "valkey", "dragonfly", "kividb")  # the last two are ac
 Version = tuple[int, ...] | int | str | float
 
 
-def compat_for(server_type: str, version: Version) -> str:
+def compat_name(server_type: str, version: Version) -> str:
     """The most similar server among those that Gossamer can answer as."""
     if server_type not in SERVER_TYPES:
         raise ValueError(f"Unsupported server type: {server_type}")
-    if server_type == "valkey":
-        return "valkey:8.0"
-    parts = version if isinstance(version, tuple) else tuple(int(part) for part in str(version).split("."))
-    if parts < (7,) or parts[:2] in ((7, 0), (7, 1)):
-        return "redis:7.0"
-    if parts >= (8,):
-        return "redis:8.0"
-    return "redis:7.2" if parts < (7, 4) else "redis:7.4"
+    text = ".".join(map(str, version)) if isinstance(version, tuple) else str(version)
+    # A bare 7 is the default release, not 7.0.
+    return compat_for(server_type, "7.2" if text == "7" else text).name
 
 
 class FakeServer:
@@ -48,7 +44,7 @@ class FakeServer:
         }
         self.version = version
         self.server_type = server_type
-        self.server = Server(compat=compat_for(server_type, version), **directives)
+        self.server = Server(compat=compat_name(server_type, version), **directives)
         self.server.start()
         self.is_connected = True
         weakref.finalize(self, self.server.stop)
@@ -56,7 +52,7 @@ class FakeServer:
     @classmethod
     def at(cls, address: str, version: Version, server_type: str) -> FakeServer:
         """The server that all clients with this address share."""
-        key = f"{address} {compat_for(server_type, version)} {version}"
+        key = f"{address} {compat_name(server_type, version)} {version}"
         found = cls.shared.get(key)
         if found is None:
             found = cls.shared[key] = cls(version, server_type)

@@ -219,7 +219,7 @@ def acl_file_of(client: Caller) -> bytes:
     """The path of the ACL file; CommandError where none is configured."""
     path = client.engine.config.settings.aclfile
     if not path:
-        raise CommandError(NO_ACL_FILE_VALKEY if client.limits.compat.is_valkey else NO_ACL_FILE_REDIS)
+        raise CommandError(NO_ACL_FILE_VALKEY if client.limits.compat.valkey_wording else NO_ACL_FILE_REDIS)
     return path
 
 

@@ -140,7 +140,7 @@ def without_secrets(command: Command, argv: list[bytes], compat: Compat) -> list
     name = command.full_name
     if name == b"auth":
         return [argv[0], *[REDACTED] * (len(argv) - 1)]
-    if name == b"acl|setuser" or (name in (b"acl|getuser", b"acl|deluser") and compat.since_74):
+    if name == b"acl|setuser" or (name in (b"acl|getuser", b"acl|deluser") and compat.redacts_acl_user_names):
         return [*argv[:2], *[REDACTED] * (len(argv) - 2)]
     if name == b"hello" or name == b"migrate":
         return without_options(argv, 2 if name == b"hello" else 6)

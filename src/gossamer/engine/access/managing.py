@@ -125,7 +125,7 @@ def start_users(engine: Engine, config: Config) -> None:
     if path:
         errors = load_file(engine, path)
         if errors:
-            server = "Valkey" if config.compat.is_valkey else "Redis"
+            server = "Valkey" if config.compat.valkey_wording else "Redis"
             text = errors.decode("utf-8", "replace")
             raise UsersRefused(f"Aborting {server} startup because of ACL errors: {text}")
     config.user_lines = lambda: [] if path else engine.acl.lines()
@@ -133,7 +133,11 @@ def start_users(engine: Engine, config: Config) -> None:
 
 def spelled(text: str, compat: Compat) -> str:
     """A text in the words of the server in `compat`."""
-    return text.replace("redis.conf", "valkey.conf").replace("Redis", "Valkey") if compat.is_valkey else text
+    return (
+        text.replace("redis.conf", "valkey.conf").replace("Redis", "Valkey")
+        if compat.valkey_wording
+        else text
+    )
 
 
 def declare_user(engine: Engine, name: bytes, rules: list[bytes]) -> None:

@@ -38,7 +38,7 @@ def debug(client: Caller, argv: list[bytes]) -> None:
     if (
         known is None
         or not known.fewest <= len(argv) <= known.most
-        or (len(argv) > known.most_before_80 and not client.limits.compat.is_valkey)
+        or (len(argv) > known.most_before_80 and not client.limits.compat.debug_extra_arguments)
     ):
         raise unknown(argv)
     known.function(client, argv)
@@ -198,7 +198,7 @@ def debug_stringmatch_test(client: Caller, argv: list[bytes]) -> None:
             for _ in range(2)
         ]
         match(words[0], words[1], False)
-    who = b"the server" if client.engine.limits.compat.is_valkey else b"Redis"
+    who = b"the server" if client.engine.limits.compat.valkey_wording else b"Redis"
     client.reply.simple(b"Apparently " + who + b" did not crash: test passed")
 
 
@@ -268,12 +268,12 @@ def debug_protocol(client: Caller, argv: list[bytes]) -> None:
     elif kind == b"push":
         if reply.protocol == 2:
             raise CommandError(b"ERR RESP2 is not supported by this command")
-        if client.limits.compat.is_valkey:
+        if client.limits.compat.debug_push_after_reply:
             reply.bulk(b"Some real reply following the push reply")
         reply.push(2)
         reply.bulk(b"server-cpu-usage")
         reply.integer(42)
-        if not client.limits.compat.is_valkey:
+        if not client.limits.compat.debug_push_after_reply:
             reply.bulk(b"Some real reply following the push reply")
     elif kind == b"verbatim":
         reply.verbatim(b"txt", b"This is a verbatim\nstring")

@@ -57,7 +57,7 @@ def describe_object(client: Caller, argv: list[bytes]) -> None:
     if not fast:
         words.append(f"serializedlength:{len(dump(value, 10)) - PAYLOAD_ENVELOPE_BYTES}")
     words.append(f"lru:{field} lru_seconds_idle:{lru_idle_seconds(field, client.state.now_ms)}")
-    if client.limits.compat.is_valkey:
+    if client.limits.compat.debug_object_lfu:
         counter = lfu_decayed(field, client.state.now_ms // 60000, client.limits)
         words.append(f"lfu_freq:{counter} lfu_access_time_minutes:{field >> 8}")
     if encoding == b"quicklist" and isinstance(value, List):

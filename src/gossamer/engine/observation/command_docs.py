@@ -52,16 +52,10 @@ class CommandDocs:
 DOCS: Final = CommandDocs()
 
 
-def is_known_to(version: str, compat: Compat) -> bool:
-    """Whether what came with `version` is there in the server that `compat` names."""
-    major, minor, *_ = (int(part) for part in version.split("."))
-    return (major, minor) <= (compat.major, compat.minor)
-
-
 def write_docs(reply: ReplyWriter, full_name: bytes, subcommands: list[bytes], compat: Compat) -> None:
     """The map that documents a command; `subcommands` are full names."""
     record = DOCS.record(full_name, compat)
-    history = [entry for entry in record.get("history") or [] if is_known_to(entry[0], compat)]
+    history = [entry for entry in record.get("history") or [] if compat.includes(entry[0])]
     arguments = known_arguments(record.get("arguments") or [], compat)
     texts = [field for field in TEXT_FIELDS if record.get(field) is not None]
     flags = record.get("doc_flags") or []
@@ -90,7 +84,7 @@ def write_docs(reply: ReplyWriter, full_name: bytes, subcommands: list[bytes], c
 
 def known_arguments(arguments: list[dict[str, Any]], compat: Compat) -> list[dict[str, Any]]:
     """The arguments that the version has."""
-    return [entry for entry in arguments if "since" not in entry or is_known_to(entry["since"], compat)]
+    return [entry for entry in arguments if "since" not in entry or compat.includes(entry["since"])]
 
 
 def write_texts(reply: ReplyWriter, record: dict[str, Any], fields: Sequence[str]) -> None:

@@ -90,7 +90,7 @@ class EngineFacts:
         facts[b"maxclients"] = engine.config.settings.maxclients
         self.add_scripting(facts)
         facts[b"config_file"] = engine.config.config_file
-        if engine.limits.compat.is_valkey:
+        if engine.limits.compat.availability_zone:
             facts[b"availability_zone"] = engine.config.settings.availability_zone
         self.add_loop(facts)
         facts[b"connected_clients"] = len(engine.clients) - engine.doors.replication.count()

@@ -43,10 +43,10 @@ def memory_usage(client: Caller, argv: list[bytes]) -> None:
 def memory_stats(client: Caller, argv: list[bytes]) -> None:
     engine = client.engine
     facts = engine.doors.facts()
-    since_74: bool = engine.limits.compat.since_74
+    has_hashtables: bool = engine.limits.compat.memory_stats_hashtables
     databases = [database for database in engine.keyspace.databases if database.size() > 0]
     before, behind = memory_rows(facts, int(engine.keyspace.size()))
-    if since_74:
+    if has_hashtables:
         # No table is ever rehashed here; the look-up tables are the lists of buckets.
         buckets = 8 * sum([len(table.buckets) for database in databases for table in database.tables()])
         before += [(b"overhead.db.hashtable.lut", buckets), (b"overhead.db.hashtable.rehashing", 0)]
@@ -58,7 +58,7 @@ def memory_stats(client: Caller, argv: list[bytes]) -> None:
         write_row(client, name, amount)
     for database in databases:
         reply.bulk(b"db.%d" % database.index)
-        reply.map(2 if since_74 else 3)
+        reply.map(2 if has_hashtables else 3)
         write_row(
             client, b"overhead.hashtable.main", sum([int(table.bytes_used) for table in database.tables()])
         )
@@ -67,7 +67,7 @@ def memory_stats(client: Caller, argv: list[bytes]) -> None:
             b"overhead.hashtable.expires",
             8 * sum([len(table.earliest) for table in database.tables()]),
         )
-        if not since_74:
+        if not has_hashtables:
             write_row(client, b"overhead.hashtable.slot-to-keys", 0)
     for name, amount in before[10:] + behind:
         write_row(client, name, amount)

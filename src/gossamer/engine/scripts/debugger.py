@@ -92,7 +92,7 @@ class ScriptDebugger(LuaDebugger):
         self.scripts: Scripts = scripts
         self.door: DebuggerDoor = door
         self.lines: list[bytes] = body.rstrip(b"\r\n").split(b"\n")
-        self.is_valkey: bool = scripts.limits.compat.is_valkey
+        self.is_valkey: bool = scripts.limits.compat.valkey_wording
         self.breakpoints: list[i64] = []
         self.stops_next: bool = True
         self.stops_by_script: bool = False  # redis.breakpoint() was called

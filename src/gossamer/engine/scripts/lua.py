@@ -48,7 +48,7 @@ def lua_constants(compat: Compat) -> bytes:
     """The constants of a script's `redis` table, as NAME=value words; Valkey says that it is Redis 7.2.4."""
     redis_version = compat.redis_version()
     words = [b"REDIS_VERSION=" + redis_version, b"REDIS_VERSION_NUM=" + version_number(redis_version)]
-    if compat.is_valkey:
+    if compat.lua_server_api:
         words += [b"SERVER_NAME=valkey", b"VALKEY_VERSION=" + compat.version]
         words += [b"VALKEY_VERSION_NUM=" + version_number(compat.version)]
     return b" ".join(words)

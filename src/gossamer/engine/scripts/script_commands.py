@@ -33,7 +33,7 @@ def evaluate_sha(client: Caller, argv: list[bytes], read_only: bool) -> None:
     if script is None:
         if len(digest) == SHA1_LENGTH:
             keys_of(argv)
-        is_valkey = client.engine.limits.compat.is_valkey
+        is_valkey = client.engine.limits.compat.valkey_wording
         raise CommandError(b"NOSCRIPT No matching script." if is_valkey else NO_SCRIPT)
     scripts.run(client, argv, keys_of(argv), script, read_only)
 

@@ -292,7 +292,7 @@ class Scripts:
         except ScriptError as error:
             message = f"ERR Error compiling script (new function): {error}"
             raise CommandError(message.encode("utf-8", "replace")) from None
-        if from_eval and self.limits.compat.since_74:
+        if from_eval and self.limits.compat.evicts_eval_scripts:
             self.make_room()
         script = Script(body, sha1_of(body), function, flags, from_eval)
         self.by_body[body] = script
@@ -491,7 +491,7 @@ class Scripts:
 
     def spelled(self, message: bytes) -> bytes:
         """An error text in the words of the server that we answer as."""
-        if self.limits.compat.is_valkey:
+        if self.limits.compat.valkey_wording:
             return VALKEY_TEXTS.get(message, message)
         return message
 

@@ -22,6 +22,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from gossamer.base.compat import compat_for
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
@@ -41,16 +42,6 @@ class ScratchError(Exception):
     """The temporary server failed; the text contains its own message."""
 
 
-def compat_for(server: str) -> str:
-    """The `--compat` value with which the server knows every command of the source."""
-    name, _, version = server.partition(" ")
-    major, _, rest = version.partition(".")
-    if name == "valkey":
-        return "valkey:8.0"
-    number = (int(major), int(rest.partition(".")[0] or 0)) if major.isdigit() else (7, 2)
-    return "redis:8.0" if number >= (8, 0) else "redis:7.4" if number >= (7, 4) else "redis:7.2"
-
-
 class ScratchServer:
     """A server that runs until `close`."""
 
@@ -58,6 +49,7 @@ class ScratchServer:
         self.folder = Path(tempfile.mkdtemp(prefix="gossamer-"))
         self.address = Address("", 0, str(self.folder / "socket"))
         self.log = self.folder / "log"
+        product, _, version = server.partition(" ")
         command = [
             sys.executable,
             "-m",
@@ -71,7 +63,7 @@ class ScratchServer:
         command += ["--save", "", "--dir", str(self.folder), "--databases", str(DATABASES)]
         command += [
             "--compat",
-            compat_for(server),
+            compat_for(product, version if version[:1].isdigit() else "7.2").name,
             "--repl-diskless-sync",
             "yes",
             "--repl-diskless-sync-delay",

@@ -115,7 +115,7 @@ class SystemClusterDoor(ClusterDoor):
     def ask_to_take_over(self, replica: Node, forced: bool) -> None:
         node = self.node
         config = node.config
-        kind = "primary" if config.compat.is_valkey else "master"
+        kind = "primary" if config.compat.primary_directives else "master"
         user, password = config.text(kind + "user"), config.text(kind + "auth")
         requests = [[b"CLUSTER", b"FAILOVER", b"FORCE"] if forced else [b"CLUSTER", b"FAILOVER"]]
         if password:
@@ -302,7 +302,7 @@ class ClusterNode:
         myself.hostname = config.settings.cluster_announce_hostname
         if config.compat.since_72:
             myself.human_name = config.settings.cluster_announce_human_nodename
-        if config.compat.is_valkey:
+        if config.compat.announces_client_ips:
             myself.flags |= TAKES_LIGHT
             myself.client_ipv4 = config.settings.cluster_announce_client_ipv4
             myself.client_ipv6 = config.settings.cluster_announce_client_ipv6

@@ -145,7 +145,7 @@ class SlotExport(OutgoingHandler):
 
     def on_connected(self) -> None:
         config = self.links.config
-        kind = "primary" if config.compat.is_valkey else "master"
+        kind = "primary" if config.compat.primary_directives else "master"
         user, password = config.text(kind + "user"), config.text(kind + "auth")
         if password:
             self.answers_due = 2

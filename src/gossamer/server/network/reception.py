@@ -133,7 +133,7 @@ class Reception:
             and not is_loopback(peer)
         ):
             statistics.connections_rejected += 1
-            refuse(sock, DENIED_BY_VALKEY if self.engine.limits.compat.is_valkey else DENIED)
+            refuse(sock, DENIED_BY_VALKEY if self.engine.limits.compat.valkey_wording else DENIED)
             return
         transport: Transport | None = None
         if over_tls:
