@@ -49,7 +49,8 @@ class EpollPoller(Poller):
 
     def poll(self, timeout_s: float) -> list[tuple[int, int]]:
         # CPython allocates room for so many events at each call, and a small block costs less.
-        return self.epoll.poll(timeout_s, min(self.watched + 1, EVENTS_MAX))
+        ready: list[tuple[int, int]] = self.epoll.poll(timeout_s, min(self.watched + 1, EVENTS_MAX))
+        return ready
 
     def close(self) -> None:
         self.epoll.close()
