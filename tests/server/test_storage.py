@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from gossamer.base.processes import Job
-from gossamer.server.storage import SystemDisk, SystemProcesses
+from gossamer.server.process.children import SystemProcesses
+from gossamer.server.storage import SystemDisk
 from support.servers import wait_until
 
 
@@ -150,7 +151,7 @@ PARENT = """
 import os
 import time
 from gossamer.base.processes import Job
-from gossamer.server.storage import SystemProcesses
+from gossamer.server.process.children import SystemProcesses
 
 def sleep():
     os.write(1, b"ready\\n")  # one write, which the parent's cannot cut

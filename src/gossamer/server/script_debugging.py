@@ -18,7 +18,7 @@ from gossamer.engine.scripts.debugger_door import DebuggerDoor
 from gossamer.resp.parser import RequestParser
 from gossamer.server.log import Log
 from gossamer.server.network.connection import Connection, ConnectionDoor
-from gossamer.server.storage import close_sockets, end_with
+from gossamer.server.process.children import close_sockets, end_with
 
 READ_BYTES = 1 << 16
 

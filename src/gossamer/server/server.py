@@ -37,12 +37,12 @@ from gossamer.server.loop import Loop, LoopHooks
 from gossamer.server.network.listening import Listening
 from gossamer.server.network.migration import SocketTargets
 from gossamer.server.network.reception import Reception
+from gossamer.server.process.children import SystemProcesses
 from gossamer.server.process.oom_score import OomScore
 from gossamer.server.process.process import Launch
 from gossamer.server.process.timed_processes import TimedProcesses
 from gossamer.server.replication import ServerSurroundings
 from gossamer.server.script_debugging import SocketDebuggerDoor
-from gossamer.server.storage import SystemProcesses
 
 if TYPE_CHECKING:
     from gossamer.server.cluster.node import ClusterNode

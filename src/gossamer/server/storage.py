@@ -1,30 +1,20 @@
-"""Files and child processes of this machine, behind the doors of base/disk.py and base/processes.py."""
+"""The files of this machine (`Disk` in base/disk.py) and the thread that syncs and closes them."""
 
 import os
-import signal
-import stat
-import sys
 import time
-from typing import TYPE_CHECKING, Final, final
+from typing import TYPE_CHECKING, final
 
 from mypy_extensions import i64
 
 from gossamer.base.disk import Disk, InputFile, OutputFile
 from gossamer.base.processes import (
-    CALLED_OFF,
     Background,
     BackgroundTask,
-    Job,
-    Processes,
 )
-from gossamer.server.process.oom_score import OomScore
-from gossamer.server.process.system import OPEN_FLAGS, nonblocking_pipe, sync_file
-from gossamer.server.process.title import ProcessTitle
+from gossamer.server.process.system import OPEN_FLAGS, sync_file
 
 if TYPE_CHECKING:
     import queue
-
-PR_SET_PDEATHSIG: Final = 1  # prctl(2)
 
 
 @final
@@ -147,128 +137,3 @@ class SystemBackground(Background):
         last = self.last
         while last is not None and not last.done:
             time.sleep(0.001)
-
-
-@final
-class SystemProcesses(Processes):
-    """Children by fork(), one at a time. A child runs its job and nothing else: no cleanup, no handler of the parent.
-
-    Before it ends it says through a pipe how much memory it shares with nobody.
-    """
-
-    def __init__(self, oom_score: OomScore | None = None) -> None:
-        self.oom_score: OomScore | None = oom_score
-        self.title: ProcessTitle | None = None  # of a server that is a process of its own
-        self.pipe: int = -1  # from the child
-        self.copied: i64 = 0  # by the child that ended last
-
-    def own_id(self) -> i64:
-        return os.getpid()
-
-    def fork(self, job: Job) -> i64:
-        self.close_pipe()
-        parent_id = os.getpid()
-        reader, writer = nonblocking_pipe()
-        try:
-            process_id = os.fork()
-        except OSError:
-            os.close(reader)
-            os.close(writer)
-            raise
-        if process_id != 0:
-            os.close(writer)
-            self.pipe = reader
-            return process_id
-        status = 1
-        try:
-            end_with(parent_id)
-            close_sockets()
-            if self.oom_score is not None:
-                self.oom_score.apply_in_child()
-            if self.title is not None:
-                self.title.show_child(job.name)
-            signal.signal(signal.SIGTERM, signal.SIG_DFL)
-            signal.signal(signal.SIGINT, signal.SIG_IGN)
-            status = int(job.run())
-            os.write(writer, b"%d" % unshared_bytes())
-        finally:
-            os._exit(status)
-
-    def exit_status(self, process_id: i64) -> i64 | None:
-        try:
-            ended, status = os.waitpid(int(process_id), os.WNOHANG)
-        except ChildProcessError:
-            return 255
-        if not ended:
-            return None
-        self.hear_copied()
-        code = os.waitstatus_to_exitcode(status)
-        return CALLED_OFF if code == -signal.SIGUSR1 else code
-
-    def hear_copied(self) -> None:
-        """Read how much memory the child that has ended had copied."""
-        self.copied = 0
-        try:
-            said = os.read(self.pipe, 32)
-        except OSError:
-            said = b""
-        if said.isdigit():
-            self.copied = int(said)
-        self.close_pipe()
-
-    def close_pipe(self) -> None:
-        if self.pipe != -1:
-            os.close(self.pipe)
-            self.pipe = -1
-
-    def copied_bytes(self) -> i64:
-        return self.copied
-
-    def kill(self, process_id: i64) -> None:
-        self.close_pipe()
-        try:
-            os.kill(int(process_id), signal.SIGKILL)
-            os.waitpid(int(process_id), 0)
-        except (ChildProcessError, ProcessLookupError):
-            return
-
-
-def end_with(parent_id: int) -> None:
-    """Let this process end when its parent does, where the system can do that."""
-    if sys.platform == "linux":
-        try:
-            import ctypes  # in the child: the server itself has no use for it
-
-            ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, int(signal.SIGKILL))
-        except (ImportError, AttributeError):
-            pass  # a system without it
-    if os.getppid() != parent_id:
-        os._exit(1)
-
-
-def close_sockets(kept: int = -1) -> None:
-    """Close every socket of this child process, so that it keeps no port busy and no connection half open."""
-    listing = "/dev/fd" if sys.platform == "darwin" else "/proc/self/fd"
-    try:
-        descriptors = [int(name) for name in os.listdir(listing) if int(name) > 2]
-    except OSError:
-        descriptors = list(range(3, os.sysconf("SC_OPEN_MAX")))
-    for descriptor in descriptors:
-        try:
-            if descriptor != kept and stat.S_ISSOCK(os.fstat(descriptor).st_mode):
-                os.close(descriptor)
-        except OSError:
-            continue
-
-
-def unshared_bytes() -> int:
-    """The memory of this process that it shares with no other and has changed; 0 where the system does not tell."""
-    try:
-        with open("/proc/self/smaps_rollup", "rb") as file:
-            lines = file.read().splitlines()
-    except OSError:
-        return 0
-    for line in lines:
-        if line.startswith(b"Private_Dirty:"):
-            return int(line.split()[1]) * 1024
-    return 0

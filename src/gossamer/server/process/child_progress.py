@@ -12,7 +12,7 @@ from mypy_extensions import i64
 
 from gossamer.base.clock import Clock
 from gossamer.engine.doors import Facts
-from gossamer.server.storage import unshared_bytes
+from gossamer.server.process.children import unshared_bytes
 
 FIELDS: Final = struct.Struct(
     "<4q"
