@@ -68,14 +68,31 @@ def randomkey(session: Session, argv: list[bytes]) -> None:
     db = session.db
     tries: i64 = _RANDOM_TRIES
     while True:
-        key = db.random_key() if db.shown_size() > 0 else None
-        if key is not None and db.is_hidden(key):
-            continue
-        # Looking up an expired key removes it, but not on a replica: there it is replied after the last try.
-        if key is None or db.exists(key) or (not session.state.expires_now and tries == 0):
+        key = random_shown_key(session)
+        # Looking up an expired key removes it. Where nothing may be removed, the last one tried is the reply.
+        if key is None or db.exists(key) or (tries <= 0 and not session.state.removes_expired()):
             session.reply.bulk_or_null(key)
             return
         tries -= 1
+
+
+def random_shown_key(session: Session) -> bytes | None:
+    """A random key, expired or not, outside the slots that are still being imported."""
+    db = session.db
+    shown: i64 = db.shown_size()
+    if shown == 0:
+        return None
+    for _ in range(_RANDOM_TRIES):
+        key = db.random_key()
+        if key is None or not db.is_hidden(key):
+            return key
+    left = int(session.rng.below(shown))  # nearly all keys are hidden: count through the others
+    for slot, count in enumerate(db.counts_by_slot()):
+        if slot not in session.state.hidden_slots:
+            if left < count:
+                return db.keys_in_slot(slot, left + 1)[left]
+            left -= count
+    return None
 
 
 def dbsize(session: Session, argv: list[bytes]) -> None:

@@ -14,7 +14,7 @@ from gossamer.config.config import Config
 from gossamer.engine.client import Client
 from gossamer.engine.client_text import closing_text
 from gossamer.engine.engine import Engine
-from gossamer.engine.gates import GATE_LOADING, GATE_MEMORY
+from gossamer.engine.gates import GATE_LOADING, GATE_MEMORY, GATE_PAUSED
 from gossamer.engine.memory import MemoryAccount
 from gossamer.keyspace.expiry import ExpireCycle
 
@@ -53,7 +53,7 @@ class Cron:
     def evict(self) -> int:
         """Evict while no command comes, after maxmemory was lowered; returns the ms until the next turn."""
         engine = self.engine
-        idle: bool = engine.is_replica or engine.gates.closed & GATE_LOADING != 0
+        idle: bool = engine.is_replica or engine.gates.closed & (GATE_LOADING | GATE_PAUSED) != 0
         if engine.gates.closed & GATE_MEMORY and not idle and engine.doors.hooks.free_memory():
             if self.memory.counted_for_eviction_bytes() > engine.limits.maxmemory_bytes:
                 return 1

@@ -75,9 +75,7 @@ class Database(Storage):
     def meet_expired(self, key: bytes) -> bool:
         """The entry found last is expired: remove it, hide it, or treat it as live."""
         state = self.state
-        if state.expiry_paused:
-            return False
-        if state.expires_now and not self.is_hidden(key):
+        if state.removes_expired() and not self.is_hidden(key):
             self.expire_found(key)
             self.table.find(key)  # an insertion may follow
             return False
@@ -131,12 +129,12 @@ class Database(Storage):
         if self.find(key):
             self.touch_found()
             return True
-        if not self.state.expires_now:
+        if not self.state.removes_expired():
             self.remove_hidden(key)
         return False
 
     def remove_hidden(self, key: bytes) -> None:
-        """Remove an expired key that find() hid, before a writable replica creates the key anew."""
+        """Remove an expired key that find() hid, before a command creates the key anew."""
         if self.locate(key):
             self.expire_found(key)
             self.table.find(key)
@@ -147,7 +145,7 @@ class Database(Storage):
 
     def is_of_type(self, key: bytes, type_name: bytes) -> bool:
         """Whether the value at a key, live or expired, is of a type; nothing is removed."""
-        return self.table.find(key) and self.found_type_name() == type_name
+        return self.locate(key) and self.found_type_name() == type_name
 
     def lookup_read(self, key: bytes) -> bytes | Value | None:
         """The value of a key for reading: bytes for a string; None where there is none."""
@@ -273,7 +271,7 @@ class Database(Storage):
     def insert_string(self, key: bytes, kind: i64, value: bytes, expire_ms: i64) -> None:
         """Add a string under a key that find() has just not found."""
         state = self.state
-        if not state.expires_now:
+        if not state.removes_expired():
             self.remove_hidden(key)
         table = self.table
         table.new_extra = state.access_now
@@ -365,7 +363,7 @@ class Database(Storage):
                 self.note_held(key, value, table.replace_found_object(key, KIND_OBJECT, value, expire_ms))
             return
         assert value.ref < 0, "a held value belongs to one key"
-        if not self.state.expires_now:
+        if not self.state.removes_expired():
             self.remove_hidden(key)
         table.new_extra = self.state.access_now
         if expire_ms < 0:
@@ -427,7 +425,7 @@ class Database(Storage):
             self.remove_found()
         there = target.find(new_key)
         assert not there
-        if not state.expires_now:
+        if not state.removes_expired():
             target.remove_hidden(new_key)
         target.table.new_extra = access
         if held is not None:

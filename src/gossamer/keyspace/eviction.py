@@ -67,7 +67,10 @@ class Evictor:
         excess: i64 = used_bytes - limits.maxmemory_bytes
         if limits.maxmemory_bytes == 0 or excess <= 0:
             return True
-        if limits.maxmemory_policy == POLICY_NOEVICTION:
+        state = self.keyspace.state
+        if state.expiry_paused:
+            return True  # the data set must not change: a replica may be about to take over
+        if limits.maxmemory_policy == POLICY_NOEVICTION or state.importing:
             return False
         limit_us: i64 = eviction_time_limit_us(limits.maxmemory_eviction_tenacity)
         until_us: i64 = clock.now_us() + limit_us

@@ -73,7 +73,7 @@ class ExpireCycle:
         """Go on with the databases where the last slice stopped, for about budget_us."""
         state = self.keyspace.state
         self.more = False
-        if not state.expires_now or state.expiry_paused:
+        if not state.removes_expired():
             return
         if state.hidden_slots is not self.spared_slots:
             self.recall_spared()

@@ -33,7 +33,7 @@ class FieldExpiry:
         value.hidden_before_ms = 0
         if value.next_check_ms() >= state.now_ms:
             return value
-        if state.expires_now:
+        if state.removes_expired() and not self.database.is_hidden(key):
             if not self.expire_fields(key, value, LOOKUP_BUCKETS):
                 return value if value.length() > 0 else None
         elif not state.hides_expired:

@@ -74,7 +74,7 @@ class OwnExpiringKeys:
     def sweep(self) -> None:
         """Remove what is due, for about a millisecond; a longer round goes on in the next call."""
         self.track_written()
-        if not self.tracked:
+        if not self.tracked or self.keyspace.state.expiry_paused:
             return
         if not self.round:
             self.round = list(self.tracked)

@@ -43,6 +43,7 @@ class KeyspaceState:
         self.expiry_paused: bool = False  # CLIENT PAUSE: what is due is hidden and stays
         self.expires_now: bool = True
         self.hides_expired: bool = True
+        self.importing: bool = False  # import-mode on a primary: nothing expires or is evicted
         self.hidden_slots: frozenset[int] = (
             frozenset()
         )  # whose keys arrive, and are another node's until all have
@@ -59,6 +60,10 @@ class KeyspaceState:
         self.payloads_sanitized: i64 = 0
         self.routed_key: bytes | None = None  # the key whose hash slot was asked for last, and that slot
         self.routed_slot: i64 = 0
+
+    def removes_expired(self) -> bool:
+        """Whether this server may delete expired keys and fields now. Otherwise they are at most hidden."""
+        return self.expires_now and not self.expiry_paused
 
     def set_time(self, now_ms: i64) -> None:
         """Move the time; the access clock follows."""
