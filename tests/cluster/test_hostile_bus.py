@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fuzz.bus_fuzz import fuzz, settled_world
-from gossamer.cluster import handing_over, manual_failover, membership
+from gossamer.cluster import manual_failover, membership, stepping_down
 from gossamer.cluster.nodes import Link, Node
 from gossamer.cluster.slot_commands import set_slot
 from gossamer.cluster.wire import MEET, PING, PONG, PRIMARY, Message
@@ -85,7 +85,7 @@ def test_writes_go_on_when_the_replica_of_a_manual_failover_is_forgotten(world: 
 def test_a_primary_hands_over_to_the_replica_that_has_most(world: World) -> None:
     primary, replica = world.processes[0], world.processes[3]
     primary.machine.core.now_ms = world.now
-    assert handing_over.ask(primary.machine.core, False)
+    assert stepping_down.ask(primary.machine.core, False)
     world.run_until(world.now + 500)
     assert replica.state.myself.votes()
     assert primary.state.myself.primary is seen(replica, primary)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossamer.cluster import manual_failover, roles, voters
+from gossamer.cluster import manual_failover, quorum, roles
 from gossamer.cluster.nodes import slots_of
 from sim.cluster.world import Observer, World
 from support.clusters import ClusterOfProcesses
@@ -66,12 +66,12 @@ def test_a_new_list_counts_beside_the_former_one_for_a_while() -> None:
     world.run_until(world.now + 4000)
     primary, *others = world.processes
     names = [process.state.myself.node_id for process in world.processes]
-    voters.name_voters(primary.state, names, world.now)
+    quorum.name_voters(primary.state, names, world.now)
     assert primary.state.settings.former_voters == {}
     world.run_until(world.now + 3 * world.node_timeout_ms)
     assert primary.state.settings.former_voters is None
     for process in others:
-        voters.name_voters(process.state, names, world.now)
+        quorum.name_voters(process.state, names, world.now)
     world.run_until(world.now + 3 * world.node_timeout_ms)
     primary.crash()
     world.run_until(world.now + 3 * world.node_timeout_ms)

@@ -6,7 +6,9 @@ import pytest
 
 from gossamer.base import build
 from gossamer.base.errors import ConfigError
-from gossamer.cluster import membership, slot_jobs, unheard
+from gossamer.cluster import membership
+from gossamer.cluster.migration import jobs as slot_jobs
+from gossamer.cluster.migration import unheard
 from gossamer.cluster.nodes_file import file_text, read_file
 from sim.cluster.exports import Exports
 from sim.cluster.moves import holds

@@ -17,7 +17,7 @@ from gossamer.cluster import epochs, failure, manual_failover, membership, repli
 from gossamer.cluster.cluster_scan import clusterscan
 from gossamer.cluster.core import Core
 from gossamer.cluster.help_text import help_lines
-from gossamer.cluster.migration_commands import (
+from gossamer.cluster.migration.commands import (
     cancelslotmigrations,
     getslotmigrations,
     migrateslots,

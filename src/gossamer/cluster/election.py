@@ -1,9 +1,9 @@
-"""How a replica takes the place of its failed primary: when it asks for votes, who votes, what follows.
+"""How a replica takes the place of its failed primary: when it asks for votes (voting.py grants them), what follows.
 
     the primary has failed -> wait (a moment for all to hear of it, a random part, more for each better replica)
         -> current epoch + 1, saved -> AUTH_REQUEST to all -> votes of most primaries with slots -> the slots are mine
 
-Invariants: a node votes once in an epoch, and the vote is in the file before it leaves; a vote counts for the epoch
+Invariants: a vote counts for the epoch
 in which it was asked for; a replica whose data is too old does not ask for votes. A manual failover needs
 neither the wait nor a failed primary.
 """
@@ -15,15 +15,12 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_WARNING
-from gossamer.cluster import failure, gossip, left_keys, roles, voters
+from gossamer.cluster import failure, gossip, left_keys, quorum, roles
 from gossamer.cluster.core import Core, Election
-from gossamer.cluster.nodes import Node, ranges_in, slots_of
-from gossamer.cluster.wire import AUTH_ACK, AUTH_REQUEST, FORCE_ACK, NO_FAILOVER, PONG, Message
+from gossamer.cluster.nodes import Node, ranges_in
+from gossamer.cluster.wire import AUTH_REQUEST, FORCE_ACK, NO_FAILOVER, PONG, Message
 
 ATTEMPT_MIN_MS: Final = 2000
-VOTE_TIMEOUTS: Final = (
-    2  # after a vote, so many node-timeouts pass before another replica of the primary gets one
-)
 FIXED_DELAY_MAX_MS: Final = 500
 SLOWEST_MAKE_MS: Final = 1200  # Redis 7 and Valkey 8 wait up to a second, and a tick before and after it
 RELOG_MS: Final = 10_000
@@ -148,7 +145,7 @@ def has_won(core: Core) -> bool:
     state = core.state
     votes = core.election.voters
     if state.settings.has_voters:
-        return voters.are_most(state, [node for node in state.order if node.node_id in votes])
+        return quorum.are_most(state, [node for node in state.order if node.node_id in votes])
     return i64(len(votes)) >= failure.majority(core)
 
 
@@ -200,7 +197,7 @@ def ask_for_votes(core: Core) -> None:
     state.current_epoch += 1
     core.election.epoch = state.current_epoch
     core.election.asked = True
-    if voters.has_vote(state, state.myself):
+    if quorum.has_vote(state, state.myself):
         state.last_vote_epoch = state.current_epoch
         core.election.voters[state.myself.node_id] = None
     if not core.save_now():
@@ -232,7 +229,7 @@ def explain(core: Core, reason: bytes) -> None:
 def on_vote(core: Core, message: Message, sender: Node) -> None:
     """Another node has voted for this one."""
     election = core.election
-    if election.asked and voters.has_vote(core.state, sender) and message.current_epoch >= election.epoch:
+    if election.asked and quorum.has_vote(core.state, sender) and message.current_epoch >= election.epoch:
         election.voters[sender.node_id] = None
         core.look_at_failover = True
 
@@ -264,67 +261,3 @@ def replace_primary(core: Core) -> None:
     gossip.announce(core)
     left_keys.delete(core)
     roles.end_manual_failover(core)
-
-
-# -- voting -------------------------------------------------------------------------------------------------
-
-
-def on_request(core: Core, message: Message, sender: Node) -> None:
-    """A replica asks for this node's vote."""
-    state = core.state
-    if not voters.has_vote(state, state.myself):
-        return
-    refusal = refusal_of(core, message, sender)
-    if refusal:
-        core.log(LOG_WARNING, b"Failover auth denied to %b: " % sender.node_id + refusal)
-        return
-    primary = sender.primary
-    assert primary is not None
-    before: i64 = state.last_vote_epoch
-    state.last_vote_epoch = state.current_epoch
-    if not core.save_now():
-        state.last_vote_epoch = before  # no other node has heard of this vote, so it can still be given
-        return
-    primary.voted_ms = core.now_ms
-    primary.voted_for = sender.node_id
-    if sender.link is not None:
-        core.send(sender.link, core.new_message(AUTH_ACK))
-    core.log(LOG_WARNING, b"Failover auth granted to %b for epoch %d" % (sender.node_id, state.current_epoch))
-
-
-def refusal_of(core: Core, message: Message, sender: Node) -> bytes:
-    """Why this node does not vote for a replica; empty if it does."""
-    state = core.state
-    current: i64 = state.current_epoch
-    primary = sender.primary
-    if message.current_epoch < current:
-        return b"reqEpoch (%d) < curEpoch(%d)" % (message.current_epoch, current)
-    if state.last_vote_epoch == current:
-        return b"already voted for epoch %d" % current
-    if sender.is_primary():
-        return b"it is a master node"
-    if primary is None:
-        return b"I don't know its master"
-    if not primary.is_failed() and message.message_flags & FORCE_ACK == 0:
-        return b"its master is up"
-    refusal = voters.refusal_of(core, message.voters, primary)
-    if refusal:
-        return refusal
-    wait_ms: i64 = core.state.settings.node_timeout_ms * VOTE_TIMEOUTS - (core.now_ms - primary.voted_ms)
-    if primary.voted_ms and wait_ms > 0 and primary.voted_for != sender.node_id:
-        return b"can't vote about this master before %d milliseconds" % wait_ms
-    return claim_refusal(core, message)
-
-
-def claim_refusal(core: Core, message: Message) -> bytes:
-    """Refuse if another node has a newer claim to a slot that the replica would take; empty if none has."""
-    for slot in slots_of(core.state.without_doubted(message.slots)):
-        owner = core.state.owners[slot]
-        if (
-            owner is not None
-            and core.state.epoch_of(owner) > message.config_epoch
-            and not core.state.is_unclaimed(slot)
-        ):
-            text = b"slot %d epoch (%d) > reqEpoch (%d)"
-            return text % (slot, owner.config_epoch, message.config_epoch)
-    return b""

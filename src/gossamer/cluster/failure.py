@@ -17,7 +17,7 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.base.event_log import LOG_DEBUG, LOG_NOTICE, LOG_WARNING
-from gossamer.cluster import voters
+from gossamer.cluster import quorum
 from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node, is_suspect
 from gossamer.cluster.reports import Reports
@@ -84,7 +84,7 @@ def most_suspect(core: Core, node: Node) -> bool:
     """Whether most of the nodes that decide do not reach this suspect."""
     state = core.state
     if state.settings.has_voters:
-        return voters.are_most(state, [state.myself, *reporters(core, node)])
+        return quorum.are_most(state, [state.myself, *reporters(core, node)])
     agreeing: i64 = 1 if state.myself.votes() else 0
     if node.reports is not None and agreeing + node.reports.count >= majority(core):
         for sender in reporters(core, node):
@@ -169,10 +169,10 @@ def update_state(core: Core) -> None:
     reaches_most: bool = reachable >= majority(core)
     heard_most: bool = heard >= majority(core)
     if state.settings.has_voters:
-        reaches_most = voters.are_most(state, [node for node in state.order if not is_suspect(node)])
+        reaches_most = quorum.are_most(state, [node for node in state.order if not is_suspect(node)])
         known = [node for node in state.order if node.data_received_ms or node is state.myself]
-        heard_most = voters.are_most(state, known)
-        voters.drop_former(core, reaches_most)
+        heard_most = quorum.are_most(state, known)
+        quorum.drop_former(core, reaches_most)
     is_ok: bool = not state.settings.require_full_coverage or served == SLOT_COUNT
     if not reaches_most:
         is_ok = False

@@ -15,7 +15,7 @@ from librt.strings import BytesWriter
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_VERBOSE
-from gossamer.cluster import failure, membership, voters
+from gossamer.cluster import failure, membership, quorum
 from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Link, Node
 from gossamer.cluster.wire import (
@@ -82,7 +82,7 @@ def tell_heirs(core: Core) -> None:
     """
     suspects = core.new_suspects
     core.new_suspects = []
-    if not voters.has_vote(core.state, core.state.myself) or not core.pace.tells_heirs:
+    if not quorum.has_vote(core.state, core.state.myself) or not core.pace.tells_heirs:
         return
     suspects.sort(key=id_of)
     left: i64 = HEIRS_TOLD_MAX
@@ -197,7 +197,7 @@ def read_gossip(core: Core, message: Message, sender: Node | None) -> None:
         return
     state = core.state
     nodes = state.nodes
-    judges: bool = sender.is_primary() or voters.has_vote(state, sender)
+    judges: bool = sender.is_primary() or quorum.has_vote(state, sender)
     latest_ms: i64 = core.now_ms + FUTURE_MS
     entries = message.gossip
     position: i64 = 0

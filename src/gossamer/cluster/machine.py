@@ -18,18 +18,19 @@ from gossamer.cluster import (
     epochs,
     failure,
     gossip,
-    handing_over,
     left_keys,
     manual_failover,
     membership,
     ownership,
+    quorum,
     replica_migration,
     roles,
-    unheard,
-    voters,
+    stepping_down,
+    voting,
 )
 from gossamer.cluster.core import Core
 from gossamer.cluster.doors import ClusterDoor
+from gossamer.cluster.migration import unheard
 from gossamer.cluster.nodes import Link, Node, State
 from gossamer.cluster.wire import (
     AUTH_ACK,
@@ -85,7 +86,7 @@ class Cluster:
         core.go_on(now_ms)
         self.ticks += 1
         left_keys.forget_emptied(core, self.ticks)
-        handing_over.look_at_data(core)
+        stepping_down.look_at_data(core)
         unheard.advance(core)
         if self.ticks % TICKS_A_SECOND == 0:
             core.told_suspects = b""
@@ -291,7 +292,7 @@ class Cluster:
         elif kind == PUBLISH or kind == PUBLISHSHARD:
             core.door.publish(message.channel, message.payload, kind == PUBLISHSHARD)
         elif kind == AUTH_REQUEST:
-            election.on_request(core, message, sender)
+            voting.on_request(core, message, sender)
         elif kind == AUTH_ACK:
             election.on_vote(core, message, sender)
         elif kind == UPDATE:
@@ -330,7 +331,7 @@ class Cluster:
         core = self.core
         membership.note_sender(message, sender)
         if message.voters != sender.voters_mark:
-            voters.hear_mark(core, sender, message.voters)
+            quorum.hear_mark(core, sender, message.voters)
         epochs.hear(core, message.current_epoch)
         if message.config_epoch > sender.config_epoch:
             sender.config_epoch = message.config_epoch

@@ -54,7 +54,7 @@ class Settings:
         self.link_limit_bytes: i64 = 0
         self.forgotten_ms: i64 = 60_000
         self.announced_ip: bytes = b""
-        self.voters: dict[bytes, None] = {}  # ids; set by voters.name_voters
+        self.voters: dict[bytes, None] = {}  # ids; set by quorum.name_voters
         self.voters_mark: bytes = NO_VOTERS
         self.former_voters: dict[bytes, None] | None = None  # the former list, while it counts as well
         self.voters_changed_ms: i64 = 0

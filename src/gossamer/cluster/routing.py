@@ -22,8 +22,8 @@ from mypy_extensions import i64
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.base.errors import CommandError
 from gossamer.cluster.core import Core
+from gossamer.cluster.migration.jobs import SlotJobs
 from gossamer.cluster.nodes import Link, Node
-from gossamer.cluster.slot_jobs import SlotJobs
 from gossamer.cluster.wire import NO_ID, PUBLISH, PUBLISHSHARD, TAKES_LIGHT, Message
 from gossamer.commands.key_positions import find_keys
 from gossamer.commands.table import WRITE, Command

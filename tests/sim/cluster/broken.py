@@ -28,15 +28,16 @@ from gossamer.cluster import (
     manual_failover,
     membership,
     ownership,
+    quorum,
     replica_migration,
     roles,
-    slot_jobs,
-    voters,
+    voting,
 )
 from gossamer.cluster.core import Core
 from gossamer.cluster.machine import Cluster
+from gossamer.cluster.migration import jobs as slot_jobs
+from gossamer.cluster.migration.jobs import WAITING_FOR_PAUSED, SlotJobs
 from gossamer.cluster.nodes import Link, Node, State
-from gossamer.cluster.slot_jobs import WAITING_FOR_PAUSED, SlotJobs
 from gossamer.cluster.wire import FAILED, FORCE_ACK, MIGRATE_TO, PFAIL
 from sim import simulation
 from sim.cluster import scenes
@@ -322,18 +323,18 @@ MOVING: Final[dict[str, list[Patch]]] = {  # judged by atomic migrations that ar
     "takes slots before the source stands still": [(SlotJobs, "on_source_word", takes_early)],
 }
 VARIANTS: Final[dict[str, list[Patch]]] = {
-    "votes twice in an epoch": [(election, "refusal_of", votes_again)],
-    "sends the vote before it is saved": [(election, "on_request", unsaved_vote)],
+    "votes twice in an epoch": [(voting, "refusal_of", votes_again)],
+    "sends the vote before it is saved": [(voting, "on_request", unsaved_vote)],
     "votes for replicas of primaries that are well": [
-        (election, "refusal_of", forced),
+        (voting, "refusal_of", forced),
         (election, "may_stand", stands_too_early),
     ],
     "needs one vote": [(failure, "majority", one_vote_is_enough)],
     "counts any vote": [(election, "on_vote", counts_old_votes)],
     "counts all primaries for the majority": [(Node, "votes", all_primaries_count)],
     "votes for itself and for another": [(election, "ask_for_votes", keeps_no_own_vote)],
-    "needs no majority of the voters": [(voters, "are_most", answers(True))],
-    "counts voters beside a primary that counts none": [(voters, "all_count_alike", answers(True))],
+    "needs no majority of the voters": [(quorum, "are_most", answers(True))],
+    "counts voters beside a primary that counts none": [(quorum, "all_count_alike", answers(True))],
     "never resolves equal epochs": [(epochs, "resolve_collision", nothing)],
     "takes a new epoch of its own accord": [(epochs, "resolve_collision", larger_bumps_too)],
     "takes slots at equal epochs": [(ownership, "take_claim", takes_equal_claims)],

@@ -2,7 +2,7 @@
 
     PYTHONPATH=src:tests python -m sim.cluster.migrations --atomic --seeds 1000
 
-Owns what stands in for the engine and for the connection of two nodes; `cluster/slot_jobs.py` is the real one.
+Owns what stands in for the engine and for the connection of two nodes; `cluster/migration/jobs.py` is the real one.
 Nobody mends anything afterwards: the nodes themselves must leave each key at one primary.
 """
 
@@ -12,9 +12,10 @@ from types import SimpleNamespace
 from typing import Any, Final
 
 from gossamer.base.compat import REDIS_72
-from gossamer.cluster import slot_jobs
+from gossamer.cluster.migration import jobs as slot_jobs
+from gossamer.cluster.migration.job import ExportLink, ExportLinks, Job
+from gossamer.cluster.migration.jobs import SlotJobs
 from gossamer.cluster.nodes import Node
-from gossamer.cluster.slot_jobs import ExportLink, ExportLinks, Job, SlotJobs
 from gossamer.engine.replication_door import ReplicationDoor
 from sim.cluster.data import Version, contains
 from sim.cluster.moves import drop_keys

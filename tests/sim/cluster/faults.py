@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from gossamer.cluster import election, handing_over, manual_failover, membership, roles
+from gossamer.cluster import election, manual_failover, membership, roles, stepping_down
 from sim.cluster.moves import FIX_MS, Moves
 from sim.cluster.world import BUS_PORT, PORT, Process, World
 
@@ -108,7 +108,7 @@ class Faults:
         process = self.a_primary()
         if process.alive and not process.paused:
             process.machine.core.now_ms = self.world.now
-            process.guard(handing_over.ask, process.machine.core, False)
+            process.guard(stepping_down.ask, process.machine.core, False)
             self.later(100, 3000, self.crash, process, 50, 4 * self.world.node_timeout_ms)
 
     def crash_anybody(self) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from gossamer.cluster import manual_failover, voters
+from gossamer.cluster import manual_failover, quorum
 from sim.cluster.moves import Moves
 from sim.cluster.run import FOLLOWING_MS, Run
 from sim.cluster.world import Process, World
@@ -70,7 +70,7 @@ class Stage(Run):
         """These nodes have a `cluster-voters` that names all nodes."""
         names = [process.state.myself.node_id for process in self.world.processes]
         for process in told:
-            voters.name_voters(process.state, names, 0)
+            quorum.name_voters(process.state, names, 0)
         self.wait(2 * TIMEOUT_MS)
 
     def stand_slowly(self, replica: Process) -> None:

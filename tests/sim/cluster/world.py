@@ -17,7 +17,7 @@ from typing import Any, Final
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_NOTICE, EventLog
-from gossamer.cluster import manual_failover, membership, voters
+from gossamer.cluster import manual_failover, membership, quorum
 from gossamer.cluster.doors import ClusterDoor
 from gossamer.cluster.machine import Cluster
 from gossamer.cluster.nodes import Link, Node, State, new_myself
@@ -434,7 +434,7 @@ class World(Timeline):
         self.at_ip = {process.ip: process for process in self.processes}
 
     def configure(self, process: Process, state: State) -> None:
-        voters.name_voters(state, self.voters_for(process), 0)
+        quorum.name_voters(state, self.voters_for(process), 0)
         state.settings.node_timeout_ms = self.node_timeout_ms
         state.settings.repl_ping_period_ms = 1000
 

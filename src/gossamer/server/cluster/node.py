@@ -15,13 +15,13 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.base.errors import ConfigError
-from gossamer.cluster import handing_over, left_keys
+from gossamer.cluster import left_keys, stepping_down
 from gossamer.cluster.doors import ClusterDoor
 from gossamer.cluster.machine import TICKS_A_SECOND, Cluster
 from gossamer.cluster.nodes import BUS_PORT_DISTANCE, Link, Node, State, new_myself
 from gossamer.cluster.nodes_file import file_text, open_slots_text, read_open_slots
+from gossamer.cluster.quorum import name_voters
 from gossamer.cluster.routing import ENDPOINT_HOSTNAME, ENDPOINT_IP, ENDPOINT_UNKNOWN, Router
-from gossamer.cluster.voters import name_voters
 from gossamer.cluster.wire import NO_FAILOVER, TAKES_LIGHT, Message
 from gossamer.config.config import Config
 from gossamer.engine.doors import Facts, WriteFeed
@@ -31,8 +31,8 @@ from gossamer.engine.pausing import BY_FAILOVER
 from gossamer.replication.primary_link import NO_PRIMARY, PrimaryLink
 from gossamer.server.cluster.bus import Bus, BusConnection
 from gossamer.server.cluster.file import FileOfNodes
-from gossamer.server.cluster.handing_over import TakeOverRequest
 from gossamer.server.cluster.slot_export import FLUSHING, SystemExportLinks
+from gossamer.server.cluster.stepping_down import TakeOverRequest
 from gossamer.server.host import Host
 from gossamer.server.log import LEVELS, Log
 from gossamer.server.loop import Loop
@@ -467,7 +467,7 @@ class ClusterNode:
     def hand_over(self) -> bool:
         """Before the server ends, ask a replica to take over; return whether one was asked."""
         state = self.state
-        return state.myself.votes() and state.is_ok and handing_over.ask(self.machine.core, False)
+        return state.myself.votes() and state.is_ok and stepping_down.ask(self.machine.core, False)
 
     def is_replica(self) -> bool:
         return self.state.myself.is_replica()

@@ -1,6 +1,6 @@
 """Sends slots to another node while clients go on writing to them: the connection of an atomic migration's source.
 
-Owns which keys were sent. cluster/slot_jobs.py decides what the migration does next.
+Owns which keys were sent. cluster/migration/jobs.py decides what the migration does next.
 
 Keys are sent one by one, slot after slot, between commands. No process is forked, and no more keys are read
 than the other side takes. If a client writes to a key that was sent, the command is sent as well. If the key
@@ -20,9 +20,9 @@ from mypy_extensions import i64
 from gossamer.base.crc16 import key_slot
 from gossamer.base.errors import ProtocolError
 from gossamer.base.outgoing import OutgoingHandler
+from gossamer.cluster.migration.job import GRANTED, ExportLink, ExportLinks, Job
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.routing import Router
-from gossamer.cluster.slot_jobs import GRANTED, ExportLink, ExportLinks, Job
 from gossamer.commands.key_positions import find_keys
 from gossamer.config.config import Config
 from gossamer.datatypes.streams import Stream

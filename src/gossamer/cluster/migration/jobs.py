@@ -22,12 +22,32 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, final
 
-from mypy_extensions import i64, mypyc_attr
+from mypy_extensions import i64
 
 from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.base.event_log import LOG_NOTICE, LOG_WARNING
-from gossamer.cluster import arriving_writes, epochs, failure, gossip, unheard
+from gossamer.cluster import epochs, failure, gossip
 from gossamer.cluster.core import Core
+from gossamer.cluster.migration import arriving_writes, unheard
+from gossamer.cluster.migration.job import (
+    CANCELLED,
+    CONNECTING,
+    FAILED,
+    GRANTED,
+    ON_PRIMARY,
+    PAUSED,
+    RECEIVING,
+    REQUESTED,
+    SNAPSHOTTING,
+    STREAMING,
+    SUCCESS,
+    WAITING_FOR_ACK,
+    WAITING_FOR_PAUSED,
+    WAITING_TO_PAUSE,
+    ExportLinks,
+    Job,
+    SlotRanges,
+)
 from gossamer.cluster.nodes import Node, without
 from gossamer.cluster.wire import PING
 from gossamer.engine.client import REPLY_OFF, Client
@@ -37,26 +57,6 @@ from gossamer.resp.writer import ReplyWriter
 
 if TYPE_CHECKING:
     from gossamer.engine.engine import Engine
-
-SlotRanges = list[tuple[int, int]]
-
-CONNECTING: Final = b"connecting"
-SNAPSHOTTING: Final = b"snapshotting"
-STREAMING: Final = b"replicating"
-WAITING_TO_PAUSE: Final = b"waiting-to-pause"
-PAUSED: Final = b"failover-paused"
-GRANTED: Final = b"failover-granted"
-
-WAITING_FOR_ACK: Final = b"waiting-for-ack"
-RECEIVING: Final = b"receiving-snapshot"
-WAITING_FOR_PAUSED: Final = b"waiting-for-paused"
-REQUESTED: Final = b"failover-requested"
-ON_PRIMARY: Final = b"occurring-on-primary"
-
-SUCCESS: Final = b"success"
-FAILED: Final = b"failed"
-CANCELLED: Final = b"cancelled"
-ENDED: Final = frozenset((SUCCESS, FAILED, CANCELLED))
 
 ACK_EVERY_MS: Final = 1000
 PAUSE_MS: Final = 10_000  # for the target to hear of the pause and to answer
@@ -68,76 +68,6 @@ TOO_MUCH_BYTES: Final = 32 << 20  # if more waits to be sent, writers have to wa
 KEPT_JOBS: Final = 1000
 VERSION_WITH_JOBS: Final = 9
 NOT_PROCESSED: Final = b"Failed to process command during slot migration: "
-
-
-@mypyc_attr(allow_interpreted_subclasses=True)
-class ExportLink:
-    """The source's connection to the target."""
-
-    def send_keys(self) -> None:
-        """Begin to send every key, and every new write. After the keys, call SlotJobs.on_keys_sent()."""
-
-    def say(self, word: bytes) -> None:
-        """CLUSTER SYNCSLOTS word, behind everything that was sent."""
-
-    def unsent_bytes(self) -> i64:
-        return 0
-
-    def close(self) -> None:
-        """Send nothing more."""
-
-
-@mypyc_attr(allow_interpreted_subclasses=True)
-class ExportLinks:
-    """Opens the connections of a source."""
-
-    def open(self, job: Job, target: Node) -> ExportLink:
-        """Connect, log in, and send ESTABLISH. Then call SlotJobs.on_established() or fail()."""
-        raise NotImplementedError
-
-
-@final
-class Job:
-    """One migration, under way or over."""
-
-    def __init__(self, name: bytes, is_import: bool, ranges: SlotRanges, now_s: i64) -> None:
-        self.name: bytes = name
-        self.is_import: bool = is_import
-        self.ranges: SlotRanges = ranges
-        self.slots: frozenset[int] = frozenset(
-            [slot for first, last in ranges for slot in range(first, last + 1)]
-        )
-        self.source: bytes = b""
-        self.target: bytes = b""
-        self.created_s: i64 = now_s
-        self.changed_s: i64 = now_s
-        self.acked_s: i64 = now_s
-        self.heard_ms: i64 = 0
-        self.said_ms: i64 = 0  # when the last ACK left
-        self.state: bytes = WAITING_FOR_ACK if is_import else CONNECTING
-        self.message: bytes = b""
-        self.client: Client | None = None  # of an import: the source's connection
-        self.link: ExportLink | None = None  # of an export
-        self.asked_ms: i64 = 0  # when the target asked for the pause
-        self.pause_ends_ms: i64 = 0
-        self.grant_is_due: bool = False  # the target has asked for the slots
-        self.paused_ms: i64 = 0  # of an import: when the source said that it holds writes
-        self.take_by_ms: i64 = 0  # of an import: until then the source surely holds writes
-        self.last_offset: i64 = 0  # the offset that this node's replicas must reach then
-
-    def is_over(self) -> bool:
-        return self.state in ENDED
-
-    def ranges_text(self) -> bytes:
-        return b" ".join([b"%d-%d" % pair for pair in self.ranges])
-
-    def establish_words(self) -> list[bytes]:
-        """The request that tells the target, and the target's replicas, of this migration."""
-        words = [b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", b"SOURCE", self.source, b"NAME", self.name]
-        words.append(b"SLOTSRANGE")
-        for first, last in self.ranges:
-            words += [b"%d" % first, b"%d" % last]
-        return words
 
 
 @final

@@ -1,6 +1,6 @@
 """Tells a replica to take over from this primary: CLUSTER FAILOVER, as an operator would send it.
 
-Owns one short connection to the replica's port for clients. cluster/handing_over.py decides which replica to
+Owns one short connection to the replica's port for clients. cluster/stepping_down.py decides which replica to
 ask, and when.
 """
 

@@ -20,7 +20,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_WARNING
-from gossamer.cluster import gossip, roles, voters
+from gossamer.cluster import gossip, quorum, roles
 from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node, UnheardClaim, is_suspect, slots_of, without
 from gossamer.cluster.wire import HANDSHAKE, MYSELF, NO_ADDRESS, PING, Message
@@ -113,7 +113,7 @@ def ask_all(core: Core, claim: UnheardClaim) -> bool:
                 gossip.send_heartbeat(core, node.link, PING)
             if not is_suspect(node):
                 is_complete = False
-    return is_complete and have_sources_answered(core, claim) and voters.are_most(state, answered)
+    return is_complete and have_sources_answered(core, claim) and quorum.are_most(state, answered)
 
 
 def have_sources_answered(core: Core, claim: UnheardClaim) -> bool:

@@ -8,9 +8,9 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64
+from gossamer.cluster.migration.job import ENDED, FAILED, ON_PRIMARY, SUCCESS, Job, SlotRanges
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.slot_commands import core_of, router_of, slot_argument
-from gossamer.cluster.slot_jobs import ENDED, FAILED, ON_PRIMARY, SUCCESS, Job, SlotRanges
 from gossamer.cluster.wire import ID_BYTES
 from gossamer.engine.engine import Caller
 from gossamer.resp.errors import SYNTAX

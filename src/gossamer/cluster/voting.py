@@ -1,0 +1,79 @@
+"""Grants or refuses this node's vote. election.py is the candidate's side; quorum.py counts.
+
+Invariant: a node votes once in an epoch, and the vote is in nodes.conf before it is sent.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from mypy_extensions import i64
+
+from gossamer.base.event_log import LOG_WARNING
+from gossamer.cluster import quorum
+from gossamer.cluster.core import Core
+from gossamer.cluster.nodes import Node, slots_of
+from gossamer.cluster.wire import AUTH_ACK, FORCE_ACK, Message
+
+VOTE_TIMEOUTS: Final = 2  # node-timeouts after a vote until another replica of that primary gets one
+
+
+def on_request(core: Core, message: Message, sender: Node) -> None:
+    """A replica asks for this node's vote."""
+    state = core.state
+    if not quorum.has_vote(state, state.myself):
+        return
+    refusal = refusal_of(core, message, sender)
+    if refusal:
+        core.log(LOG_WARNING, b"Failover auth denied to %b: " % sender.node_id + refusal)
+        return
+    primary = sender.primary
+    assert primary is not None
+    before: i64 = state.last_vote_epoch
+    state.last_vote_epoch = state.current_epoch
+    if not core.save_now():
+        state.last_vote_epoch = before  # no other node has heard of this vote, so it can still be given
+        return
+    primary.voted_ms = core.now_ms
+    primary.voted_for = sender.node_id
+    if sender.link is not None:
+        core.send(sender.link, core.new_message(AUTH_ACK))
+    core.log(LOG_WARNING, b"Failover auth granted to %b for epoch %d" % (sender.node_id, state.current_epoch))
+
+
+def refusal_of(core: Core, message: Message, sender: Node) -> bytes:
+    """Why this node does not vote for a replica; empty if it does."""
+    state = core.state
+    current: i64 = state.current_epoch
+    primary = sender.primary
+    if message.current_epoch < current:
+        return b"reqEpoch (%d) < curEpoch(%d)" % (message.current_epoch, current)
+    if state.last_vote_epoch == current:
+        return b"already voted for epoch %d" % current
+    if sender.is_primary():
+        return b"it is a master node"
+    if primary is None:
+        return b"I don't know its master"
+    if not primary.is_failed() and message.message_flags & FORCE_ACK == 0:
+        return b"its master is up"
+    refusal = quorum.refusal_of(core, message.voters, primary)
+    if refusal:
+        return refusal
+    wait_ms: i64 = core.state.settings.node_timeout_ms * VOTE_TIMEOUTS - (core.now_ms - primary.voted_ms)
+    if primary.voted_ms and wait_ms > 0 and primary.voted_for != sender.node_id:
+        return b"can't vote about this master before %d milliseconds" % wait_ms
+    return claim_refusal(core, message)
+
+
+def claim_refusal(core: Core, message: Message) -> bytes:
+    """Refuse if another node has a newer claim to a slot that the replica would take; empty if none has."""
+    for slot in slots_of(core.state.without_doubted(message.slots)):
+        owner = core.state.owners[slot]
+        if (
+            owner is not None
+            and core.state.epoch_of(owner) > message.config_epoch
+            and not core.state.is_unclaimed(slot)
+        ):
+            text = b"slot %d epoch (%d) > reqEpoch (%d)"
+            return text % (slot, owner.config_epoch, message.config_epoch)
+    return b""
