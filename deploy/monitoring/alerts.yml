@@ -3,6 +3,12 @@
 groups:
   - name: gossamer-stat
     rules:
+      - alert: RedisMonitorDown # without the monitor no other rule can fire
+        expr: absent(redis_up) or (up == 0 and on (job, instance) count_over_time(redis_up[1d]))
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "gossamer stat {{ $labels.instance }} delivers no metrics"
       - alert: RedisDown
         expr: redis_up == 0
         for: 30s
@@ -27,8 +33,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} lacks {{ $value | humanize1024 }}B and falls further behind"
-      - alert: RedisMemoryNearLimit
-        expr: redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9
+      - alert: RedisMemoryNearLimit # a cache that can evict is meant to be full
+        expr: >-
+          redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9
+          unless on (system, node) redis_instance_info{maxmemory_policy=~"allkeys-.*"}
+          unless on (system, node) increase(redis_evicted_keys_total[15m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -63,7 +63,9 @@ class Pod:
             ]
             for file in generated[0]["files"]:
                 text = (self.place.folder / file).read_text()
-                (path / file).write_text(text.replace("/data", f"{FILES}/{self.name}-data"))
+                (path / file).write_text(
+                    text.replace("/etc/gossamer", str(path)).replace("/data", f"{FILES}/{self.name}-data")
+                )
         return path
 
     def command(self, words: Sequence[str]) -> list[str]:
@@ -75,7 +77,11 @@ class Pod:
 
     def environment(self) -> dict[str, str]:
         assert self.machine is not None
-        fields = {"status.podIP": self.machine.address, "metadata.name": self.name}
+        fields = {
+            "status.podIP": self.machine.address,
+            "metadata.name": self.name,
+            "metadata.namespace": "default",
+        }
         given = {
             each["name"]: each["value"]
             if "value" in each
@@ -125,8 +131,9 @@ class Pod:
     def delete(self) -> None:
         """As Kubernetes does it: the hook, SIGTERM, and the address is gone."""
         assert self.process is not None and self.machine is not None
-        done = self.run(self.container["lifecycle"]["preStop"]["exec"]["command"])
-        assert done.returncode == 0, done.stdout + done.stderr
+        if "lifecycle" in self.container:
+            done = self.run(self.container["lifecycle"]["preStop"]["exec"]["command"])
+            assert done.returncode == 0, done.stdout + done.stderr
         self.process.send_signal(signal.SIGTERM)
         self.process.wait(PATIENCE_S)
         self.place.network.unplug(self.machine)
@@ -141,7 +148,9 @@ class Place:
         self.network = Network()
         self.names = NameServer(self.network)
         resolver = Path(FILES) / "resolv.conf"
-        resolver.write_text(f"nameserver {self.names.machine.address}\nsearch {DOMAIN}\noptions ndots:5\n")
+        resolver.write_text(
+            f"nameserver {self.names.machine.address}\nsearch {DOMAIN} svc.cluster.local cluster.local\noptions ndots:5\n"
+        )
         run_tool("mount", "--bind", str(resolver), "/etc/resolv.conf")
         shim = Path(FILES) / "bin" / "gossamer"
         shim.parent.mkdir()
@@ -166,7 +175,7 @@ class Place:
     def wait(self, condition: Callable[[], bool], what: str) -> None:
         began = time.monotonic()
         try:
-            wait_until(condition, PATIENCE_S, what)
+            wait_until(condition, PATIENCE_S, what, pause_s=0.5)
         except AssertionError:
             for pod in self.pods:
                 print(f"--- {pod.name}\n{(Path(FILES) / f'{pod.name}.log').read_text()[-1500:]}")
@@ -219,11 +228,28 @@ def sentinel(place: Place) -> None:
         return counts == ("2", "2", "master") and "OK 3 usable" in ask("ckquorum", "mymaster")
 
     place.wait(is_whole, "a group")
-    first = next(pod for pod in servers if primary() == f"{pod.name}.redis-nodes")
+    first = next(pod for pod in servers if primary() == f"{pod.name}.redis-nodes.default.svc")
     assert first.say("set", "k", "kept") == "OK"
     first.delete()
-    assert primary() != f"{first.name}.redis-nodes"
+    assert primary() != f"{first.name}.redis-nodes.default.svc"
+    promoted, identity = primary(), ask("myid")
+
+    # While no Sentinel answers, the first pod must not take itself for the primary again.
+    for pod in sentinels:
+        pod.delete()
+    place.tell()
+    log = Path(FILES) / f"{first.name}.log"
+    log.write_text("")
     first.start()
+    place.wait(lambda: log.read_text().count("waiting for a majority") >= 2, "it waits for the Sentinels")
+    assert not first.is_ready()
+
+    for pod in sentinels:
+        with (pod.volumes["/etc/gossamer"] / "sentinel.conf").open("a") as settings:
+            settings.write("sentinel parallel-syncs mymaster 2\n")
+        pod.start()
+    place.wait(lambda: "parallel-syncs\n2" in ask("master", "mymaster"), "a changed ConfigMap applies")
+    assert (primary(), ask("myid")) == (promoted, identity)
 
     def follows() -> bool:
         text = first.say("info", "replication")
@@ -231,6 +257,10 @@ def sentinel(place: Place) -> None:
 
     place.wait(follows, "the old primary follows the new one")
     assert first.say("get", "k") == "kept"
+
+    resolver = Path(FILES) / "resolv.conf"
+    resolver.write_text(resolver.read_text().replace(DOMAIN, "other.svc.cluster.local"))
+    assert first.say("-h", primary(), "get", "k") == "kept", "a client in another namespace finds the primary"
 
 
 def main() -> int:

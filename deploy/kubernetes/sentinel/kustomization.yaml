@@ -9,7 +9,7 @@ kind: Kustomization
 resources: [services.yaml, servers.yaml, sentinels.yaml]
 configMapGenerator:
   - name: redis
-    files: [server.conf, sentinel.conf]
+    files: [server.conf, sentinel.conf, start-server.sh, start-sentinel.sh]
 secretGenerator:
   - name: redis
     envs: [secret.env]
@@ -17,4 +17,4 @@ secretGenerator:
 images:
   - name: gossamer # built by deploy/Containerfile; put the name of your registry here
     newName: gossamer
-    newTag: latest
+    newTag: "0.1.0" # a fixed tag: with `latest` every restart may pull another version

@@ -14,7 +14,12 @@ spec:
       labels: {app: redis-sentinel}
     spec:
       automountServiceAccountToken: false
-      securityContext: {runAsNonRoot: true, runAsUser: 999, runAsGroup: 999, fsGroup: 999}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 999
+        runAsGroup: 999
+        fsGroup: 999
+        seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -24,25 +29,14 @@ spec:
       containers:
         - name: sentinel
           image: gossamer
-          # A Sentinel writes what it learns into its file, so that it is made once and kept.
-          command:
-            - sh
-            - -c
-            - |
-              if [ ! -e /data/sentinel.conf ]; then
-                  cat /etc/gossamer/sentinel.conf - > /data/new.conf <<END
-              sentinel announce-ip $POD_NAME.redis-sentinels
-              requirepass $REDISCLI_AUTH
-              sentinel sentinel-pass $REDISCLI_AUTH
-              sentinel auth-pass mymaster $REDISCLI_AUTH
-              END
-                  mv /data/new.conf /data/sentinel.conf
-              fi
-              exec gossamer sentinel /data/sentinel.conf
+          command: [sh, /etc/gossamer/start-sentinel.sh]
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
           envFrom: # REDISCLI_AUTH
             - secretRef: {name: redis}
           ports:

@@ -15,7 +15,12 @@ spec:
     spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 60
-      securityContext: {runAsNonRoot: true, runAsUser: 999, runAsGroup: 999, fsGroup: 999}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 999
+        runAsGroup: 999
+        fsGroup: 999
+        seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -25,23 +30,15 @@ spec:
       containers:
         - name: redis
           image: gossamer
-          # Who is the primary the Sentinels know; before there are any it is the first pod.
-          # The password comes by standard input, where nobody else on the machine reads it.
-          command:
-            - sh
-            - -c
-            - |
-              primary=$(gossamer cli -e -h redis-sentinels -p 26379 sentinel get-master-addr-by-name mymaster 2>/dev/null | head -n 1)
-              primary=${primary:-redis-0.redis-nodes}
-              [ "$primary" = "$POD_NAME.redis-nodes" ] || set -- --replicaof "$primary 6379"
-              exec gossamer serve /etc/gossamer/server.conf --replica-announce-ip "$POD_NAME.redis-nodes" "$@" - <<END
-              requirepass $REDISCLI_AUTH
-              masterauth $REDISCLI_AUTH
-              END
+          command: [sh, /etc/gossamer/start-server.sh]
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
+            - {name: SENTINELS, value: "3"} # the replicas of sentinels.yaml
           envFrom: # REDISCLI_AUTH
             - secretRef: {name: redis}
           ports:
