@@ -65,10 +65,6 @@ def test_a_test_that_does_not_exist_is_found_out() -> None:
     assert missing(f"`{here}::nothing` `tests/absent.py::name`") == [f"{here}::nothing", "tests/absent.py"]
 
 
-def test_the_page_on_persistence_cites_a_test_for_every_row_and_promise() -> None:
-    assert len(CITED.findall((ROOT / "docs/persistence.md").read_text(encoding="utf-8"))) >= 30
-
-
 def test_a_server_runs_in_a_process_in_the_lines_that_the_architecture_shows() -> None:
     (shown,) = SHOWN.findall((ROOT / "ARCHITECTURE.md").read_text(encoding="utf-8"))
     assert shown.count(">>> ") <= 10

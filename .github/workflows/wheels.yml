@@ -11,6 +11,9 @@ permissions:
   contents: read
 
 jobs:
+  tests:
+    uses: ./.github/workflows/tests.yml
+
   compiled:
     runs-on: ${{ matrix.machine }}
     strategy:
@@ -62,7 +65,7 @@ jobs:
 
   publish:
     if: github.event_name == 'push'
-    needs: [compiled, plain, windows]
+    needs: [tests, compiled, plain, windows]
     runs-on: ubuntu-24.04
     environment: release
     permissions:

@@ -60,7 +60,9 @@ class Listener(threading.Thread):
         return f"answers: median {times[len(times) // 2]:.2f} ms, p99 {times[int(len(times) * 0.99)]:.2f} ms"
 
 
-def reshard(cluster: ClusterOfProcesses, source: int, tool: str, options: list[str]) -> None:
+def reshard(cluster: ClusterOfProcesses, source: int, tool: str, options: list[str]) -> float:
+    """Move the slots to the other node and check that every key arrived; returns the seconds taken."""
+    before = key_counts(cluster)
     ends = [cluster.node_id(source), cluster.node_id(1 - source)]
     at = f"127.0.0.1:{cluster.nodes[0].port}"
     words = ["reshard", at, "--cluster-from", ends[0], "--cluster-to", ends[1], "--cluster-slots", str(SLOTS)]
@@ -75,6 +77,19 @@ def reshard(cluster: ClusterOfProcesses, source: int, tool: str, options: list[s
     listener.join()
     assert done.returncode == 0, (done.stdout + done.stderr)[-2000:]
     print(f"{tool + ' ' + ' '.join(options):42} {took_s:7.1f} s   {listener.text()}", flush=True)
+    after = key_counts(cluster)
+    assert sum(after) == sum(before) and after[source] < before[source], (
+        f"keys per node: {before}, then {after}"
+    )
+    return took_s
+
+
+def key_counts(cluster: ClusterOfProcesses) -> list[int]:
+    counts = []
+    for node in cluster.nodes:
+        with node.client() as client:
+            counts.append(client.call("DBSIZE").plain())
+    return counts
 
 
 def main() -> None:
@@ -92,11 +107,13 @@ def main() -> None:
         listener.is_over = True
         listener.join()
         print(f"{'nothing moves':42} {'':7}     {listener.text()}", flush=True)
-        reshard(cluster, 0, "valkey-cli", [])
-        reshard(cluster, 1, "gossamer", ["--no-atomic"])
+        theirs_s = reshard(cluster, 0, "valkey-cli", [])
+        ours_s = reshard(cluster, 1, "gossamer", ["--no-atomic"])
         reshard(cluster, 0, "gossamer", ["--no-atomic", "--max-latency", "5ms"])
         if arguments.server == "valkey-server-9":
-            reshard(cluster, 1, "gossamer", [])
+            reshard(cluster, 1, "gossamer", ["--atomic"])
+    if ours_s > theirs_s:
+        sys.exit(f"slower than valkey-cli: {ours_s:.1f} s against {theirs_s:.1f} s")
 
 
 if __name__ == "__main__":

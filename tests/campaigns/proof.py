@@ -2,13 +2,14 @@
 
 Owns: which campaigns there are, and the table of what they found. A campaign is a target of the Makefile; its whole
 output is in build/proof/. What has passed with the same product is not run again, so that the proof can be made in
-pieces. The product is what is built: a commit that changes documents or tests alone leaves it as it is.
+pieces. A result is reused only while the sources, the checkers and the installed libraries are unchanged.
 """
 
 from __future__ import annotations
 
 import argparse
 import hashlib
+import importlib.metadata
 import json
 import os
 import subprocess
@@ -19,7 +20,7 @@ from typing import Final, TypedDict
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 OUTPUT: Final = ROOT / "build" / "proof"
-PRODUCT: Final = ("src", "setup.py")
+PRODUCT: Final = ("src", "setup.py", "pyproject.toml", "Makefile", "tests", "deploy")
 CAMPAIGNS: Final = {
     "fuzz": "damaged requests",
     "packets": "damaged packets on the bus",
@@ -72,7 +73,8 @@ def current_product() -> str:
     if changes:
         sys.exit(f"proof: commit these first, so that it is known what was proven:\n{changes}")
     trees = git("rev-parse", *[f"HEAD:{path}" for path in PRODUCT])
-    return hashlib.sha256(trees.encode()).hexdigest()[:10]
+    libraries = sorted(f"{each.name}=={each.version}" for each in importlib.metadata.distributions())
+    return hashlib.sha256(f"{trees} {sys.version} {libraries}".encode()).hexdigest()[:10]
 
 
 def run(name: str, directory: Path) -> Result:
