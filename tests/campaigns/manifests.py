@@ -149,7 +149,8 @@ class Place:
         self.names = NameServer(self.network)
         resolver = Path(FILES) / "resolv.conf"
         resolver.write_text(
-            f"nameserver {self.names.machine.address}\nsearch {DOMAIN} svc.cluster.local cluster.local\noptions ndots:5\n"
+            f"nameserver {self.names.machine.address}\n"
+            f"search {DOMAIN} svc.cluster.local cluster.local\noptions ndots:5\n"
         )
         run_tool("mount", "--bind", str(resolver), "/etc/resolv.conf")
         shim = Path(FILES) / "bin" / "gossamer"

@@ -82,8 +82,13 @@ def test_compat_decides_about_the_names_of_all_lines():
         start([b"--compat", b"redis:9"], Files({}))
 
 
-def test_a_directive_of_another_version_is_passed_over_but_checked():
-    assert b"availability-zone" not in dict(loaded(b"availability-zone x\n").get([b"*"]))
+def test_a_directive_of_another_version_takes_effect_and_is_rewritten():
+    text = b"log-format json\nprimaryauth secret\n"
+    config = loaded(text)
+    assert (config.settings.log_format, config.text("masterauth")) == (b"json", b"secret")
+    config.set([(b"log-format", b"logfmt"), (b"masterauth", b"new")])
+    assert rewritten(config, text).startswith(b'log-format logfmt\nmasterauth "new"\n')
+    assert Config(REDIS_72).find(b"log-format") is None
     with pytest.raises(FileError, match="must be 'yes' or 'no'"):
         loaded(b"cluster-slot-stats-enabled maybe\n")
 

@@ -10,7 +10,6 @@ from gossamer.base.errors import ConfigError
 from gossamer.config import settings
 from gossamer.config.config import Config
 from gossamer.config.directives import DIRECTIVES
-from gossamer.config.kinds import Choice
 
 FIELDS = {directive.name.replace("-", "_"): directive for directive in DIRECTIVES}
 NAMES = sorted(name for name in dir(Config().settings) if not name.startswith("_"))
@@ -35,7 +34,7 @@ def test_no_default_of_any_version_has_another_type() -> None:
     for directive in DIRECTIVES:
         name = directive.name.replace("-", "_")
         for value in (directive.default, directive.valkey_default) if name in declared else ():
-            kept = directive.spell(value) if isinstance(directive, Choice) else value
+            kept = directive.setting(value)
             assert type(kept).__name__ == declared[name], name
 
 
@@ -60,5 +59,5 @@ def test_the_defaults_are_those_of_the_version_also_for_what_it_does_not_know() 
         for name in NAMES:
             directive = config.names.get(FIELDS[name].name, FIELDS[name])
             value = config.values.get(directive.name, directive.default_for(compat))
-            expected = directive.spell(value) if isinstance(directive, Choice) else value
+            expected = directive.setting(value)
             assert getattr(config.settings, name) == expected, name

@@ -30,7 +30,10 @@ HOT_MODULES: Final = (
 # mostly literals, which cost the C compiler much and gain nothing.
 COLD_MODULES: Final = (
     "gossamer.engine.observation.command_docs",
+    "gossamer.config.checks",
     "gossamer.config.directives",
+    "gossamer.config.hints",
+    "gossamer.config.ignored",
     "gossamer.server.process.crash_report",
     "gossamer.server.process.start_code",
     "gossamer.server.process.title",

@@ -74,6 +74,8 @@ class Compat:
         self.valkey_config_defaults: bool =     row(".   .   .   .   .   x   x", at)
         self.rewrites_save_on_one_line: bool =  row(".   .   .   .   .   x   x", at)
         self.refuses_empty_paths: bool =        row(".   .   .   .   .   x   x", at)
+        self.checks_announced_names: bool =     row(".   .   .   .   x   .   .", at)
+        self.acl_lists_databases: bool =        row(".   .   .   .   .   .   x", at)
         self.redacts_acl_user_names: bool =     row(".   .   x   x   x   x   x", at)
 
         # Encodings and file formats.

@@ -124,10 +124,7 @@ class Config:
         for directive in DIRECTIVES:  # those that this version does not know have their defaults
             self.write_setting(directive, directive.default_for(compat))
         for directive in self.directives:
-            self.keep(directive, directive.default_for(compat))
-            self.names[directive.name] = directive
-            if directive.alias:
-                self.names[directive.alias] = directive
+            learn(self, directive)
         self.put("compat", COMPATS.index(compat))
         self.put("dir", self.door.current_directory())
 
@@ -226,7 +223,9 @@ class Config:
 
         One listener of several directives that change together is called once.
         """
-        self.listeners.setdefault(self.names[name].name, []).append(listener)
+        directive = self.names.get(name) or find_in_any_version(name.encode())
+        assert directive is not None, name
+        self.listeners.setdefault(directive.name, []).append(listener)
 
     def put(self, name: str, value: object) -> None:
         """Set a value from inside the server (REPLICAOF, a port that was chosen); no listener is called."""
@@ -335,7 +334,7 @@ class Config:
     def write_setting(self, directive: Directive, value: object) -> None:
         field = directive.name.replace("-", "_")
         if hasattr(self.settings, field):
-            setattr(self.settings, field, directive.spell(value) if isinstance(directive, Choice) else value)
+            setattr(self.settings, field, directive.setting(value))
 
     def write_limit(self, directive: Directive) -> None:
         if self.limits is not None and directive.limit:
@@ -358,6 +357,14 @@ class Config:
         """Whether a protected action (enable-debug-command ...) is open to this client."""
         word = self.choice(name)
         return word == b"yes" or (word == b"local" and is_local)
+
+
+def learn(config: Config, directive: Directive) -> None:
+    """Give a directive its default, and make it known by its names."""
+    config.keep(directive, directive.default_for(config.compat))
+    config.names[directive.name] = directive
+    if directive.alias:
+        config.names[directive.alias] = directive
 
 
 def bounded(number: int) -> int:
@@ -387,7 +394,7 @@ def is_glob(pattern: bytes) -> bool:
 
 
 def find_in_any_version(name: bytes) -> Directive | None:
-    """A directive of another version than the one in use: a file may name it, and then nothing happens."""
+    """A directive by its name or alias, whichever version knows it."""
     lower = name.decode("latin-1").lower()
     for directive in DIRECTIVES:
         if lower in (directive.name, directive.alias):

@@ -1,19 +1,30 @@
-"""Every configuration directive of Redis 7.0, Redis 7.2 and Valkey 8.0, and our own two, one line each.
+"""Every configuration directive of the emulated releases, and our own, one line each.
 
-Owns: names, aliases, kinds, bounds, defaults, flags, and the checks of single values.
+Owns: names, aliases, kinds, bounds, defaults, flags.
 Must not know: where values are kept or used.
 Invariants: no two directives that one version knows share a name or an alias; `limit` names a field of
 Limits.
 
 Directives without meaning here (jemalloc-bg-thread, disable-thp ...) are accepted, kept and reported all
-the same.
+the same; ignored.py logs them.
 """
 
 from typing import Final
 
 from gossamer.base.compat import COMPATS, REDIS_72, Compat
-from gossamer.base.errors import ConfigError
 from gossamer.base.limits import POLICIES, POLICY_NOEVICTION, SANITIZE_NOBODY
+from gossamer.config.checks import (
+    check_announced_address,
+    check_cluster_file,
+    check_directory,
+    check_file_name,
+    check_host_name,
+    check_ipv4,
+    check_ipv6,
+    check_node_name,
+    check_title_template,
+    check_voters,
+)
 from gossamer.config.kinds import (
     DENY_LOADING,
     HIDDEN,
@@ -28,7 +39,6 @@ from gossamer.config.kinds import (
     UINT_MAX,
     ULONG_MAX,
     VOLATILE,
-    ActiveDefragmentation,
     Addresses,
     BufferLimits,
     Check,
@@ -42,9 +52,12 @@ from gossamer.config.kinds import (
     Octal,
     OomScoreValues,
     Percentiles,
+    PowerOfTwo,
     PrimaryAddress,
     SavePoints,
     ShutdownOptions,
+    SignedMemory,
+    Switches,
     Text,
     YesNo,
 )
@@ -61,103 +74,19 @@ def numbered(words: str) -> tuple[tuple[bytes, int], ...]:
 
 _PROTECTED_ACTION: Final = numbered("no yes local")
 _OOM: Final = ((b"no", 0), (b"yes", 1), (b"relative", 1), (b"absolute", 2))
-_SHUTDOWN: Final = ((b"default", 0), (b"save", 1), (b"nosave", 2), (b"now", 4), (b"force", 8))
+_SHUTDOWN: Final = (
+    (b"default", 0),
+    (b"save", 1),
+    (b"nosave", 2),
+    (b"now", 4),
+    (b"force", 8),
+    (b"safe", 16),
+    (b"failover", 32),
+)
+_SHUTDOWN_MARKS: Final = {b"safe": "valkey_91", b"failover": "valkey_91"}
+_SLOT_STATS: Final = ((b"no", 0), (b"yes", 7), (b"cpu", 1), (b"net", 2), (b"mem", 4))
 COMPAT_CHOICES: Final = tuple([(compat.name.encode(), at) for at, compat in enumerate(COMPATS)])
 _FACILITIES: Final = numbered("user local0 local1 local2 local3 local4 local5 local6 local7")
-
-
-# Checks of values.
-
-
-def check_file_name(name: str, needed_in: str = "") -> Check:
-    """No path, just the name of a file in `dir`; it may be empty in other versions than those `needed_in`."""
-
-    def check(word: bytes, compat: Compat) -> None:
-        if not word and compat.has(needed_in):
-            raise ConfigError(f"{name} can't be empty")
-        if b"/" in word:
-            raise ConfigError(f"{name} can't be a path, just a {'dirname' if 'dir' in name else 'filename'}")
-
-    return check
-
-
-def check_directory(word: bytes, compat: Compat) -> None:
-    if not word and compat.refuses_empty_paths:
-        raise ConfigError("dir can't be empty")
-
-
-def check_cluster_file(word: bytes, compat: Compat) -> None:
-    if not word and compat.refuses_empty_paths:
-        raise ConfigError("cluster-config-file can't be empty")
-
-
-def check_host_name(word: bytes, compat: Compat) -> None:
-    """cluster-announce-hostname: fits the bus packet and the CLUSTER NODES line."""
-    if len(word) >= 256:
-        raise ConfigError("Hostnames must be less than 256 characters")
-    for code in word:
-        if not (48 <= code <= 57 or 65 <= code <= 90 or 97 <= code <= 122 or code in (45, 46)):
-            raise ConfigError("Hostnames may only contain alphanumeric characters, hyphens or dots")
-
-
-def check_node_name(word: bytes, compat: Compat) -> None:
-    """cluster-announce-human-nodename: nothing that the format of nodes.conf gives a meaning."""
-    for code in word:
-        if code in b"!#$%&()*+;<>?@[]^{|}~":
-            raise ConfigError("Announced human node name contained invalid character")
-
-
-def check_voters(word: bytes, compat: Compat) -> None:
-    """cluster-voters: ids of nodes. One or two would decide alone, or not without each other."""
-    names = word.split(b",") if word else []
-    for name in names:
-        if len(name) != 40 or name.strip(b"0123456789abcdefghijklmnopqrstuvwxyz"):
-            raise ConfigError("cluster-voters takes ids of nodes, with commas between them")
-    if len(set(names)) != len(names) or 0 < len(names) < 3:
-        raise ConfigError("cluster-voters takes three different nodes at least")
-
-
-def check_ipv4(word: bytes, compat: Compat) -> None:
-    from ipaddress import AddressValueError, IPv4Address
-
-    try:
-        IPv4Address(word.decode("latin-1") or "0.0.0.0")
-    except AddressValueError:
-        raise ConfigError("Invalid IPv4 address") from None
-
-
-def check_ipv6(word: bytes, compat: Compat) -> None:
-    from ipaddress import AddressValueError, IPv6Address
-
-    try:
-        IPv6Address(word.decode("latin-1").replace("%", "x") or "::")
-    except AddressValueError:
-        raise ConfigError("Invalid IPv6 address") from None
-
-
-def check_title_template(word: bytes, compat: Compat) -> None:
-    """Known variables only, braces closed ({{ is a brace), and not empty when optional ones are."""
-    empty = (b"title", b"server-mode", b"unixsocket", b"config-file")
-    full = (b"listen-addr", b"port", b"tls-port")
-    refused = ConfigError("template format is invalid or contains unknown variables")
-    shown = False
-    at = 0
-    while at < len(word):
-        if word[at : at + 1] != b"{":
-            shown = shown or word[at : at + 1] != b" "
-            at += 1
-        elif word[at : at + 2] == b"{{":
-            shown = True
-            at += 2
-        else:
-            end = word.find(b"}", at)
-            variable = word[at + 1 : end] if end > 0 else b""
-            if end < 0 or (variable not in empty and variable not in full):
-                raise refused
-            shown = shown or variable in full
-            at = end + 1
-    if not shown:
-        raise refused
 
 
 # Words for the table.
@@ -200,12 +129,6 @@ def clamped(directive: Number, low: int, high: int) -> Number:
     return directive
 
 
-def valkey_bound(directive: Number, high: int) -> Number:
-    """Another upper bound in Valkey."""
-    directive.valkey_high = high
-    return directive
-
-
 def also(directive: Directive, alias: str) -> Directive:
     """The older name."""
     directive.alias = alias
@@ -224,9 +147,9 @@ def valkey(directive: Directive, default: object) -> Directive:
     return directive
 
 
-def log_levels() -> Choice:
-    directive = choice("loglevel", 2, numbered("debug verbose notice warning nothing"))
-    directive.only_in[b"nothing"] = "since_72"
+def words_only(directive: Choice, versions: dict[bytes, str]) -> Choice:
+    """The versions that know single words of a choice."""
+    directive.only_in = versions
     return directive
 
 
@@ -265,6 +188,10 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     text("tls-ca-cert-file", b"", VOLATILE),
     text("tls-ca-cert-dir", b"", VOLATILE),
     choice("tls-auth-clients", 1, numbered("no yes optional")),
+    only(
+        words_only(choice("tls-auth-clients-user", 2, numbered("CN URI off")), {b"URI": "valkey_91"}),
+        "redis_88|valkey_91",
+    ),
     yes_no("tls-replication", False),
     yes_no("tls-cluster", False),
     text("tls-protocols"),
@@ -278,7 +205,9 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     yes_no("daemonize", False, IMMUTABLE),
     choice("supervised", 3, numbered("upstart systemd auto no"), IMMUTABLE),
     text("pidfile", b"", IMMUTABLE),
-    log_levels(),
+    words_only(
+        choice("loglevel", 2, numbered("debug verbose notice warning nothing")), {b"nothing": "since_72"}
+    ),
     text("logfile", b"", IMMUTABLE),
     yes_no("syslog-enabled", False, IMMUTABLE),
     valkey(text("syslog-ident", b"redis", IMMUTABLE), b"valkey"),
@@ -324,7 +253,10 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     yes_no("repl-diskless-sync", True),
     integer("repl-diskless-sync-delay", 5, 0, INT_MAX),
     integer("repl-diskless-sync-max-replicas", 0, 0, INT_MAX),
-    choice("repl-diskless-load", 0, numbered("disabled on-empty-db swapdb")),
+    words_only(
+        choice("repl-diskless-load", 0, numbered("disabled on-empty-db swapdb flushdb flush-before-load")),
+        {b"flushdb": "redis_88", b"flush-before-load": "valkey_91"},
+    ),
     only(yes_no("dual-channel-replication-enabled", False), "valkey"),
     also(integer("repl-ping-replica-period", 10, 1, INT_MAX), "repl-ping-slave-period"),
     integer("repl-timeout", 60, 1, INT_MAX),
@@ -349,7 +281,8 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     # Memory.
     memory("maxmemory", 0, 0, ULONG_MAX, "maxmemory_bytes"),
     limited(choice("maxmemory-policy", POLICY_NOEVICTION, tuple(POLICIES.items())), "maxmemory_policy"),
-    valkey_bound(integer("maxmemory-samples", 5, 1, INT_MAX, 0, "maxmemory_samples"), 64),
+    only(integer("maxmemory-samples", 5, 1, INT_MAX, 0, "maxmemory_samples"), "!since_74"),
+    only(integer("maxmemory-samples", 5, 1, 64, 0, "maxmemory_samples"), "since_74"),
     integer("maxmemory-eviction-tenacity", 10, 0, 100, 0, "maxmemory_eviction_tenacity"),
     also(yes_no("replica-ignore-maxmemory", True), "slave-ignore-maxmemory"),
     integer("active-expire-effort", 1, 1, 10, 0, "active_expire_effort"),
@@ -361,9 +294,10 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     valkey(also(yes_no("replica-lazy-flush", False), "slave-lazy-flush"), True),
     valkey(yes_no("lazyfree-lazy-user-del", False), True),
     valkey(yes_no("lazyfree-lazy-user-flush", False), True),
-    integer("io-threads", 1, 1, 128, IMMUTABLE),
-    valkey(yes_no("io-threads-do-reads", False, IMMUTABLE), True),
-    only(integer("events-per-io-thread", 2, 0, INT_MAX), "valkey"),
+    only(integer("io-threads", 1, 1, 128, IMMUTABLE), "!valkey_91"),
+    only(integer("io-threads", 1, 1, 256), "valkey_91"),
+    only(valkey(yes_no("io-threads-do-reads", False, IMMUTABLE), True), "!redis_88 !valkey_91"),
+    only(integer("events-per-io-thread", 2, 0, INT_MAX), "valkey !valkey_91"),
     only(integer("prefetch-batch-max-size", 16, 0, 128), "valkey"),
     only(text("server_cpulist", b"", IMMUTABLE), "before_72"),
     only(also(text("server-cpulist", b"", IMMUTABLE), "server_cpulist"), "since_72"),
@@ -393,8 +327,8 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     only(yes_no("aof-disable-auto-gc", False, HIDDEN), "since_72"),
     # Shutdown.
     integer("shutdown-timeout", 10, 0, INT_MAX),
-    ShutdownOptions("shutdown-on-sigint", 0, _SHUTDOWN, MULTIPLE),
-    ShutdownOptions("shutdown-on-sigterm", 0, _SHUTDOWN, MULTIPLE),
+    words_only(ShutdownOptions("shutdown-on-sigint", 0, _SHUTDOWN, MULTIPLE), _SHUTDOWN_MARKS),
+    words_only(ShutdownOptions("shutdown-on-sigterm", 0, _SHUTDOWN, MULTIPLE), _SHUTDOWN_MARKS),
     # Scripts.
     also(integer("busy-reply-threshold", 5000, 0, LONG_MAX), "lua-time-limit"),
     only(yes_no("lua-enable-deprecated-api", False, IMMUTABLE | HIDDEN), "redis"),
@@ -404,7 +338,7 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     integer("cluster-databases", 1, 1, INT_MAX, IMMUTABLE),
     text("cluster-voters", b"", 0, check_voters),
     integer("cluster-node-timeout", 15000, 0, LONG_MAX),
-    only(integer("cluster-ping-interval", 0, 0, LONG_MAX, HIDDEN), "valkey"),
+    only(integer("cluster-ping-interval", 0, 0, LONG_MAX, HIDDEN), "since_72"),
     integer("cluster-port", 0, 0, 65535, IMMUTABLE),
     also(integer("cluster-replica-validity-factor", 10, 0, INT_MAX), "cluster-slave-validity-factor"),
     integer("cluster-migration-barrier", 1, 0, INT_MAX),
@@ -414,7 +348,7 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     yes_no("cluster-allow-reads-when-down", False),
     yes_no("cluster-allow-pubsubshard-when-down", True),
     memory("cluster-link-sendbuf-limit", 0, 0, ULONG_MAX),
-    text("cluster-announce-ip"),
+    text("cluster-announce-ip", b"", 0, check_announced_address),
     text("cluster-announce-hostname", b"", 0, check_host_name),
     only(text("cluster-announce-human-nodename", b"", 0, check_node_name), "since_72"),
     only(text("cluster-announce-client-ipv4", b"", 0, check_ipv4), "valkey"),
@@ -471,17 +405,58 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     ),
     memory("proto-max-bulk-len", 512 * MB, MB, LONG_MAX, "proto_max_bulk_len_bytes"),
     clamped(integer("hz", 10, 0, INT_MAX), 1, 500),
-    yes_no("dynamic-hz", True),
+    only(yes_no("dynamic-hz", True), "!valkey_91"),
     yes_no("activerehashing", True),
     integer("lfu-log-factor", 10, 0, INT_MAX, 0, "lfu_log_factor"),
     integer("lfu-decay-time", 1, 0, INT_MAX, 0, "lfu_decay_time_minutes"),
-    ActiveDefragmentation("activedefrag", False),
+    yes_no("activedefrag", False),
     memory("active-defrag-ignore-bytes", 100 * MB, 1),
     integer("active-defrag-threshold-lower", 10, 0, 1000),
     integer("active-defrag-threshold-upper", 100, 0, 1000),
     integer("active-defrag-cycle-min", 1, 1, 99),
     integer("active-defrag-cycle-max", 25, 1, 99),
     integer("active-defrag-max-scan-fields", 1000, 1, LONG_MAX),
+    # Redis 8.8.
+    only(integer("aof-load-corrupt-tail-max-size", 0, 0, LONG_MAX), "redis_88"),
+    only(PowerOfTwo("array-slice-size", 4096, 256, 65536), "redis_88"),
+    only(integer("array-sparse-kmax", 10, 0, 256), "redis_88"),
+    only(integer("array-sparse-kmin", 5, 0, 256), "redis_88"),
+    only(integer("cluster-compatibility-sample-ratio", 0, 0, 100), "redis_88"),
+    only(memory("cluster-slot-migration-handoff-max-lag-bytes", MB), "redis_88"),
+    only(integer("cluster-slot-migration-write-pause-timeout", 10000, 0, LONG_MAX), "redis_88"),
+    only(Switches("cluster-slot-stats-enabled", 0, _SLOT_STATS, MULTIPLE), "redis_88"),
+    only(yes_no("key-memory-histograms", False), "redis_88"),
+    only(integer("lookahead", 16, 1, INT_MAX), "redis_88"),
+    only(memory("replica-full-sync-buffer-limit", 0), "redis_88"),
+    only(integer("slowlog-entry-max-argc", 32, 2, INT_MAX), "redis_88"),
+    only(integer("slowlog-entry-max-string-len", 128, 1, LONG_MAX), "redis_88"),
+    only(integer("stream-idmp-duration", 100, 1, 86400), "redis_88"),
+    only(integer("stream-idmp-maxsize", 100, 1, 10000), "redis_88"),
+    only(yes_no("vset-force-single-threaded-execution", False), "redis_88"),
+    # Valkey 9.1.
+    only(integer("active-defrag-cycle-us", 500, 0, 100000), "valkey_91"),
+    only(integer("cluster-announce-client-port", 0, 0, 65535), "valkey_91"),
+    only(integer("cluster-announce-client-tls-port", 0, 0, 65535), "valkey_91"),
+    only(choice("cluster-config-save-behavior", 0, numbered("sync best-effort")), "valkey_91"),
+    only(integer("cluster-manual-failover-timeout", 5000, 1, INT_MAX), "valkey_91"),
+    only(integer("cluster-slot-migration-log-max-len", 1000, 0, LONG_MAX), "valkey_91"),
+    only(text("hash-seed", b"", IMMUTABLE), "valkey_91"),
+    only(yes_no("import-mode", False), "valkey_91"),
+    only(choice("log-format", 0, numbered("legacy logfmt json")), "valkey_91"),
+    only(choice("log-timestamp-format", 0, numbered("legacy iso8601 milliseconds")), "valkey_91"),
+    only(
+        also(yes_no("lua-enable-insecure-api", False, HIDDEN | PROTECTED), "lua-enable-deprecated-api"),
+        "valkey_91",
+    ),
+    only(yes_no("mptcp", False, IMMUTABLE), "valkey_91"),
+    only(choice("rdb-version-check", 0, numbered("strict relaxed")), "valkey_91"),
+    only(Addresses("rdma-bind", (), MULTIPLE), "valkey_91"),
+    only(integer("rdma-completion-vector", -1, -1, 1024, IMMUTABLE), "valkey_91"),
+    only(integer("rdma-port", 0, 0, 65535), "valkey_91"),
+    only(integer("rdma-rx-size", MB, 64 * KB, 16 * MB, IMMUTABLE), "valkey_91"),
+    only(yes_no("repl-mptcp", False, IMMUTABLE), "valkey_91"),
+    only(SignedMemory("slot-migration-max-failover-repl-bytes", 0, -1, LONG_MAX), "valkey_91"),
+    only(integer("tls-auto-reload-interval", 0, 0, INT_MAX), "valkey_91"),
 )
 
 

@@ -16,12 +16,14 @@ from typing import Final
 from gossamer.base.compat import REDIS_72, Compat
 from gossamer.base.errors import ConfigError
 from gossamer.base.quoting import quote, split_arguments
+from gossamer.base.text_files import plain_text
 from gossamer.config.config import (
     Config,
     ConfigDoor,
     SentinelLines,
     compat_named,
     find_in_any_version,
+    learn,
     split_words,
 )
 from gossamer.config.kinds import MULTIPLE, Directive, SavePoints
@@ -45,9 +47,18 @@ class FileError(ConfigError):
         self.line: bytes = line
         self.reason: str = reason
         self.compat: Compat = compat
+        self.hints: list[str] = []  # what only the reader of this line can know
+
+    def explained(self) -> str:
+        """The report, and beneath it the likely cause and fix."""
+        from gossamer.config.hints import line_hints
+
+        return self.report() + "".join(
+            [f"Hint: {hint}\n" for hint in self.hints + line_hints(self.line, self.compat)]
+        )
 
     def report(self) -> str:
-        """The lines that are printed before the process ends with status 1."""
+        """The lines that Redis prints before the process ends with status 1."""
         version = self.compat.version.decode()
         who = f"Version {version}" if self.compat.valkey_wording else f"Redis {version}"
         text = f"\n*** FATAL CONFIG FILE ERROR ({who}) ***\n"
@@ -119,7 +130,7 @@ def start(
         path = absolute_path(arguments.file, door)
         text = read_file(path, door)
     if arguments.reads_input:
-        text += door.read_standard_input()
+        text += (b"\n" if text[-1:].strip() else b"") + plain_text(door.read_standard_input())
     if arguments.options:
         text += b"\n" + arguments.options
     config = Config(find_compat(text, compat), door)
@@ -150,7 +161,7 @@ def absolute_path(path: bytes, door: ConfigDoor) -> bytes:
 
 def read_file(path: bytes, door: ConfigDoor) -> bytes:
     try:
-        return door.read_file(path)
+        return plain_text(door.read_file(path))
     except OSError as error:
         name = path.decode("utf-8", "surrogateescape")
         raise UnreadableFile(f"Fatal error, can't open config file '{name}': {error.strerror}") from None
@@ -200,6 +211,8 @@ class Loader:
             if words is None:
                 raise FileError(number, line, "Unbalanced quotes in configuration line")
             if not words:
+                if line.strip(b"\0\v\f" + _BLANKS):
+                    raise FileError(number, line, BAD_DIRECTIVE)  # text behind a zero byte
                 continue
             try:
                 self.take_line(number, line, words)
@@ -266,11 +279,18 @@ class Loader:
         lines.take_line(number, line, words)
 
     def take_foreign(self, words: list[bytes]) -> None:
-        """A directive of another version is checked and passed over; any other name is an error."""
+        """A directive of another version takes effect too, and is known from then on; any other name is an error."""
         directive = find_in_any_version(words[0])
         if directive is None:
             raise ConfigError(BAD_DIRECTIVE)
-        directive.parse(words[1:], directive.default, self.config.compat)
+        config = self.config
+        known = config.names.get(directive.alias)  # primaryauth is masterauth
+        if known is None:
+            config.directives = [*config.directives, directive]
+            learn(config, directive)
+        else:
+            config.names[directive.name] = known
+        self.take_value(known or directive, words[1:])
 
     def include(self, pattern: bytes) -> None:
         """All files of a pattern, in order; a pattern with wildcards may have none."""
@@ -278,7 +298,13 @@ class Loader:
             raise ConfigError("Too many nested include directives")
         self.depth += 1
         for path in self.config.door.expand(pattern):
-            self.load_text(read_file(path, self.config.door))
+            try:
+                self.load_text(read_file(path, self.config.door))
+            except FileError as error:
+                error.hints = error.hints or [
+                    f"The line is in the included file {path.decode('utf-8', 'replace')}."
+                ]
+                raise
         self.depth -= 1
 
 
@@ -299,7 +325,7 @@ def rewritten(config: Config, old: bytes, everything: bool = False) -> bytes:
     of a directive gets the current value and the newer name. A directive that differs from its default and has
     no line is added at the end, behind a mark.
     """
-    page = Page(config, old)
+    page = Page(config, plain_text(old))
     for directive in config.directives:
         value = config.values[directive.name]
         forced = everything or directive.is_forced(value, config.compat)

@@ -13,7 +13,7 @@ from typing import Final
 
 from gossamer.base.compat import Compat
 from gossamer.base.errors import ConfigError
-from gossamer.base.numbers import NotAnInteger, NotANumber, parse_double, to_int64
+from gossamer.base.numbers import NotAnInteger, NotANumber, is_int64, parse_double, to_int64
 from gossamer.base.quoting import quote
 from gossamer.keyspace.events import format_event_classes, parse_event_classes
 
@@ -110,6 +110,10 @@ class Directive:
         """The text behind the name, for each line of a rewritten file."""
         return [self.spell(value)]
 
+    def setting(self, value: object) -> object:
+        """The value as Settings holds it."""
+        return value
+
     def default_for(self, compat: Compat) -> object:
         return self.valkey_default if compat.valkey_config_defaults else self.default
 
@@ -131,24 +135,6 @@ class YesNo(Directive):
         return b"yes" if value else b"no"
 
 
-class ActiveDefragmentation(YesNo):
-    """activedefrag: no allocator here could do it, so it cannot be switched on."""
-
-    def parse_word(self, word: bytes, compat: Compat) -> object:
-        value = super().parse_word(word, compat)
-        if value:
-            server, source = (
-                ("a server", "the source")
-                if compat.valkey_wording
-                else ("a Redis server", "the Redis source")
-            )
-            raise ConfigError(
-                f"Active defragmentation cannot be enabled: it requires {server} compiled with a modified "
-                f"Jemalloc like the one shipped by default with {source} distribution"
-            )
-        return value
-
-
 class Number(Directive):
     """An integer within bounds; the value is an int."""
 
@@ -156,7 +142,6 @@ class Number(Directive):
         super().__init__(name, default, flags)
         self.low: int = low
         self.high: int = high
-        self.valkey_high: int = high
         self.clamp_low: int = low
         self.clamp_high: int = high
 
@@ -165,17 +150,25 @@ class Number(Directive):
             value = int(to_int64(word))
         except NotAnInteger:
             raise ConfigError("argument couldn't be parsed into an integer") from None
-        return self.bounded(value, compat)
+        return self.bounded(value)
 
-    def bounded(self, value: int, compat: Compat) -> int:
-        high = self.valkey_high if compat.valkey_config_defaults else self.high
-        if not self.low <= value <= high:
-            raise ConfigError(f"argument must be between {self.low} and {high} inclusive")
+    def bounded(self, value: int) -> int:
+        if not self.low <= value <= self.high:
+            raise ConfigError(f"argument must be between {self.low} and {self.high} inclusive")
         return min(max(value, self.clamp_low), self.clamp_high)
 
     def spell(self, value: object) -> bytes:
         assert isinstance(value, int)
         return b"%d" % value
+
+
+class PowerOfTwo(Number):
+    """An integer within bounds that is a power of two."""
+
+    def bounded(self, value: int) -> int:
+        if super().bounded(value) & (value - 1):
+            raise ConfigError(f"{self.name} must be a power of two")
+        return value
 
 
 class Memory(Number):
@@ -186,11 +179,18 @@ class Memory(Number):
             value = parse_memory(word)
         except ValueError:
             raise ConfigError("argument must be a memory value") from None
-        return self.bounded(value, compat)
+        return self.bounded(value)
 
     def rows(self, value: object, compat: Compat) -> list[bytes]:
         assert isinstance(value, int)
         return [format_memory(value)]
+
+
+class SignedMemory(Memory):
+    """A size in bytes, or a negative integer with a special meaning."""
+
+    def parse_word(self, word: bytes, compat: Compat) -> object:
+        return self.bounded(int(word)) if is_int64(word) else super().parse_word(word, compat)
 
 
 class MemoryOrPercent(Number):
@@ -255,7 +255,8 @@ class Choice(Directive):
     def parse(self, words: list[bytes], current: object, compat: Compat) -> object:
         if len(words) != 1 and not self.flags & MULTIPLE:
             raise ConfigError("wrong number of arguments")
-        known = {word: number for word, number in self.choices if compat.has(self.only_in.get(word, ""))}
+        choices = [each for each in self.choices if compat.has(self.only_in.get(each[0], ""))]
+        known = {word.lower(): number for word, number in choices}
         value = 0
         for word in words:
             if word.lower() not in known:
@@ -265,7 +266,7 @@ class Choice(Directive):
             if words:
                 self.check(value)
                 return value
-        names = ", ".join(word.decode() for word in known)
+        names = ", ".join(word.decode() for word, _ in choices)
         raise ConfigError(f"argument(s) must be one of the following: {names}")
 
     def check(self, value: int) -> None:
@@ -273,12 +274,20 @@ class Choice(Directive):
 
     def spell(self, value: object) -> bytes:
         assert isinstance(value, int)
-        if self.flags & MULTIPLE and value:
-            return b" ".join([word for word, number in self.choices if number and value & number == number])
         for word, number in self.choices:
             if number == value:
                 return word
-        raise ValueError(value)
+        return b" ".join([word for word, number in self.choices if number and value & number == number])
+
+    def setting(self, value: object) -> object:
+        return self.spell(value)
+
+
+class Switches(Choice):
+    """Parts of a feature that can be enabled one by one; here any of them enables all."""
+
+    def setting(self, value: object) -> object:
+        return bool(value)
 
 
 class ShutdownOptions(Choice):

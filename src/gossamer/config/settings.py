@@ -78,6 +78,8 @@ class Settings:
         self.latency_monitor_threshold: int = 0
         self.latency_tracking: bool = False
         self.loading_process_events_interval_bytes: int = 0
+        self.log_format: bytes = b""
+        self.log_timestamp_format: bytes = b""
         self.logfile: bytes = b""
         self.loglevel: bytes = b""
         self.maxclients: int = 0
@@ -127,6 +129,8 @@ class Settings:
         self.tcp_keepalive: int = 0
         self.timeout: int = 0
         self.tls_auth_clients: bytes = b""
+        self.tls_auth_clients_user: bytes = b""
+        self.tls_auto_reload_interval: int = 0
         self.tls_ca_cert_dir: bytes = b""
         self.tls_ca_cert_file: bytes = b""
         self.tls_ciphers: bytes = b""
@@ -141,5 +145,6 @@ class Settings:
         self.tls_session_caching: bool = False
         self.tracking_table_max_keys: int = 0
         self.unixsocket: bytes = b""
+        self.unixsocketgroup: bytes = b""
         self.unixsocketperm: int = 0
         self.watchdog_period: int = 0

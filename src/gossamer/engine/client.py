@@ -204,6 +204,7 @@ class Client(Session):
         self.soft_limit_since_us: i64 = 0
         # MULTI and WATCH
         self.queued: list[list[bytes]] | None = None
+        self.queued_database: i64 = 0  # where the next queued request will run, for access rules
         self.queued_bytes: i64 = 0
         self.queued_flags: i64 = 0  # of all queued commands together
         self.queued_lacks: i64 = 0  # flags that at least one of them has not
@@ -279,7 +280,7 @@ class Client(Session):
         command = self.last_command
         if self.gate & GATE_ACL == 0 or command is None:
             return True
-        return self.user.reads_every_key(command, argv)
+        return self.user.reads_every_key(command, argv, self.db.index)
 
     def distrusts_payloads(self) -> bool:
         mode: i64 = self.limits.sanitize_dump_payload

@@ -22,6 +22,7 @@ from gossamer.base.errors import ConfigError
 from gossamer.base.quoting import quote, split_arguments
 from gossamer.config.config import SentinelLines
 from gossamer.config.file import FileError
+from gossamer.config.hints import unknown_name
 from gossamer.sentinel.adding import (
     DUPLICATE_REPLICA,
     DUPLICATE_SENTINEL,
@@ -109,7 +110,11 @@ class SentinelConfig(SentinelLines):
                 try:
                     reader.read(name_of(words), words[2:])
                 except ConfigError as error:
-                    raise FileError(number, line, str(error), compat) from None
+                    refused = FileError(number, line, str(error), compat)
+                    if name_of(words) not in _SHAPES:
+                        known = [name.decode() for name in _SHAPES]
+                        refused.hints = [unknown_name(words[1].decode("utf-8", "replace"), known)]
+                    raise refused from None
                 except InstanceError as refusal:
                     raise FileError(number, line, text_of(refusal), compat) from None
         self.queues = [[], [], []]

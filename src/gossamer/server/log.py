@@ -33,19 +33,47 @@ LINE_MAX_BYTES: Final = 1024
 SAME_BUG_S: Final = 60
 
 _MARKS: Final = ".-*#"
+_ROLES: Final = {"M": "primary", "S": "replica", "X": "sentinel", "C": "RDB/AOF"}
 _MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 
 
-def format_line(pid: int, role: str, now_s: float, level: int, message: str) -> bytes:
-    """One line of the log; a message that is too long is cut."""
+def format_timestamp(now_s: float, style: bytes) -> str:
+    """The local time as `log-timestamp-format` says."""
+    if style == b"milliseconds":
+        return str(int(now_s * 1000))
     at = time.localtime(now_s)
-    ms = int(now_s * 1000) % 1000
-    stamp = (
-        f"{at.tm_mday:02d} {_MONTHS[at.tm_mon - 1]} {at.tm_year} "
-        f"{at.tm_hour:02d}:{at.tm_min:02d}:{at.tm_sec:02d}.{ms:03d}"
-    )
+    clock = f"{at.tm_hour:02d}:{at.tm_min:02d}:{at.tm_sec:02d}.{int(now_s * 1000) % 1000:03d}"
+    if style == b"iso8601":
+        zone = time.strftime("%z", at)
+        return f"{at.tm_year}-{at.tm_mon:02d}-{at.tm_mday:02d}T{clock}{zone[:3]}:{zone[3:]}"
+    return f"{at.tm_mday:02d} {_MONTHS[at.tm_mon - 1]} {at.tm_year} {clock}"
+
+
+def format_line(
+    pid: int,
+    role: str,
+    now_s: float,
+    level: int,
+    message: str,
+    style: bytes = b"legacy",
+    stamps: bytes = b"legacy",
+) -> bytes:
+    """One line of the log as `log-format` says; a message that is too long is cut."""
+    stamp = format_timestamp(now_s, stamps)
     text = message.encode("utf-8", "surrogateescape")[: LINE_MAX_BYTES - 1]
-    return f"{pid}:{role} {stamp} {_MARKS[level]} ".encode() + text + b"\n"
+    if style == b"legacy":
+        return f"{pid}:{role} {stamp} {_MARKS[level]} ".encode() + text + b"\n"
+    severity = list(LEVELS)[level].decode()
+    if style == b"logfmt":
+        head = f'pid={pid} role={_ROLES[role]} timestamp="{stamp}" level={severity} message="'
+        return head.encode() + text.translate(bytes.maketrans(b'"\r\n', b"'  ")) + b'"\n'
+    import json
+
+    fields = {"pid": pid, "role": _ROLES[role], "timestamp": stamp, "level": severity}
+    return (
+        json.dumps({**fields, "message": text.decode("utf-8", "replace")}, separators=(",", ":")).encode()
+        + b"\n"
+    )
 
 
 def way_to(error: BaseException) -> list[str]:
@@ -65,6 +93,8 @@ class Log(EventLog):
         self.wall_clock_s = wall_clock_s
         self.level = LOG_NOTICE
         self.path = b""
+        self.line_format = b"legacy"
+        self.timestamp_format = b"legacy"
         self.role = "M"
         self.server_pid = 0
         self.to_syslog = False
@@ -105,7 +135,11 @@ class Log(EventLog):
             return
         pid = os.getpid()
         role = self.role if pid == self.server_pid or self.role == "X" else "C"
-        self.put(format_line(pid, role, self.wall_clock_s(), int(level), text))
+        self.put(
+            format_line(
+                pid, role, self.wall_clock_s(), int(level), text, self.line_format, self.timestamp_format
+            )
+        )
         if self.to_syslog:
             import syslog
 

@@ -15,6 +15,7 @@ from gossamer.base.compat import REDIS_72, Compat
 from gossamer.base.errors import ConfigError
 from gossamer.config.config import Config, SentinelLines
 from gossamer.config.file import FileError, UnreadableFile, start
+from gossamer.config.ignored import warn_of_ignored
 from gossamer.engine.access.managing import UsersRefused
 from gossamer.persistence.persistence import LoadingFailed
 from gossamer.server.config_door import FileSystemDoor
@@ -85,7 +86,7 @@ def read_configuration(
     try:
         return start([os.fsencode(word) for word in argv], FileSystemDoor(), compat, lines)
     except FileError as error:
-        sys.stderr.buffer.write(error.report().encode("utf-8", "surrogateescape"))
+        sys.stderr.buffer.write(error.explained().encode("utf-8", "surrogateescape"))
     except UnreadableFile as unreadable:
         log.warning(str(unreadable))
     return None
@@ -99,10 +100,17 @@ def become_process(config: Config, log: Log) -> str:
         daemonize()
         if not config.settings.pidfile:
             config.put("pidfile", DEFAULT_PID_FILE)
-    log.configure(config.settings.loglevel, config.settings.logfile)
+
+    def configure_log() -> None:
+        log.configure(config.settings.loglevel, config.settings.logfile)
+        log.line_format = config.settings.log_format
+        log.timestamp_format = config.settings.log_timestamp_format
+
+    configure_log()
     if config.settings.syslog_enabled:
         log.open_syslog(config.settings.syslog_ident, config.settings.syslog_facility)
-    config.on_change("loglevel", lambda: log.configure(config.settings.loglevel, config.settings.logfile))
+    for name in ("loglevel", "log-format", "log-timestamp-format"):
+        config.on_change(name, configure_log)
     return supervisor
 
 
@@ -153,7 +161,7 @@ def why_loading_failed(error: Exception) -> str:
 def refuse_start(refusal: Exception, config: Config, log: Log) -> int:
     """Say why this server cannot be; the exit status."""
     if isinstance(refusal, FileError):
-        sys.stderr.buffer.write(refusal.report().encode("utf-8", "surrogateescape"))
+        sys.stderr.buffer.write(refusal.explained().encode("utf-8", "surrogateescape"))
         return 1
     for line in str(refusal).splitlines():
         log.warning(line)
@@ -178,6 +186,7 @@ def announce(config: Config, log: Log) -> None:
             "Warning: no config file specified, using the default config. In order to specify a config file "
             "use gossamer serve /path/to/redis.conf"
         )
+    warn_of_ignored(config, log)
 
 
 def tell_of_start(log: Log, config: Config) -> None:

@@ -47,7 +47,7 @@ class AclLog:
         self.max_len: i64 = 128
         self.entries: list[AclLogEntry] = []
         self.next_number: i64 = 0
-        self.denials: list[int] = [0, 0, 0, 0, 0]  # by reason
+        self.denials: list[int] = [0] * 6  # by reason
 
     def add(self, entry: AclLogEntry) -> None:
         """Count a denial: with one of the latest entries if it is of the same kind, else as a new one."""

@@ -17,8 +17,10 @@ from gossamer.engine.access.rules import Selector, has_blanks
 from gossamer.engine.access.users import (
     DEFAULT_USER,
     DENIED_AUTHENTICATION,
+    DENIED_CERTIFICATE,
     DENIED_CHANNEL,
     DENIED_COMMAND,
+    DENIED_DATABASE,
     DENIED_KEY,
     OpenParenthesis,
     WordRefused,
@@ -34,6 +36,8 @@ REASONS: Final = {
     DENIED_KEY: b"key",
     DENIED_AUTHENTICATION: b"auth",
     DENIED_CHANNEL: b"channel",
+    DENIED_DATABASE: b"database",
+    DENIED_CERTIFICATE: b"tls-cert",
 }
 BAD_BITS: Final = (
     b"ERR ACL GENPASS argument must be the number of bits for the output password, "
@@ -82,7 +86,7 @@ def acl_getuser(client: Caller, argv: list[bytes]) -> None:
     if user is None:
         reply.null()
         return
-    reply.map(6)
+    reply.map(7 if user.root.shows_databases() else 6)
     reply.bulk(b"flags")
     flags = user.flags()
     reply.set(len(flags))
@@ -93,12 +97,12 @@ def acl_getuser(client: Caller, argv: list[bytes]) -> None:
     reply.bulk(b"selectors")
     reply.array(len(user.selectors))
     for selector in user.selectors:
-        reply.map(3)
+        reply.map(4 if selector.shows_databases() else 3)
         write_selector(client, selector)
 
 
 def write_selector(client: Caller, selector: Selector) -> None:
-    """Three fields of a map: what a selector allows."""
+    """Fields of a map: what a selector allows."""
     reply = client.reply
     reply.bulk(b"commands")
     reply.bulk(selector.commands_text())
@@ -106,6 +110,9 @@ def write_selector(client: Caller, selector: Selector) -> None:
     reply.bulk(selector.keys_text())
     reply.bulk(b"channels")
     reply.bulk(selector.channels_text())
+    if selector.shows_databases():
+        reply.bulk(b"databases")
+        reply.bulk(selector.databases_text())
 
 
 def acl_setuser(client: Caller, argv: list[bytes]) -> None:
@@ -162,7 +169,7 @@ def acl_dryrun(client: Caller, argv: list[bytes]) -> None:
     n: i64 = len(request)
     if n != command.arity and (command.arity > 0 or n < -command.arity):
         raise CommandError(wrong_arity(command.full_name))
-    denial = user.check(command, request)
+    denial = user.check(command, request, client.db.index)
     if denial is None:
         client.reply.ok()
     else:

@@ -10,12 +10,17 @@ from __future__ import annotations
 
 from typing import Final
 
+from mypy_extensions import i64
+
 from gossamer.base.compat import Compat
 from gossamer.commands.table import Command
 from gossamer.engine.access.acl_log import AclLogEntry
+from gossamer.engine.access.databases import database_number
 from gossamer.engine.access.users import (
     DENIED_AUTHENTICATION,
+    DENIED_CERTIFICATE,
     DENIED_COMMAND,
+    DENIED_DATABASE,
     DENIED_KEY,
     Acl,
     Denial,
@@ -40,8 +45,14 @@ REDACTED: Final = b"(redacted)"
 
 def refusal_text(acl: Acl, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
     """The error if the client's user may not run a request; the refusal is logged. None if the user may."""
-    denial = client.user.check(command, argv)
+    if not client.queued:
+        client.queued_database = client.db.index
+    denial = client.user.check(command, argv, client.queued_database)
     if denial is None:
+        if command.full_name == b"select":
+            selected = database_number(argv[1], acl.catalogue.database_count)
+            if selected >= 0:
+                client.queued_database = selected
         return None
     client.last_command = command
     context = TOPLEVEL if client.queued is None else IN_MULTI
@@ -51,10 +62,12 @@ def refusal_text(acl: Acl, client: Client, command: Command, argv: list[bytes]) 
 
 def refusal_at_exec(acl: Acl, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
     """As refusal_text(), for a command that was queued when the rules allowed it."""
-    denial = client.user.check(command, argv)
+    denial = client.user.check(command, argv, client.db.index)
     if denial is None:
         return None
     note_denial(acl, client, command, argv, denial, IN_MULTI)
+    if denial.reason == DENIED_DATABASE:
+        return RULES_CHANGED + b"no permission"
     if denial.reason == DENIED_COMMAND:
         return RULES_CHANGED + b"no permission to execute the command or subcommand"
     if denial.reason == DENIED_KEY:
@@ -63,17 +76,17 @@ def refusal_at_exec(acl: Acl, client: Client, command: Command, argv: list[bytes
 
 
 def refusal_in_script(
-    acl: Acl, caller: Client, command: Command, argv: list[bytes], logs: bool
+    acl: Acl, caller: Client, command: Command, argv: list[bytes], database: i64, logs: bool
 ) -> bytes | None:
     """As refusal_text(), for a command of a script that `caller` runs."""
     if not caller.gate & GATE_ACL:
         return None
-    denial = caller.user.check(command, argv)
+    denial = caller.user.check(command, argv, database)
     if denial is None:
         return None
     if logs:
         note_denial(acl, caller, command, argv, denial, IN_SCRIPT)
-    if caller.limits.compat.since_72:
+    if caller.limits.compat.since_72 or denial.reason == DENIED_DATABASE:
         return b"ERR ACL failure in script: " + short_text(caller.limits.compat, caller.user, command, denial)
     who = b"ERR The user executing the script can't "
     if denial.reason == DENIED_COMMAND:
@@ -85,6 +98,8 @@ def refusal_in_script(
 
 def short_text(compat: Compat, user: User, command: Command, denial: Denial) -> bytes:
     """The reason of a refusal, without the name of the key or channel."""
+    if denial.reason == DENIED_DATABASE:
+        return b"No permissions to access database"
     if not compat.since_72:
         who = b"this user has no permissions to "
         if denial.reason == DENIED_COMMAND:
@@ -99,6 +114,8 @@ def short_text(compat: Compat, user: User, command: Command, denial: Denial) -> 
 def long_text(compat: Compat, user: User, command: Command, argv: list[bytes], denial: Denial) -> bytes:
     """The reason of a refusal, as ACL DRYRUN words it."""
     who = b"User " + user.name if compat.since_72 else b"This user"
+    if denial.reason == DENIED_DATABASE:
+        return who + b" has no permissions to access database " + argv[denial.position]
     if denial.reason == DENIED_COMMAND:
         return who + b" has no permissions to run the '" + command.full_name + b"' command"
     what = b"key" if denial.reason == DENIED_KEY else b"channel"
@@ -108,10 +125,13 @@ def long_text(compat: Compat, user: User, command: Command, argv: list[bytes], d
 def note_denial(
     acl: Acl, client: Client, command: Command, argv: list[bytes], denial: Denial, context: bytes
 ) -> None:
-    denied = command.full_name if denial.reason == DENIED_COMMAND else argv[denial.position]
-    now_ms = client.turn.unix_us() // 1000
+    denied = argv[denial.position] if denial.position else command.full_name
+    log_denial(acl, client, denial.reason, context, denied, client.user.name)
+
+
+def log_denial(acl: Acl, client: Client, reason: i64, context: bytes, denied: bytes, user: bytes) -> None:
     line = client_line(client, client.turn.now_us)[:-1]
-    acl.log.add(AclLogEntry(denial.reason, context, denied, client.user.name, now_ms, line))
+    acl.log.add(AclLogEntry(reason, context, denied, user, client.turn.unix_us() // 1000, line))
 
 
 # -- logging in ----------------------------------------------------------------------------------------------
@@ -123,11 +143,20 @@ def log_in(acl: Acl, client: Client, argv: list[bytes], name: bytes, password: b
     if user is not None:
         client.act_as(user, True)
         return True
-    now_ms = client.turn.unix_us() // 1000
     context = TOPLEVEL if client.queued is None and client.turn.depth == 0 else IN_MULTI
-    line = client_line(client, client.turn.now_us)[:-1]
-    acl.log.add(AclLogEntry(DENIED_AUTHENTICATION, context, argv[0], name, now_ms, line))
+    log_denial(acl, client, DENIED_AUTHENTICATION, context, argv[0], name)
     return False
+
+
+def log_in_by_certificate(acl: Acl, client: Client, names: list[bytes]) -> None:
+    """tls-auth-clients-user: act as the first enabled user that the client's certificate names."""
+    for name in names:
+        user = acl.users.get(name)
+        if user is not None and user.enabled:
+            client.act_as(user, True)
+            return
+    if names:
+        log_denial(acl, client, DENIED_CERTIFICATE, TOPLEVEL, b"", names[0])
 
 
 def act_as_default(acl: Acl, client: Client) -> None:

@@ -8,6 +8,7 @@ from typing import Final
 
 from gossamer.base.compat import Compat
 from gossamer.base.errors import ConfigError
+from gossamer.base.text_files import plain_text
 from gossamer.config.config import Config
 from gossamer.config.file import FileError
 from gossamer.engine.access.rules import has_blanks
@@ -116,6 +117,7 @@ def check_user_lines(engine: Engine, config: Config) -> None:
 
 def start_users(engine: Engine, config: Config) -> None:
     """Take the users of the configuration or of its ACL file; raises FileError or UsersRefused."""
+    engine.acl.catalogue.database_count = len(engine.keyspace.databases)
     check_user_lines(engine, config)
     path = config.settings.aclfile
     if config.users and path:
@@ -168,6 +170,15 @@ def load_file(engine: Engine, path: bytes) -> bytes:
     users, errors = engine.acl.parsed(path, content)
     if not errors:
         replace_users(engine, users)
+        return b""
+    from gossamer.config.hints import spelling_hints
+
+    for number, line in enumerate(plain_text(content).split(b"\n"), 1):
+        if any(path + b":%d%s" % (number, end) in errors for end in (b":", b" ")):
+            for hint in spelling_hints(line) + (
+                ["Separate the rules with spaces, not tabs."] if b"\t" in line.strip() else []
+            ):
+                errors += f"\nHint: line {number}: {hint}".encode()
     return errors
 
 

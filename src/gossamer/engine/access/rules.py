@@ -37,6 +37,8 @@ AFTER_ALL_CHANNELS: Final = (
     b"Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any effect. "
     b"Try 'resetchannels' to start with an empty list of channels"
 )
+DATABASE_OUT_OF_RANGE: Final = b"The provided database ID is out of range"
+DATABASE_MAX: Final = 2**31 - 1
 _WRITING_FLAGS: Final = ("insert", "delete", "update")
 
 
@@ -55,6 +57,8 @@ class Catalogue:
     def __init__(self, compat: Compat) -> None:
         self.remembers_words: bool = compat.since_72
         self.merges_open_selectors: bool = compat.since_72
+        self.lists_databases: bool = compat.acl_lists_databases
+        self.database_count: i64 = DATABASE_MAX
         self.commands: dict[bytes, Command] = {}
         self.categories: dict[bytes, list[Command]] = {name.encode(): [] for name in CATEGORY_ORDER}
 
@@ -110,6 +114,7 @@ class Selector:
         self.patterns: list[KeyPattern] = []
         self.all_channels: bool = all_channels
         self.channels: list[bytes] = []
+        self.databases: list[int] | None = None  # sorted; None: all
 
     def copy(self) -> Selector:
         twin = Selector(self.catalogue, self.all_channels)
@@ -122,10 +127,11 @@ class Selector:
         twin.all_keys = self.all_keys
         twin.patterns = [KeyPattern(pattern.glob, pattern.permission) for pattern in self.patterns]
         twin.channels = list(self.channels)
+        twin.databases = self.databases
         return twin
 
     def is_unrestricted(self) -> bool:
-        return self.all_commands and self.all_keys and self.all_channels
+        return self.all_commands and self.all_keys and self.all_channels and self.databases is None
 
     # -- what is allowed ----------------------------------------------------------------------------------
 
@@ -201,6 +207,12 @@ class Selector:
         elif word == b"resetchannels":
             self.all_channels = False
             self.channels = []
+        elif word == b"alldbs":
+            self.databases = None
+        elif word == b"resetdbs":
+            self.databases = []
+        elif word.startswith(b"db="):
+            self.databases = databases_of(word[3:])
         elif word.startswith((b"+@", b"-@")):
             self.apply_category(word[2:].partition(b"\0")[0], word.startswith(b"+"))
         elif word.startswith(b"+"):
@@ -314,6 +326,16 @@ class Selector:
             return b"&*"
         return b" ".join([b"&" + channel for channel in self.channels])
 
+    def databases_text(self) -> bytes:
+        databases = self.databases
+        if databases is None:
+            return b"alldbs"
+        return b"db=" + b",".join([b"%d" % number for number in databases]) if databases else b""
+
+    def shows_databases(self) -> bool:
+        """Releases without these rules get them only where they restrict, so that their servers read our files."""
+        return self.catalogue.lists_databases or self.databases is not None
+
     def text(self) -> bytes:
         """All of it, as rules that make it from an empty selector."""
         parts: list[bytes] = []
@@ -325,6 +347,8 @@ class Selector:
         channels = self.channels_text()
         if channels:
             parts.append(channels)
+        if self.shows_databases():
+            parts.append(self.databases_text() or b"resetdbs")
         parts.append(self.commands_text())
         return b" ".join(parts)
 
@@ -363,6 +387,18 @@ def permission_of(letters: bytes) -> i64:
     if permission == 0:
         raise RuleError(SYNTAX)
     return permission
+
+
+def databases_of(text: bytes) -> list[int]:
+    """The numbers of a rule `db=0,1`; raises RuleError."""
+    numbers: set[int] = set()
+    for word in text.split(b","):
+        if not (word[1:] if word[:1] in (b"+", b"-") else word).isdigit():
+            raise RuleError(SYNTAX)
+        if len(word) > 20 or not 0 <= int(word) <= DATABASE_MAX:
+            raise RuleError(DATABASE_OUT_OF_RANGE)
+        numbers.add(int(word))
+    return sorted(numbers)
 
 
 def has_blanks(text: bytes) -> bool:

@@ -17,15 +17,19 @@ from mypy_extensions import i64
 from gossamer.base.compat import Compat
 from gossamer.base.digests import sha256
 from gossamer.base.errors import GossamerError
+from gossamer.base.text_files import plain_text
 from gossamer.commands.key_positions import KeyReference, find_keys, has_keys
 from gossamer.commands.table import NO_AUTH, Command
 from gossamer.engine.access.acl_log import AclLog
+from gossamer.engine.access.databases import first_denied_database
 from gossamer.engine.access.rules import NO_SUCH_COMMAND, Catalogue, RuleError, Selector, has_blanks
 
+DENIED_DATABASE: Final = 0
 DENIED_COMMAND: Final = 1
 DENIED_KEY: Final = 2
 DENIED_AUTHENTICATION: Final = 3
 DENIED_CHANNEL: Final = 4
+DENIED_CERTIFICATE: Final = 5
 
 SANITIZE_UNSAID: Final = 0
 SANITIZE: Final = 1
@@ -184,7 +188,7 @@ class User:
                 found = True
         return self.enabled and (found or self.needs_no_password)
 
-    def check(self, command: Command, argv: list[bytes]) -> Denial | None:
+    def check(self, command: Command, argv: list[bytes], database: i64) -> Denial | None:
         """Why the user may not run a request; None where it may.
 
         A request needs one selector that allows all of it. Of several refusals, that of the latest check is returned.
@@ -192,24 +196,24 @@ class User:
         if self.unrestricted:
             return None
         keys: list[KeyReference] | None = find_keys(command, argv) if has_keys(command) else None
-        worst = refusal(self.root, command, argv, keys)
+        worst = refusal(self.root, command, argv, keys, database)
         if worst is None:
             return None
         for selector in self.selectors:
-            denial = refusal(selector, command, argv, keys)
+            denial = refusal(selector, command, argv, keys, database)
             if denial is None:
                 return None
             if (denial.reason, denial.position) > (worst.reason, worst.position):
                 worst = denial
         return worst
 
-    def reads_every_key(self, command: Command, argv: list[bytes]) -> bool:
+    def reads_every_key(self, command: Command, argv: list[bytes], database: i64) -> bool:
         """Whether a selector that allows the request lets read keys that are not among its arguments."""
         if self.unrestricted:
             return True
         keys: list[KeyReference] | None = find_keys(command, argv) if has_keys(command) else None
         for selector in self.all_selectors():
-            if selector.reads_every_key() and refusal(selector, command, argv, keys) is None:
+            if selector.reads_every_key() and refusal(selector, command, argv, keys, database) is None:
                 return True
         return False
 
@@ -242,9 +246,14 @@ class User:
 
 
 def refusal(
-    selector: Selector, command: Command, argv: list[bytes], keys: list[KeyReference] | None
+    selector: Selector, command: Command, argv: list[bytes], keys: list[KeyReference] | None, database: i64
 ) -> Denial | None:
     """Why one selector does not allow a request; None where it does."""
+    allowed = selector.databases
+    if allowed is not None:
+        position = first_denied_database(allowed, selector.catalogue.database_count, database, command, argv)
+        if position >= 0:
+            return Denial(DENIED_DATABASE, position)
     if not command.flags & NO_AUTH and not selector.allows_command(command, argv):
         return Denial(DENIED_COMMAND, 0)
     if keys is not None and not selector.all_keys:
@@ -383,13 +392,15 @@ class Acl:
         """The users that an ACL file declares, and all of its errors in one text (empty: none)."""
         users: dict[bytes, User] = {}
         errors: list[bytes] = []
-        for number, raw in enumerate(content.partition(b"\0")[0].split(b"\n"), 1):
+        for number, raw in enumerate(plain_text(content).rstrip(b"\0").split(b"\n"), 1):
             line = raw.strip(b" \t\r\n")
-            if not line:
+            if not line or line.startswith(b"#"):
                 continue
             place = path + b":%d" % number
             words = line.split(b" ")
-            if words[0] != b"user" or len(words) < 2:
+            if b"\t" in words[0]:
+                words = line.split()  # elsewhere a tab may be part of a password
+            if words[0].lower() != b"user" or len(words) < 2:
                 errors.append(place + b" should start with user keyword followed by the username. ")
             elif has_blanks(words[1]):
                 errors.append(b"'" + place + b": username '" + words[1] + b"' contains invalid characters. ")

@@ -467,7 +467,7 @@ class Scripts:
                 refusal = OUT_OF_MEMORY
             if refusal is not None:
                 return b"-" + refusal + b"\r\n"
-        denied = refusal_in_script(self.acl, running.caller, command, argv, True)
+        denied = refusal_in_script(self.acl, running.caller, command, argv, self.client.db.index, True)
         if denied is None and self.doors.cluster is not None and not running.caller.brings_own_data:
             denied = self.doors.cluster.refusal(self.client, command, argv)
         if denied is not None:
@@ -507,7 +507,7 @@ class Scripts:
             return b"-ERR Invalid command passed to redis.acl_check_cmd()\r\n"
         running = self.running
         assert running is not None
-        denied = refusal_in_script(self.acl, running.caller, command, argv, False)
+        denied = refusal_in_script(self.acl, running.caller, command, argv, self.client.db.index, False)
         return b":1\r\n" if denied is None else b":0\r\n"
 
     # -- scripts that take too long -----------------------------------------------------------------------

@@ -13,6 +13,7 @@ from typing import Final, final
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import GossamerError, ProtocolError
+from gossamer.engine.access.enforcing import log_in_by_certificate
 from gossamer.engine.client import GATE_AUTHENTICATION, GATE_LARGE_REQUEST, Client, ClientDoor, is_blocked
 from gossamer.engine.engine import Engine
 from gossamer.resp.parser import RequestParser
@@ -38,6 +39,10 @@ class Transport:
 
     def is_established(self) -> bool:
         """Whether the handshake is over."""
+        raise NotImplementedError
+
+    def peer_names(self, field: bytes) -> list[bytes]:
+        """The common names (CN) or the URIs in the peer's verified certificate."""
         raise NotImplementedError
 
     def receive(self, ciphertext: bytes) -> bytes:
@@ -327,6 +332,7 @@ class Connection(Endpoint):
 
     def receive_tls(self, tls: Transport, data: bytes) -> bytes:
         """The plaintext of what arrived; the bytes that the handshake needs are sent."""
+        was_established = tls.is_established()
         try:
             plaintext = tls.receive(data)
         except TlsError as error:
@@ -334,6 +340,10 @@ class Connection(Endpoint):
             self.send(tls.output())  # the alert that tells the peer why
             self.close()
             return b""
+        if not was_established and tls.is_established():
+            engine = self.loop.engine
+            names = tls.peer_names(engine.config.settings.tls_auth_clients_user)
+            log_in_by_certificate(engine.acl, self.client, names)
         answer = tls.output()
         if answer:
             self.send(answer)

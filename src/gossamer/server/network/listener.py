@@ -152,3 +152,13 @@ def listen_unix(path: str, permissions: int, backlog: int) -> socket.socket:
         sock.close()
         raise ListenError(f"Failed opening Unix socket: bind: {error.strerror}") from error
     return sock
+
+
+def set_group(path: str, group: str) -> None:
+    """`unixsocketgroup`: give the socket's file to a group; raises ListenError."""
+    import shutil
+
+    try:
+        shutil.chown(path, group=group)
+    except (LookupError, OSError) as error:
+        raise ListenError(f"Failed opening Unix socket: unixsocketgroup: {error}") from error

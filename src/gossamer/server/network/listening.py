@@ -13,7 +13,7 @@ from gossamer.base.errors import ConfigError
 from gossamer.config.config import Config
 from gossamer.server.log import Log
 from gossamer.server.loop import Loop
-from gossamer.server.network.listener import Listener, ListenError, listen_unix
+from gossamer.server.network.listener import Listener, ListenError, listen_unix, set_group
 
 Welcome = Callable[[socket.socket, bytes, bytes, bool], None]
 Place = tuple[str, int, bool]  # address as `bind` spells it, port, whether over TLS
@@ -39,6 +39,8 @@ class Listening:
         if self.unix_path:
             sock = listen_unix(self.unix_path, config.settings.unixsocketperm, config.settings.tcp_backlog)
             self.add(sock, False)
+            if config.settings.unixsocketgroup:
+                set_group(self.unix_path, os.fsdecode(config.settings.unixsocketgroup))
         config.on_change("bind", self.apply_bind)
         config.on_change("port", self.apply_port)
         config.on_change("tls-port", self.apply_port)

@@ -14,6 +14,7 @@ from gossamer.config.config import Config
 from gossamer.engine.engine import Engine
 from gossamer.server.log import Log
 from gossamer.server.loop import EARLY_FLUSH_BYTES, Loop
+from gossamer.server.network.certificate_reload import CertificateReload
 from gossamer.server.network.connection import FREE_REPLY_BYTES, TlsError, Transport, adopt
 from gossamer.server.network.output_limits import OutputLimits
 from gossamer.server.process.system import UNIX_FAMILY
@@ -77,6 +78,7 @@ class Reception:
             (("client-output-buffer-limit",), self.apply_output_limits),
             (("tcp-keepalive",), self.apply_keepalive),
             (TLS_DIRECTIVES, self.apply_tls),
+            (("tls-auto-reload-interval",), CertificateReload(config, self.loop, self.log).start_if_wanted),
         ):
             for name in names:
                 config.on_change(name, listener)

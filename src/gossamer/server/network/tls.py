@@ -11,7 +11,7 @@ the output may hold an alert that is worth sending before the connection is clos
 """
 
 import ssl
-from typing import Final
+from typing import Any, Final
 
 from gossamer.config.config import Config
 from gossamer.server.network.connection import TlsError, Transport
@@ -238,6 +238,15 @@ class TlsTransport(Transport):
     def peer_certificate(self) -> bytes | None:
         """The peer's certificate in DER, if it showed one."""
         return self.object.getpeercert(True)
+
+    def peer_names(self, field: bytes) -> list[bytes]:
+        if field == b"off" or not self.object.server_side:
+            return []
+        certificate: Any = self.object.getpeercert() or {}
+        pairs = [pair for part in certificate.get("subject", ()) for pair in part]
+        pairs += certificate.get("subjectAltName", ())
+        wanted = "URI" if field == b"URI" else "commonName"
+        return [name.encode() for kind, name in pairs if kind == wanted]
 
     def describe(self) -> str:
         """Version and cipher in use, for the log."""
