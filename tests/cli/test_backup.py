@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from gossamer.cli.backup import duration_s, moment_ms
 from gossamer.cli.main import main
+from gossamer.cli.values import duration_s, moment_ms
 
 
 @pytest.mark.parametrize(

@@ -133,7 +133,7 @@ def test_options_before_cluster_do_not_become_words_of_a_called_command(monkeypa
         handed.append(words)
         return 0
 
-    monkeypatch.setattr("gossamer.cli.cluster.cluster", take)
+    monkeypatch.setattr("gossamer.cli.cluster.main", take)
     assert cli(["-a", "secret", "--cluster", "call", "127.0.0.1:7000", "ping"]) == 0
     assert handed == [["-a", "secret", "call", "127.0.0.1:7000", "ping"]]
 

@@ -5,64 +5,49 @@ Must not know: what a subcommand does. It imports nothing heavy, and only the su
 must start quickly.
 """
 
+from __future__ import annotations
+
 import errno
 import gc
+import importlib
 import os
 import sys
 from collections.abc import Callable
-from typing import Final
+from types import ModuleType
+from typing import TYPE_CHECKING, Final
 
 from gossamer.ops.common.console import drop_output
 
-SERVE_HELP: Final = "start a server; takes what redis-server takes: [file.conf] [--directive value ...] [-]"
+if TYPE_CHECKING:
+    from gossamer.cli.subcommand import Subcommand
 
-SENTINEL_HELP: Final = (
-    "start a Sentinel; takes what redis-sentinel takes: sentinel.conf [--directive value ...]"
-)
-
-CHECK_RDB_HELP: Final = "say what an RDB file holds, or what is wrong with it, where, and what is left"
-CHECK_AOF_HELP: Final = "the same for an append only file, its manifest or its directory; repair a torn end"
-RDB_HELP: Final = (
-    "say what fills the memory: of snapshots, live servers and clusters; convert, split, merge, compare"
-)
-CLUSTER_HELP: Final = "create, check, mend, reshard and grow clusters; takes what redis-cli --cluster takes"
-STAT_HELP: Final = (
-    "watch servers live, from one address on: in the terminal, the browser, as lines, for Prometheus"
-)
-BACKUP_HELP: Final = (
-    "save servers and clusters off-site, on any night or write by write; prove that it can be restored"
-)
-RESTORE_HELP: Final = "bring a backup back: into any server or cluster, as of any second, or only some keys"
-CLI_HELP: Final = "talk to a server; takes what redis-cli takes, and helps at a terminal"
-FAILOVER_HELP: Final = "make another server the primary, in any topology, without losing a write"
-CONFIG_HELP: Final = "get, set and compare the configuration of all servers of a system"
-DOCTOR_HELP: Final = "say what is wrong with servers, or will be one day, and what helps"
-KEYS_HELP: Final = "count, delete or expire the keys of a pattern on all primaries"
-ACL_HELP: Final = "print the smallest user that a tool needs"
-TEST_SERVER_HELP: Final = (
-    "an empty server for a test, of any language: prints where it is, ends with who started it"
-)
-LINK_HELP: Final = "make links named redis-server and so on, for programs that look for these"
-
-SUBCOMMANDS: Final = (
-    ("serve", SERVE_HELP),
-    ("sentinel", SENTINEL_HELP),
-    ("check-rdb", CHECK_RDB_HELP),
-    ("check-aof", CHECK_AOF_HELP),
-    ("rdb", RDB_HELP),
-    ("cluster", CLUSTER_HELP),
-    ("stat", STAT_HELP),
-    ("backup", BACKUP_HELP),
-    ("restore", RESTORE_HELP),
-    ("failover", FAILOVER_HELP),
-    ("config", CONFIG_HELP),
-    ("doctor", DOCTOR_HELP),
-    ("keys", KEYS_HELP),
-    ("acl", ACL_HELP),
-    ("cli", CLI_HELP),
-    ("test-server", TEST_SERVER_HELP),
-    ("link", LINK_HELP),
-)
+# Name -> its module in this package, and its summary. The module declares SUBCOMMANDS (see subcommand.py). It has
+# a `main` too if it must accept the syntax of another program.
+TOOLS: Final = {
+    "cli": ("shell", "send commands to a server; accepts the options of redis-cli"),
+    "stat": ("stat", "monitor servers in the terminal or a browser, or export Prometheus metrics"),
+    "doctor": ("doctor", "find problems and risky settings, and suggest fixes"),
+    "config": ("config", "get, set and compare the configuration of all servers of a system"),
+    "keys": ("keys", "count, delete or expire keys by pattern on all primaries"),
+    "failover": ("failover", "promote a replica without losing writes, in any topology"),
+    "cluster": (
+        "cluster",
+        "create, check, fix and reshard clusters; accepts the options of redis-cli --cluster",
+    ),
+    "backup": ("backup", "make, list and verify scheduled or continuous backups"),
+    "restore": ("restore", "restore a backup or copy a live system, with point-in-time recovery"),
+    "rdb": ("rdb", "analyze memory use; export, convert, split, merge and diff snapshots"),
+    "check-rdb": ("check", "check an RDB file, and salvage the keys of a damaged one"),
+    "check-aof": ("check", "check an append-only file, and fix a truncated one"),
+    "acl": ("acl", "print the least-privileged ACL user for a subcommand"),
+    "link": ("link", "create links named redis-server, redis-cli and so on"),
+}
+# These take configuration directives instead of options.
+SERVERS: Final = {
+    "serve": "start a server; accepts the arguments of redis-server: [file.conf] [--directive value ...] [-]",
+    "sentinel": "start a Sentinel; accepts the arguments of redis-sentinel: sentinel.conf [--directive value ...]",
+    "test-server": "start an empty server for a test in any language; it exits with its parent process",
+}
 
 
 def main(argv: list[str] | None = None) -> int:
@@ -162,22 +147,10 @@ def find(name: str) -> Callable[[list[str]], int] | None:
         from gossamer.cli.check import check_aof
 
         return check_aof
-    if name == "rdb":
-        from gossamer.cli.rdb import rdb
-
-        return rdb
-    if name == "cluster":
-        from gossamer.cli.cluster import cluster
-
-        return cluster
     if name == "stat":
         from gossamer.cli.stat import stat
 
         return stat
-    if name in ("backup", "restore"):
-        from gossamer.cli import backup
-
-        return backup.backup if name == "backup" else backup.restore
     if name == "cli":
         from gossamer.cli.shell import cli
 
@@ -195,7 +168,24 @@ def find(name: str) -> Callable[[list[str]], int] | None:
         from gossamer.cli.roles import link
 
         return link
-    return None
+    if name not in TOOLS:
+        return None
+    from gossamer.cli.runner import run_tool
+
+    return getattr(module_of(name), "main", lambda argv: run_tool(name, subcommands_of(name), argv))
+
+
+def module_of(tool: str) -> ModuleType:
+    return importlib.import_module(f"gossamer.cli.{TOOLS[tool][0]}")
+
+
+def subcommands_of(tool: str) -> list[Subcommand]:
+    return [each for each in module_of(tool).SUBCOMMANDS if each.name.split()[0] == tool]
+
+
+def all_subcommands() -> dict[str, Subcommand]:
+    """Every declaration, by name. This imports all tools."""
+    return {each.name: each for tool in TOOLS for each in subcommands_of(tool)}
 
 
 def version_text() -> str:
@@ -213,12 +203,13 @@ def version_text() -> str:
 
 
 def help_text() -> str:
-    width = max(len(name) for name, _ in SUBCOMMANDS)
-    listed = "\n".join(f"  {name:{width}}  {text}" for name, text in SUBCOMMANDS)
+    summaries = SERVERS | {name: summary for name, (_, summary) in TOOLS.items()}
+    width = max(map(len, summaries))
+    listed = "\n".join(f"  {name:{width}}  {text}" for name, text in summaries.items())
     return (
         "Usage: gossamer <subcommand> [arguments]\n\n"
         f"Subcommands:\n{listed}\n\n"
-        "  gossamer <subcommand> --help  what a subcommand takes\n"
+        "  gossamer <subcommand> --help  its options, with examples\n"
         "  gossamer --version            version and build mode\n"
         "  gossamer --help               this text"
     )

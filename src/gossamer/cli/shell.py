@@ -249,7 +249,7 @@ def cli(words: list[str], program: str = "Redis") -> int:
         print(f"gossamer-cli {__version__}")
         return 0
     if "--cluster" in words:
-        from gossamer.cli.cluster import cluster
+        from gossamer.cli.cluster import main as cluster
 
         place = words.index("--cluster")
         return cluster([*words[:place], *words[place + 1 :]])  # after `call`, all words belong to the command

@@ -48,8 +48,8 @@ def run(parser: ArgumentParser, words: list[str], tool_of: Callable[[argparse.Na
     arguments = arguments_of(parser, words, USAGE)
     if isinstance(arguments, int):
         return arguments
-    from gossamer.cli.cluster import run as run_session
-    from gossamer.ops.cluster.session import Options, Session
+    from gossamer.cli.session import run_session
+    from gossamer.ops.cluster.session import Options
     from gossamer.ops.common.targets import TargetError
 
     try:
@@ -60,10 +60,7 @@ def run(parser: ArgumentParser, words: list[str], tool_of: Callable[[argparse.Na
     options = Options(json=arguments.json)
     if "yes" in arguments:
         options.yes, options.dry_run, options.wait_s = arguments.yes, arguments.dry_run, arguments.wait
-    session = Session(options)
-    status = interruptible(lambda: run_session(session, tool))
-    session.finish()
-    return status
+    return interruptible(lambda: run_session(options, tool))
 
 
 def target_of(text: str, arguments: argparse.Namespace) -> Target:

@@ -91,7 +91,7 @@ def test_a_name_stands_for_seeds_and_access(tmp_path: Path) -> None:
     )
     target = named_target("orders", path, Access())
     assert target.seeds == (Address("a"), Address("b", 7))
-    assert target.access == Access("ada", "secret", Tls())
+    assert target.access == Access("ada", "secret", Tls(), read_only=True)
     assert target.read_only and str(target) == "@orders"
 
 

@@ -2,7 +2,8 @@
 
 Owns the socket, TLS and the login. Must not know what is asked, nor other nodes: `discovery.py` finds them.
 
-Invariants: a connection that failed is closed, and stays closed. Every wait has a time limit.
+Invariants: a connection that failed is closed, and stays closed. Every wait has a time limit. In a dry run
+and on a read-only target, no request that may change the server is sent (`guard.py`).
 """
 
 from __future__ import annotations
@@ -14,6 +15,8 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Final
 
 from gossamer.base.errors import ProtocolError
+from gossamer.ops.common.guard import ReadOnlyError, check_change, is_dry_run
+from gossamer.ops.common.read_commands import first_write
 from gossamer.ops.common.targets import Access, Address
 from gossamer.resp.reply_reader import NOTHING, ErrorReply, PushReply, ReplyReader
 from gossamer.resp.requests import request_bytes
@@ -67,6 +70,9 @@ class Connection:
         self.access = Access() if access is None else access
         self.reader = ReplyReader(REPLY_LIMIT_BYTES)
         self.pushes: list[list[object]] = []  # push messages of the server
+        self.other_reads: set[bytes] = (
+            set()
+        )  # commands that this server flags as read-only, such as a module's
         self.tunnel: Tunnel | None = None
         self.socket = self.connect(timeout_s)
         try:
@@ -155,7 +161,18 @@ class Connection:
     def send(self, words: Sequence[Word]) -> None:
         self.send_bytes(encode(words))
 
+    def is_guarded(self) -> bool:
+        return self.access.read_only or (is_dry_run() and not self.access.is_scratch)
+
+    def check_write(self, what: str) -> None:
+        """Raise Blocked unless this connection may change the server."""
+        if self.is_guarded():
+            check_change(f"send {what} to {self.address}")
+            raise ReadOnlyError(f"{self.address} is a read-only target: {what} was not sent")
+
     def send_bytes(self, data: bytes) -> None:
+        if self.is_guarded() and (command := first_write(data, self.other_reads)) is not None:
+            self.check_write(command)
         try:
             self.socket.sendall(data)
         except OSError as error:

@@ -96,6 +96,10 @@ class Access:
     password: str = field(default="", repr=False)
     tls: Tls | None = None
     via: str = ""  # connect through this machine, by ssh
+    sentinel_user: str = ""  # the Sentinels' login, if it differs from that of the servers
+    sentinel_password: str = field(default="", repr=False)
+    read_only: bool = False  # connections refuse every request that may change the server
+    is_scratch: bool = False  # a tool's own temporary server, which a dry run may write to
 
     def without_login(self) -> Access:
         """The same access, without user and password."""
@@ -111,7 +115,11 @@ class Target:
     database: int = 0
     sentinel_name: str = ""  # the seeds are Sentinels, and this is the primary's name
     name: str = ""  # its entry in the file of names
-    read_only: bool = False
+    names_database: bool = False  # tells redis://host/0 from redis://host
+
+    @property
+    def read_only(self) -> bool:
+        return self.access.read_only
 
     def __str__(self) -> str:
         return f"@{self.name}" if self.name else str(self.seeds[0])
@@ -119,7 +127,11 @@ class Target:
 
 def parse_target(text: str, access: Access | None = None) -> Target:
     """Parse a target. Everything about the access that the text omits is taken from `access`."""
-    given = Access() if access is None else access
+    target = target_of_text(text, access or Access())
+    return replace(target, access=access_from_environment(target.access))
+
+
+def target_of_text(text: str, given: Access) -> Target:
     if text.startswith("@"):
         return named_target(text[1:], names_file(), given)
     if "://" in text:
@@ -186,7 +198,12 @@ def target_of_url(text: str, access: Access) -> Target:
         )
     if part and not (part.isascii() and part.isdigit() and len(part) < 10):
         raise TargetError(f"{text}: the database {part} is not a number")
-    return Target((Address(url.hostname or "127.0.0.1", port or DEFAULT_PORT),), access, int(part or 0))
+    return Target(
+        (Address(url.hostname or "127.0.0.1", port or DEFAULT_PORT),),
+        access,
+        int(part or 0),
+        names_database=bool(part),
+    )
 
 
 # -- names --------------------------------------------------------------------------------------------------
@@ -246,12 +263,22 @@ def named_target(name: str, path: Path, access: Access) -> Target:
         password = output_of(text("password-command"), f"{path}: [{name}]")
     return Target(
         tuple(parse_address(seed, SENTINEL_PORT if sentinel else DEFAULT_PORT) for seed in seeds),
-        Access(access.user or text("user"), password, tls, access.via or text("via")),
+        replace(
+            access,
+            user=access.user or text("user"),
+            password=password,
+            tls=tls,
+            via=access.via or text("via"),
+            read_only=access.read_only or entry.get("read-only") is True,
+        ),
         0,
         sentinel,
         name,
-        entry.get("read-only") is True,
     )
+
+
+def read_password(path: str) -> str:
+    return Path(path).read_text(encoding="utf-8-sig").rstrip("\r\n")
 
 
 def output_of(command: str, where: str) -> str:

@@ -14,6 +14,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import BinaryIO, Final
 
+from gossamer.ops.common.guard import check_change
+
 INCOMPLETE: Final = ".incomplete"
 
 
@@ -21,6 +23,7 @@ class WholeFile:
     """Write to it, then `finish()`; `abandon()` leaves nothing. OSError names the file if opening fails."""
 
     def __init__(self, path: str | Path) -> None:
+        check_change(f"write {path}")
         self.path = os.path.realpath(path)
         self.is_special = os.path.exists(self.path) and not os.path.isfile(self.path)
         self.part = self.path if self.is_special else self.path + INCOMPLETE

@@ -18,7 +18,7 @@ from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import discover
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.common.targets import Access, TargetError, access_from_environment, parse_target
+from gossamer.ops.common.targets import Access, TargetError, parse_target
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.data.sources import Source
 from gossamer.ops.files.key_parts import KeyParts, parts_for
@@ -189,10 +189,10 @@ def equal_ranges(parts: int) -> list[Ranges]:
     return [[(SLOT_COUNT * part // parts, SLOT_COUNT * (part + 1) // parts - 1)] for part in range(parts)]
 
 
-def ranges_of_cluster(word: str) -> list[Ranges]:
+def ranges_of_cluster(word: str, access: Access) -> list[Ranges]:
     """The slots of each shard of a live cluster. Raises ToolError."""
     try:
-        target = parse_target(word, access_from_environment(Access()))
+        target = parse_target(word, access)
         system = discover(target)
     except (TargetError, Unreachable, Refused) as error:
         raise ToolError(str(error)) from None

@@ -1,0 +1,228 @@
+"""The options of `gossamer cluster`, under the names of redis-cli, valkey-cli and redis-trib.rb.
+
+An option sets the field of `ops.cluster.session.Options` that its `dest` names; the defaults are there.
+redis-cli accepts every option with every subcommand. Here a subcommand that writes refuses another's option,
+unless it is `harmless`: ignoring `--slots 10` would move more than the user expects.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gossamer.cli.options import Option, flag
+from gossamer.cli.values import duration_ms, duration_s, number, positive
+
+
+def pairs(text: str) -> list[tuple[str, str]]:
+    """Parse `a=1,b=2`."""
+    parts = [pair.rpartition("=") for pair in text.split(",")]
+    if not all(equals for _, equals, _ in parts):
+        raise ValueError(text)
+    return [(name, value) for name, _, value in parts]
+
+
+def weights(text: str) -> list[tuple[str, float]]:
+    return [(name, float(value)) for name, value in pairs(text)]
+
+
+def names(text: str) -> list[str]:
+    return [name for name in text.split(",") if name]
+
+
+DRY_RUN: Final = flag("--dry-run", "--simulate", help="show what would be done, and change nothing")
+VALKEY: Final = flag("--valkey", help="use the wording of valkey-cli")
+JOURNAL: Final = Option(
+    "--journal",
+    metavar="DIRECTORY|none",
+    help="where progress is recorded, so that an interrupted run can resume",
+    harmless=True,
+)
+REPLICAS: Final = Option(
+    "--replicas", type=number, metavar="N", help="replicas for each primary (default: 0)", harmless=True
+)
+SHARDS: Final = Option("--shards", type=positive, default=3, metavar="N", help="primaries (default: 3)")
+ZONES: Final = Option(
+    "--zones",
+    type=pairs,
+    action="extend",
+    metavar="HOST=ZONE,...",
+    help="place replicas in other zones than their primary",
+    harmless=True,
+)
+MULTIPLE_OWNERS: Final = flag(
+    "--search-multiple-owners",
+    help="look for slots that have keys on several nodes",
+    harmless=True,
+    needs="cluster|countkeysinslot",
+)
+FIX_UNREACHABLE: Final = flag(
+    "--fix-with-unreachable-primaries",
+    "--fix-with-unreachable-masters",
+    dest="fix_unreachable",
+    help="reassign the slots of unreachable primaries; their keys are lost",
+    harmless=True,
+)
+REPLACE: Final = flag("--replace", help="overwrite keys that exist on the receiving node", harmless=True)
+TIMEOUT: Final = Option(
+    "--timeout",
+    dest="timeout_ms",
+    type=lambda text: round(duration_ms(text)),
+    metavar="MS",
+    help="time limit of one MIGRATE (default: 60s)",
+    harmless=True,
+)
+MIGRATION: Final = (
+    Option(
+        "--max-latency",
+        dest="max_latency_ms",
+        type=duration_ms,
+        metavar="MS",
+        help="how long one batch may block a server, such as 5ms",
+        harmless=True,
+    ),
+    Option(
+        "--pipeline",
+        type=number,
+        metavar="KEYS",
+        help="keys in one MIGRATE (default: adaptive)",
+        harmless=True,
+    ),
+    Option(
+        "--use-atomic-slot-migration",
+        dest="atomic",
+        action="store_const",
+        const=True,
+        help="use atomic slot migration where the servers have it (default)",
+        harmless=True,
+    ),
+    Option(
+        "--no-atomic",
+        dest="atomic",
+        action="store_const",
+        const=False,
+        help="move slots key by key",
+        harmless=True,
+    ),
+    TIMEOUT,
+    REPLACE,
+    JOURNAL,
+)
+JOIN: Final = (
+    Option("--dns", required=True, metavar="NAME[:PORT]", help="the name that resolves to all nodes"),
+    Option("--resolver", metavar="IP", help="the DNS server to ask", harmless=True),
+    SHARDS,
+    REPLICAS,
+    flag("--once", help="exit when the cluster is complete", harmless=True),
+    flag("--scale-in", dest="scales_in", help="drain and remove surplus shards", harmless=True),
+    Option(
+        "--grace",
+        dest="grace_s",
+        type=duration_s,
+        metavar="DURATION",
+        help="how long a missing node may take to return (default: 5m)",
+    ),
+    Option(
+        "--interval",
+        dest="interval_s",
+        type=duration_s,
+        metavar="DURATION",
+        help="time between checks (default: 2s)",
+        harmless=True,
+    ),
+)
+ADD_NODE: Final = (
+    flag("--replica", "--slave", dest="as_replica", help="add it as a replica"),
+    Option(
+        "--primary-id",
+        "--master-id",
+        "--primaries-id",
+        metavar="ID",
+        help="its primary (default: the one with the fewest replicas)",
+        only_with="--replica",
+        harmless=True,
+    ),
+)
+FORGET: Final = (
+    flag("--dead", help="forget all failed nodes"),
+    Option(
+        "--watch",
+        dest="watch_s",
+        type=duration_s,
+        metavar="DURATION",
+        help="how long to check that they do not reappear",
+        harmless=True,
+    ),
+)
+RESHARD: Final = (
+    Option("--from", dest="sources", type=names, action="extend", metavar="ID,...|all", help="source nodes"),
+    Option("--to", metavar="ID", help="the receiving node"),
+    Option("--slots", type=int, metavar="N", help="how many slots to move"),
+)
+REBALANCE: Final = (
+    Option(
+        "--weight",
+        dest="weights",
+        type=weights,
+        action="extend",
+        metavar="ID=WEIGHT...",
+        help="relative share of a node (default: 1)",
+    ),
+    flag(
+        "--use-empty-primaries",
+        "--use-empty-masters",
+        dest="use_empty",
+        help="include primaries without slots",
+        harmless=True,
+    ),
+    Option(
+        "--threshold", type=float, metavar="PERCENT", help="tolerated imbalance (default: 2)", harmless=True
+    ),
+    Option("--by", choices=("slots", "keys", "bytes", "cpu"), help="what to balance (default: slots)"),
+)
+RESTART_COMMAND: Final = Option(
+    "--restart-command",
+    required=True,
+    metavar="COMMAND",
+    help="shell command that restarts the node at {host} and {port}",
+)
+NEW_NODES: Final = Option(
+    "--to", dest="new_nodes", action="append", required=True, metavar="NEW:PORT...", help="the new nodes"
+)
+CALL: Final = (
+    Option(
+        "--only-primaries",
+        "--only-masters",
+        dest="only",
+        action="store_const",
+        const="primaries",
+        help="skip replicas",
+    ),
+    Option("--only-replicas", dest="only", action="store_const", const="replicas", help="skip primaries"),
+)
+IMPORT: Final = (
+    Option("--from", dest="source", metavar="HOST:PORT", help="the source server"),
+    Option("--from-user", default="", metavar="NAME", help="its ACL user", harmless=True),
+    Option("--from-pass", default="", metavar="PASSWORD", help="its password", harmless=True),
+    flag("--from-askpass", help="prompt for its password", harmless=True),
+    flag("--copy", help="keep the keys on the source"),
+)
+DIRECTORY: Final = Option(
+    "--dir", default="data/cluster", metavar="DIRECTORY", help="the nodes' files (default: data/cluster)"
+)
+UP: Final = (
+    SHARDS,
+    REPLICAS,
+    Option("--port", type=positive, default=7000, help="the first port (default: 7000)"),
+    DIRECTORY,
+    Option(
+        "--server",
+        default="",
+        metavar="PROGRAM",
+        help="run this instead, such as valkey-server",
+        harmless=True,
+    ),
+)
+WITHOUT_EFFECT: Final = (
+    flag("--auto-weights", help="an option of redis-trib.rb", harmless=True),
+    flag("--verbose", help="an option of redis-cli", harmless=True),
+)

@@ -1,0 +1,91 @@
+"""The connection options of every subcommand, and the targets that they apply to.
+
+The syntax of targets and the order of precedence are in `ops/common/targets.py`.
+"""
+
+from __future__ import annotations
+
+import argparse
+from typing import Final
+
+from gossamer.cli.options import Arguments, Option, UsageError, flag
+from gossamer.ops.common.targets import Access, Target, Tls, parse_target, read_password
+
+TARGET_HELP: Final = "HOST:PORT, redis://..., sentinel://HOST:PORT/NAME, or @NAME from the targets file"
+DEFAULT_TARGET: Final = "127.0.0.1:6379"
+DISCOVERY: Final = "info cluster|nodes"  # the commands that find all servers of a system
+
+
+def text_option(flags: str, metavar: str, help: str, dest: str = "", not_with: str = "") -> Option:
+    return Option(*flags.split(), metavar=metavar, help=help, dest=dest, default="", not_with=not_with)
+
+
+TLS_OPTIONS: Final = (
+    flag("--tls", help="connect with TLS; implied by the other TLS options"),
+    text_option("--cacert", "FILE", "CA certificate for verifying servers"),
+    text_option("--cacertdir", "DIRECTORY", "directory of CA certificates"),
+    text_option("--cert", "FILE", "client certificate"),
+    text_option("--key --tls-key", "FILE", "private key of the client certificate", "tls_key"),
+    text_option("--sni", "NAME", "server name to send, and to require in certificates"),
+    flag("--insecure", help="skip certificate verification"),
+    text_option("--tls-ciphers", "LIST", "ciphers for TLS 1.2"),
+    text_option("--tls-ciphersuites", "LIST", "cipher suites for TLS 1.3"),
+)
+CONNECTION_OPTIONS: Final = (
+    text_option("--user", "NAME", "ACL user"),
+    text_option("-a --pass --auth", "PASSWORD", "password; $REDISCLI_AUTH is safer", "password"),
+    text_option("--password-file", "FILE", "read the password from a file", not_with="--pass --askpass"),
+    flag("--askpass", help="prompt for the password"),
+    flag("--no-auth-warning", help=argparse.SUPPRESS),
+    text_option("--sentinel-user", "NAME", "ACL user of the Sentinels, if it differs"),
+    text_option("--sentinel-pass", "PASSWORD", "their password; $GOSSAMER_SENTINEL_AUTH is safer"),
+    text_option("--via", "ssh://HOST", "connect through an SSH jump host; also $GOSSAMER_VIA"),
+    *TLS_OPTIONS,
+)
+
+
+def access_of(arguments: Arguments) -> Access:
+    """What the connection options say. `parse_target` adds the targets file and the environment."""
+    if arguments.askpass:
+        import getpass
+
+        arguments.password, arguments.askpass = getpass.getpass("Please input password: "), False
+    elif arguments.password_file:  # read only once: it may be a pipe
+        arguments.password, arguments.password_file = read_password(arguments.password_file), ""
+    tls = Tls(
+        arguments.cacert,
+        arguments.cert,
+        arguments.tls_key,
+        not arguments.insecure,
+        arguments.sni,
+        arguments.cacertdir,
+        arguments.tls_ciphers,
+        arguments.tls_ciphersuites,
+    )
+    return Access(
+        arguments.user,
+        arguments.password,
+        tls if arguments.tls or tls != Tls() else None,
+        arguments.via,
+        sentinel_user=arguments.sentinel_user,
+        sentinel_password=arguments.sentinel_pass,
+        read_only=not arguments.writes_servers,
+    )
+
+
+def target_of(
+    arguments: Arguments, text: str, *, writes: bool = False, uses_database: bool = False
+) -> Target:
+    """Parse a target with the connection options.
+
+    `writes`: refuse a read-only target now, not at the first write. `uses_database`: the caller honors
+    `Target.database`; otherwise a database number gets a warning.
+    """
+    target = parse_target(text, access_of(arguments))
+    if writes and target.read_only:
+        if not arguments.dry_run:
+            raise UsageError(f"{target} is read-only in the targets file")
+        arguments.warn(f"{target} is read-only in the targets file: only a dry run is possible")
+    if target.database and not uses_database:
+        arguments.warn(f"the database number of {target} has no effect: this applies to whole servers")
+    return target

@@ -1,0 +1,115 @@
+"""The declaration of an option, the parsed arguments, and the options that many subcommands share.
+
+Invariant: no option is silently ignored. One that depends on another says so with `only_with` or `not_with`. It is
+then refused where it has no effect, or gets a warning if it is declared `harmless`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import copy
+from collections.abc import Callable, Container, Mapping
+from typing import Any, Final
+
+from gossamer.ops.common.console import complain
+
+
+class UsageError(Exception):
+    """The command line is not valid."""
+
+
+class Arguments(argparse.Namespace):
+    """The value of each option, by its `dest`."""
+
+    def __init__(self, program: str, writes_servers: bool) -> None:
+        self.program = program
+        self.writes_servers = writes_servers
+        self.given: frozenset[str] = frozenset()  # the options on the command line, under all their flags
+        self.dry_run = False
+
+    def warn(self, text: str) -> None:
+        complain(f"{self.program}: warning: {text}")
+
+
+class Option:
+    """An option or a positional argument. `settings` are those of argparse's `add_argument`.
+
+    `only_with` (any of them) and `not_with` are flags, separated by spaces. `needs` lists the additional server
+    commands that the option needs.
+    """
+
+    def __init__(
+        self,
+        *flags: str,
+        help: str,
+        only_with: str = "",
+        not_with: str = "",
+        harmless: bool = False,
+        needs: str = "",
+        **settings: Any,
+    ) -> None:
+        self.flags = flags
+        self.name = next((flag for flag in flags if flag.startswith("--")), flags[0])
+        self.dest: str = settings.get("dest") or self.name.lstrip("-").replace("-", "_")
+        self.only_with = only_with.split()
+        self.not_with = not_with.split()
+        self.harmless = harmless
+        self.needs = needs
+        self.settings = {**settings, "help": help}
+        self.is_positional = not self.name.startswith("-")
+        self.takes_value = settings.get("action", "store") in ("store", "append", "extend")
+
+    def default(self) -> object:
+        by_action = {"store_true": False, "store_false": True, "append": [], "extend": []}
+        return self.settings.get("default", by_action.get(self.settings.get("action", "")))
+
+    def without(self, flags: Container[str]) -> Option:
+        other = copy.copy(self)
+        other.flags = tuple(flag for flag in self.flags if flag not in flags)
+        return other
+
+    def add_to(self, add_argument: Callable[..., object]) -> None:
+        """Add it to a parser. The default is applied later, so that the result shows what was given."""
+        override = {} if self.is_positional else {"dest": self.dest, "default": argparse.SUPPRESS}
+        add_argument(*self.flags, **(self.settings | override))
+
+    def is_in(self, values: Mapping[str, object]) -> bool:
+        if self.settings.get("action") == "store_const":  # several of these share a dest
+            return bool(values.get(self.dest) == self.settings["const"])
+        return self.dest in values and not self.is_positional
+
+    def usage(self) -> str:
+        """Its part of the usage line; empty for an optional flag."""
+        value = self.settings.get("metavar", self.dest.upper())
+        if not self.is_positional:
+            return f"{self.name} {value}" if self.settings.get("required") else ""
+        return {"+": "{}...", "*": "[{}...]", "?": "[{}]"}.get(self.settings.get("nargs", ""), "{}").format(
+            value
+        )
+
+    def check_combination(self, arguments: Arguments) -> None:
+        conflicts = [flag for flag in self.not_with if flag in arguments.given]
+        if conflicts:
+            self.reject(arguments, f"with {conflicts[0]}")
+        elif self.only_with and arguments.given.isdisjoint(self.only_with):
+            self.reject(arguments, f"without {' or '.join(self.only_with)}")
+
+    def reject(self, arguments: Arguments, where: str) -> None:
+        """The option has no effect `where`: warn if that is harmless, else raise UsageError."""
+        if not self.harmless:
+            raise UsageError(f"{self.name} cannot be used {where}")
+        arguments.warn(f"{self.name} has no effect {where}")
+
+
+def flag(*flags: str, help: str, **settings: Any) -> Option:
+    """An option without a value."""
+    return Option(*flags, help=help, action="store_true", **settings)
+
+
+DRY_RUN: Final = flag("--dry-run", help="show what would be done, and change nothing")
+YES: Final = flag("--yes", help="do not ask for confirmation", harmless=True)
+PROGRESS: Final = Option(
+    "--progress",
+    action=argparse.BooleanOptionalAction,
+    help="show progress on standard error (default: on a terminal)",
+)

@@ -1,0 +1,108 @@
+"""Runs a declared subcommand: selects it, parses its arguments, applies the dry run, and reports errors."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from contextlib import nullcontext
+from typing import TYPE_CHECKING, Final
+
+from gossamer.cli.options import Arguments, UsageError
+from gossamer.cli.subcommand import Subcommand
+from gossamer.ops.common import guard
+from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.console import complain, drop_output
+from gossamer.ops.common.targets import PlaceError, without_passwords
+
+if TYPE_CHECKING:
+    import threading
+
+ERROR: Final = 1
+USAGE: Final = 2
+INTERRUPTED: Final = 130  # the exit status that shells use
+
+
+def run_tool(tool: str, subcommands: Sequence[Subcommand], argv: list[str]) -> int:
+    """Run `gossamer TOOL ...`. The first argument may select one of several subcommands."""
+    by_name = {subcommand.name: subcommand for subcommand in subcommands}
+    if argv and f"{tool} {argv[0]}" in by_name:
+        return run(by_name[f"{tool} {argv[0]}"], argv[1:])
+    default = by_name.pop(tool, None)
+    wants_overview = not argv or argv == ["help"] or asks_for_help(argv)
+    if default is not None and not (by_name and wants_overview):
+        return run(default, argv)
+    head = f"usage: gossamer {tool} SUBCOMMAND ..." if default is None else default.help()
+    text = f"{head}\n\n{overview(list(by_name.values()))}"
+    if wants_overview:
+        print(text)
+        return 0
+    complain(without_passwords(f"gossamer {tool}: no such subcommand: {argv[0]}"))
+    print(f"\n{text}", file=sys.stderr)
+    return USAGE
+
+
+def overview(subcommands: Sequence[Subcommand]) -> str:
+    width = max(len(subcommand.name) for subcommand in subcommands)
+    lines = [f"  gossamer {each.name:{width}}  {each.summary}" for each in subcommands]
+    return "\n".join(["subcommands (each has --help):", *lines])
+
+
+def asks_for_help(argv: list[str]) -> bool:
+    options = argv[: argv.index("--")] if "--" in argv else argv
+    return "--help" in options or "-h" in options
+
+
+def run(subcommand: Subcommand, argv: list[str]) -> int:
+    """Parse the arguments and run the subcommand. Returns the exit status."""
+    if asks_for_help(argv):
+        print(subcommand.help())
+        return 0
+    try:
+        arguments = subcommand.parse(argv)
+    except UsageError as error:
+        complain(without_passwords(f"gossamer {subcommand.name}: {error}"))
+        print(f"\n{subcommand.parser().format_usage()}Use --help to list the options.", file=sys.stderr)
+        return subcommand.usage_status
+    return execute(subcommand, arguments)
+
+
+def execute(subcommand: Subcommand, arguments: Arguments) -> int:
+    """Run the subcommand with parsed arguments. Expected errors become one line on standard error."""
+    try:
+        with guard.dry_run() if arguments.dry_run else nullcontext():
+            status = subcommand.run(arguments)
+        sys.stdout.flush()
+        return status or 0
+    except guard.DryRunStop as stop:
+        complain(without_passwords(f"Dry run: nothing was changed. The next step would {stop}"))
+        return 0
+    except KeyboardInterrupt:
+        print(file=sys.stderr)
+        return INTERRUPTED
+    except BrokenPipeError:
+        drop_output()
+        return ERROR
+    except expected_errors(subcommand) as error:
+        text = str(error)
+        if isinstance(error, OSError) and error.strerror:
+            text = f"{error.filename or ''}: {error.strerror}".removeprefix(": ")
+        complain(without_passwords(f"{arguments.program}: {text}"))
+        return subcommand.usage_status if isinstance(error, UsageError) else ERROR
+
+
+def expected_errors(subcommand: Subcommand) -> tuple[type[BaseException], ...]:
+    from gossamer.ops.common.discovery import SeveralPrimaries
+
+    common = (UsageError, guard.ReadOnlyError, PlaceError, Unreachable, Refused, SeveralPrimaries, OSError)
+    return common + subcommand.failures()
+
+
+def stop_event() -> threading.Event:
+    """An event that SIGTERM and SIGINT set."""
+    import signal
+    import threading
+
+    stop = threading.Event()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, lambda *_: stop.set())
+    return stop

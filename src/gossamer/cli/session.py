@@ -1,0 +1,62 @@
+"""Runs a subcommand that reports through a `Session`: those of `cluster`, and the administration tools."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import fields
+from typing import Final
+
+from gossamer.cli.options import Arguments, Option, flag
+from gossamer.cli.values import duration_s
+from gossamer.ops.cluster.plan import refusal
+from gossamer.ops.cluster.session import Options, Session, Stop
+from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.guard import DryRunStop, ReadOnlyError
+
+Job = Callable[[Session], int]
+
+JSON: Final = flag("--json", help="print one JSON document; other output goes to standard error")
+WAIT: Final = Option(
+    "--wait",
+    dest="wait_s",
+    type=duration_s,
+    metavar="DURATION",
+    help="time limit of each step (default: 60s)",
+    harmless=True,
+)
+
+
+def options_of(arguments: Arguments) -> Options:
+    """Each option sets the field of `Options` that its `dest` names."""
+    values = vars(arguments)
+    return Options(
+        **{each.name: values[each.name] for each in fields(Options) if values.get(each.name) is not None}
+    )
+
+
+def run_session(options: Options, job: Job) -> int:
+    """Run the job and print its JSON document, however it ends. Returns the exit status."""
+    session = Session(options)
+    try:
+        return job(session)
+    except Stop as stop:
+        text = str(stop)
+        session.document["error"] = text.strip()
+        if text and stop.to_stderr:
+            session.complain(text)
+        elif text:
+            session.say(text)
+        return stop.status
+    except Refused as error:
+        session.say(f"[ERR] {error.address}: {refusal(error)}")
+    except Unreachable as error:
+        session.complain_of(error)
+    except DryRunStop as stop:
+        session.document["next_step"] = str(stop)
+        raise
+    except ReadOnlyError as error:
+        session.document["error"] = str(error)
+        raise
+    finally:
+        session.finish()
+    return 1

@@ -1,0 +1,102 @@
+"""The declaration of a subcommand: its options, what it writes, and the server commands that it needs.
+
+The parser, the help, `--dry-run` and `gossamer acl` are derived from it. A module of `cli/` lists its
+declarations in `SUBCOMMANDS`, and `main.py` lists the modules.
+"""
+
+from __future__ import annotations
+
+import argparse
+import enum
+import textwrap
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Final, NoReturn
+
+from gossamer.cli.connection import CONNECTION_OPTIONS
+from gossamer.cli.options import DRY_RUN, Arguments, Option, UsageError
+
+HELP_WIDTH: Final = 100
+
+
+class Writes(enum.Flag):
+    """What a subcommand may change."""
+
+    NOTHING = 0
+    SERVERS = enum.auto()  # without it, the subcommand's connections refuse every write
+    FILES = enum.auto()  # backup stores included
+    PROCESSES = enum.auto()
+
+
+class Parser(argparse.ArgumentParser):
+    """Raises UsageError instead of ending the process."""
+
+    def error(self, message: str) -> NoReturn:
+        raise UsageError(message)
+
+
+@dataclass(frozen=True)
+class Subcommand:
+    """One subcommand, such as `backup list`."""
+
+    name: str
+    summary: str  # one line, in the imperative
+    run: Callable[[Arguments], int | None]  # returns the exit status; None is 0
+    options: Sequence[Option]
+    writes: Writes  # anything but NOTHING adds --dry-run
+    examples: Sequence[str]  # complete command lines
+    needs: str = ""  # in ACL syntax: "info config|get &channel". If set, the connection options are added
+    details: str = ""
+    usage: str = ""  # what follows the name; by default, derived from the options
+    exit_status: str = "0 success; 1 error; 2 usage error"
+    usage_status: int = 2
+    failures: Callable[[], tuple[type[Exception], ...]] = tuple  # more errors to print without a traceback
+
+    def own_options(self) -> list[Option]:
+        adds_dry_run = self.writes and not any("--dry-run" in option.flags for option in self.options)
+        return [*self.options, DRY_RUN] if adds_dry_run else list(self.options)
+
+    def connection_options(self) -> list[Option]:
+        """The shared options, without flags that have another meaning here, such as `rdb -a`."""
+        taken = {flag for option in self.options for flag in option.flags}
+        return [option.without(taken) for option in CONNECTION_OPTIONS] if self.needs else []
+
+    def all_options(self) -> list[Option]:
+        return self.own_options() + self.connection_options()
+
+    def parser(self) -> Parser:
+        examples = "".join(f"  {example}\n" for example in self.examples)
+        paragraphs = [f"{self.summary[0].upper()}{self.summary[1:]}.", self.details]
+        required = " ".join(filter(None, (option.usage() for option in self.options)))
+        parser = Parser(
+            prog=f"gossamer {self.name}",
+            usage=f"gossamer {self.name} [options] {self.usage or required}".rstrip(),
+            description="\n\n".join(textwrap.fill(text, HELP_WIDTH) for text in paragraphs if text),
+            epilog=f"examples:\n{examples}\nexit status: {self.exit_status}",
+            formatter_class=lambda prog: argparse.RawDescriptionHelpFormatter(prog, 2, 32, HELP_WIDTH),
+            allow_abbrev=False,
+            add_help=False,
+        )
+        for option in self.own_options():
+            option.add_to(parser.add_argument)
+        group = parser.add_argument_group("connection options")
+        for option in self.connection_options():
+            option.add_to(group.add_argument)
+        return parser
+
+    def help(self) -> str:
+        return self.parser().format_help().rstrip()
+
+    def parse(self, argv: Sequence[str]) -> Arguments:
+        """Parse the arguments after the subcommand's name. Raises UsageError."""
+        parser = self.parser()
+        arguments = Arguments(parser.prog, Writes.SERVERS in self.writes)
+        parse = parser.parse_args if "--" in argv else parser.parse_intermixed_args  # the latter drops "--"
+        values = vars(parse(argv))
+        options = self.all_options()
+        given = [option for option in options if option.is_in(values)]
+        vars(arguments).update({option.dest: option.default() for option in options} | values)
+        arguments.given = frozenset(flag for option in given for flag in option.flags)
+        for option in given:
+            option.check_combination(arguments)
+        return arguments

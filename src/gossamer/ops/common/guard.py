@@ -1,0 +1,48 @@
+"""Enforces dry runs and read-only targets below the tools, so that no tool can forget them.
+
+`Connection` checks every request before it is sent. Code that writes a file or a store, or starts or stops a
+process, calls `check_change` first. Temporary files and scratch servers that a tool removes again are exempt.
+
+A dry run is a state of the whole process on purpose: it must also hold for threads and for connections that
+were given no options. Read-only is a property of one target, and travels in its `Access`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+_DRY_RUNS: Final[list[None]] = []  # one entry for each open `dry_run` block
+
+
+class Blocked(BaseException):
+    """A change was prevented. Like KeyboardInterrupt, it passes the handlers that retry or wrap errors."""
+
+
+class DryRunStop(Blocked):
+    """A dry run reached its first change. The text completes "would ..."."""
+
+
+class ReadOnlyError(Blocked):
+    """A change to a read-only target was refused."""
+
+
+@contextmanager
+def dry_run() -> Iterator[None]:
+    """Within this block, every change raises DryRunStop."""
+    _DRY_RUNS.append(None)
+    try:
+        yield
+    finally:
+        _DRY_RUNS.pop()
+
+
+def is_dry_run() -> bool:
+    return bool(_DRY_RUNS)
+
+
+def check_change(action: str) -> None:
+    """Call this before a change, as in `check_change(f"write {path}")`. Raises DryRunStop."""
+    if _DRY_RUNS:
+        raise DryRunStop(action)
