@@ -70,9 +70,9 @@ def list_backups(arguments: Arguments) -> int:
 
 
 def verify(arguments: Arguments) -> int:
-    from gossamer.ops.backup import jobs
+    from gossamer.ops.backup import restore_jobs
 
-    return jobs.prove(arguments.store, key_of(arguments), arguments.progress)
+    return restore_jobs.prove(arguments.store, key_of(arguments), arguments.progress)
 
 
 SOURCE: Final = Option("source", help=f"any server of the system: {TARGET_HELP}")

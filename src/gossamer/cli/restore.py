@@ -16,8 +16,8 @@ from gossamer.cli.values import moment_ms, number
 
 
 def restore(arguments: Arguments) -> int:
-    from gossamer.ops.backup.jobs import SNAPSHOT_ENDING, bring_back, copy_live
     from gossamer.ops.backup.restore import Options
+    from gossamer.ops.backup.restore_jobs import SNAPSHOT_ENDING, bring_back, copy_live
 
     access = access_of(arguments)
     if not arguments.target.endswith(SNAPSHOT_ENDING):

@@ -24,7 +24,7 @@ from typing import Final
 
 from gossamer.base.compat import compat_for
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
-from gossamer.ops.common.targets import Address
+from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
 from gossamer.ops.data.sources import Readable
 
@@ -92,7 +92,7 @@ class ScratchServer:
         deadline_s = time.monotonic() + START_S
         while True:
             try:
-                connection = Connection(self.address)
+                connection = Connection(self.address, Access(is_scratch=True))
                 connection.set_timeout(ANSWER_S)
                 return connection
             except Unreachable:

@@ -18,6 +18,7 @@ from gossamer.ops.cluster.create import run_create
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.view import join_member, wait_for
 from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.targets import PORT_MAX, Address
 
 HOST: Final = "127.0.0.1"
@@ -62,6 +63,7 @@ def start_node(program: Sequence[str], directory: Path, port: int) -> None:
         if process_at(Address(HOST, port)) != pid_in(directory):
             raise Stop(f"[ERR] Port {port} is taken by another server; choose others with --port.")
         return
+    check_change(f"start a node on port {port} in {directory}")
     directory.mkdir(parents=True, exist_ok=True)
     bus = port + BUS_OFFSET if port + BUS_OFFSET <= PORT_MAX else port - BUS_OFFSET
     path = directory.resolve()

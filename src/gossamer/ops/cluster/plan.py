@@ -20,6 +20,7 @@ from typing import Final
 
 from gossamer.ops.cluster.view import ClusterView, Member, counts, ranges_text
 from gossamer.ops.common.client import Refused, text_of
+from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.progress import duration_text, size_text
 
 SAMPLE_KEYS: Final = 20000  # at most so many keys of a primary are measured
@@ -121,7 +122,7 @@ class Journal:
 
     def write(self, content: dict[str, object]) -> str:
         """Write the journal, completely or not at all. Returns the reason if that fails."""
-        if self.path is None:
+        if self.path is None or is_dry_run():
             return ""
         new = self.path.with_suffix(f".{os.getpid()}")
         try:
@@ -137,7 +138,7 @@ class Journal:
 
     def end(self) -> None:
         """Remove the journal: the work is done."""
-        if self.path is not None:
+        if self.path is not None and not is_dry_run():
             with suppress(OSError):
                 self.path.unlink(missing_ok=True)
 

@@ -17,6 +17,7 @@ from gossamer.ops.cluster.plan import Journal, refusal
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, wait_for
 from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.guard import check_change
 
 MANUAL_FAILOVER_S: Final = 6.0  # nodes give up a manual failover after 5 s
 ASK_AGAIN_S: Final = 0.5
@@ -120,6 +121,7 @@ def restart(session: Session, view: ClusterView, member: Member) -> None:
     for name, value in words.items():
         command = command.replace("{" + name + "}", shlex.quote(value))
     session.say(f">>> Restarting {member}: {command}")
+    check_change(f"run {command}")
     status = subprocess.run(command, shell=True, stdin=subprocess.DEVNULL, check=False).returncode
     if status != 0:
         raise Stop(f"[ERR] The command ended with status {status}.")

@@ -18,6 +18,7 @@ from types import TracebackType
 from typing import Any, Final, Protocol
 from urllib.parse import unquote, urlsplit
 
+from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.targets import PlaceError
 from gossamer.ops.common.whole_file import INCOMPLETE, WholeFile
 from gossamer.ops.data.sources import OBJECT_CHUNK_BYTES, ObjectReader, Readable
@@ -134,6 +135,7 @@ class Store:
 
     def begin(self, name: str) -> GuardedUpload:
         """Begin to write a file."""
+        check_change(f"write {self.where(name)}")
         with Failures(self.where(name)):
             return GuardedUpload(self.where(name), self.backend.begin(name))
         raise AssertionError
@@ -163,6 +165,7 @@ class Store:
 
     def claim(self, folder: str) -> bool:
         """Create a new folder at the top. Returns False if it exists, even if it was made just now."""
+        check_change(f"create {self.where(folder)}")
         with Failures(self.where(folder)):
             return self.backend.claim(folder)
         raise AssertionError
@@ -181,6 +184,7 @@ class Store:
 
     def delete(self, names: list[str]) -> None:
         """Delete files in this order. Missing files are no error."""
+        check_change(f"delete {len(names)} files in {self.place}")
         with Failures(self.place):
             self.backend.delete(names)
 
