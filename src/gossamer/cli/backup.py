@@ -17,7 +17,7 @@ CHECK_STATUS: Final = "0 success; 1 error; 2 usage error; 3 a check failed"
 
 
 def keep_rules(text: str) -> dict[str, int]:
-    from gossamer.ops.backup.records import parse_keep
+    from gossamer.ops.backup.retention import parse_keep
 
     try:
         return parse_keep(text)

@@ -6,7 +6,7 @@ import http.client
 import http.server
 import threading
 from collections.abc import Iterator, Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +15,7 @@ import pytest
 from gossamer.cli.main import main
 from gossamer.ops.backup import records as backup_records
 from gossamer.ops.backup.create import BackupError, Options, check_path, take_backup
-from gossamer.ops.backup.records import Manifest, ShardRecord, backups_in, free_name, kept, parse_keep, prune
+from gossamer.ops.backup.records import Manifest, backups_in, free_name
 from gossamer.ops.backup.restore import MARKER, pour_all, restore
 from gossamer.ops.backup.restore import Options as RestoreOptions
 from gossamer.ops.backup.restore_target import RestoreError, Result
@@ -319,30 +319,6 @@ def test_whichever_request_fails_there_is_a_whole_backup_or_none(tmp_path: Path)
         pytest.fail("it never succeeded")
 
 
-def backup_at(store: Store, at: datetime, is_complete: bool = True) -> str:
-    name = at.strftime(backup_records.NAME_FORM)
-    manifest = Manifest(name, "s", "single", "replication", int(at.timestamp() * 1000))
-    manifest.shards.append(ShardRecord("shard-0.rdb.zst", "n", "primary", [], 0))
-    store.put(f"{name}/shard-0.rdb.zst", b"x")
-    if is_complete:
-        store.put(f"{name}/manifest.json", manifest.text(None))
-    return name
-
-
-def test_the_newest_of_each_period_is_kept_and_leftovers_go(tmp_path: Path) -> None:
-    store = open_place(str(tmp_path))
-    newest = datetime(2026, 12, 17, 3, tzinfo=UTC)
-    names = [backup_at(store, newest - timedelta(hours=12 * number)) for number in range(120)]
-    old_leftover = backup_at(store, newest - timedelta(days=2, hours=1), False)
-    young_leftover = backup_at(store, newest - timedelta(hours=1), False)
-    removed = prune(store, parse_keep("daily=3,weekly=2,monthly=2"), newest)
-    left = {backup.name for backup in backups_in(store)}
-    assert left == {names[0], names[1], names[3], "20261213-150000", "20261130-150000"}
-    assert old_leftover in removed and young_leftover not in removed
-    assert set(store.folders()) == left | {young_leftover}
-    assert prune(store, {}, newest) == []
-
-
 def test_backups_that_begin_in_the_same_second_have_names_of_their_own(tmp_path: Path) -> None:
     store = open_place(str(tmp_path / "new"))
     now = datetime(2026, 12, 17, 3, tzinfo=UTC)
@@ -351,26 +327,6 @@ def test_backups_that_begin_in_the_same_second_have_names_of_their_own(tmp_path:
         "20261217-030001",
         "20261217-030002",
     ]
-
-
-def test_a_backup_from_the_future_does_not_hide_that_none_was_made_lately(
-    tmp_path: Path, capfd: pytest.CaptureFixture[str]
-) -> None:
-    store = open_place(str(tmp_path))
-    backup_at(store, datetime.now(UTC) + timedelta(days=900))
-    assert main(["backup", "list", "--max-age", "26h", str(tmp_path)]) == 3
-    assert "begun in the future" in capfd.readouterr().err
-    backup_at(store, datetime.now(UTC) - timedelta(hours=1))
-    assert main(["backup", "list", "--max-age", "26h", str(tmp_path)]) == 0
-
-
-def test_without_rules_nothing_is_removed_and_the_newest_never(tmp_path: Path) -> None:
-    store = open_place(str(tmp_path))
-    name = backup_at(store, datetime(2026, 1, 1, tzinfo=UTC))
-    assert kept(backups_in(store), {"daily": 0}) == {name}
-    for text in ("daily", "daily=x", "sometimes=3", ""):
-        with pytest.raises(ValueError):
-            parse_keep(text)
 
 
 def test_a_manifest_that_was_changed_is_refused_with_the_key() -> None:

@@ -7,25 +7,32 @@ content of the stream.
     | time of arrival, ms u64 LE | size u32 LE | bytes | ...           the bytes that arrived at that time
 
 A segment holds the bytes after the offset <from>, up to <to>. Short segments are later joined into longer
-ones. If several segments hold the same bytes, the longest one is read.
+ones. If several segments hold the same bytes, the longest one is read. Empty files beside them say which
+moments can be restored:
+
+    checkpoint-<ms>-<offset>     every write up to that time is stored, and ends at that offset
+    late-<from ms>-<to ms>       the times of the writes in between are unknown, so those moments are excluded
 """
 
 from __future__ import annotations
 
+import re
 import struct
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from datetime import datetime
 from typing import Final
 
 from gossamer.ops.backup.records import Manifest
 from gossamer.ops.stores.encryption import SealedReader, SealedWriter
-from gossamer.ops.stores.stores import Store
+from gossamer.ops.stores.stores import Absent, Store, StoreError
 
 FRAME: Final = struct.Struct("<QI")
 SEGMENT_BYTES: Final = 32 << 20  # from this size on, a segment is not extended further
 JOINED_S: Final = 60.0
 UNENDING_MS: Final = 9999999999999
+SEGMENT_NAME: Final = re.compile(r"/([0-9a-f]{16})-([0-9a-f]{16})-(\d+)-(\d+)\.zst(\.sealed)?$")
 
 
 @dataclass(frozen=True, order=True)
@@ -40,10 +47,10 @@ class Segment:
 
     @staticmethod
     def of_file(file: str) -> Segment | None:
-        parts = file.rpartition("/")[2].partition(".")[0].split("-")
-        if len(parts) != 4:
+        found = SEGMENT_NAME.search(file)
+        if found is None:
             return None
-        return Segment(int(parts[0], 16), int(parts[1], 16), int(parts[2]), int(parts[3]), file)
+        return Segment(int(found[1], 16), int(found[2], 16), int(found[3]), int(found[4]), file)
 
 
 class SegmentWriter:
@@ -146,6 +153,7 @@ class Window:
     last_ms: int
     segments: list[list[Segment]]  # the segments of each shard
     late: list[tuple[int, int]]
+    damage: list[str] = field(default_factory=list)  # why it ends earlier than it once did
 
     def periods(self) -> list[tuple[int, int]]:
         """The periods of time to which the backup can be restored."""
@@ -162,63 +170,109 @@ class Window:
         return any(begin <= at_ms <= end for begin, end in self.periods())
 
 
+def moment_text(at_ms: int) -> str:
+    """A moment as text, in local time."""
+    return datetime.fromtimestamp(at_ms / 1000).astimezone().isoformat(" ", "seconds")
+
+
+def window_text(window: Window) -> str:
+    """The periods that can be restored. Their beginnings are rounded up to whole seconds."""
+    return ", ".join(f"{moment_text(a + 999)} to {moment_text(b)}" for a, b in window.periods())
+
+
+def notes_in(files: list[str], kind: str) -> list[tuple[int, int]]:
+    """The numbers in the names of all notes of a kind, sorted."""
+    found = (re.search(rf"/{kind}-(\d+)-(\d+)$", file) for file in files)
+    return sorted((int(each[1]), int(each[2])) for each in found if each)
+
+
 def late_in(files: list[str]) -> list[tuple[int, int]]:
     """The periods in which the stream was late. A note with an end replaces the note without one."""
-    ends: dict[int, int] = {}
-    for file in files:
-        parts = file.rpartition("/")[2].split("-")
-        if parts[0] == "late" and len(parts) == 3:
-            ends[int(parts[1])] = min(int(parts[2]), ends.get(int(parts[1]), UNENDING_MS))
-    return sorted(ends.items())
+    notes = notes_in(files, "late")
+    ended = {from_ms for from_ms, to_ms in notes if to_ms != UNENDING_MS}
+    return [(from_ms, to_ms) for from_ms, to_ms in notes if to_ms != UNENDING_MS or from_ms not in ended]
+
+
+def listed_window(store: Store, manifest: Manifest) -> Window:
+    files = list(store.files(f"{manifest.name}/stream"))
+    first_ms = max((shard.taken_ms for shard in manifest.shards), default=0)
+    window = Window(first_ms, UNENDING_MS, [], late_in(files))
+    for index, shard in enumerate(manifest.shards):
+        own = [file for file in files if file.startswith(stream_folder(manifest.name, index) + "/")]
+        segments = chain(own, shard.offset)
+        end, last_ms = (segments[-1].end, segments[-1].last_ms) if segments else (shard.offset, 0)
+        checkpoint_ms, promised = max(notes_in(own, "checkpoint"), default=(0, 0))
+        stored = max([promised, *(each.end for each in filter(None, map(Segment.of_file, own)))])
+        if stored > end:
+            window.damage.append(f"the archive of shard {index + 1} lacks the segment after offset {end}")
+        if manifest.has_checkpoints:
+            last_ms = checkpoint_ms if promised <= end else min(last_ms, checkpoint_ms)
+        window.segments.append(segments)
+        window.last_ms = min(window.last_ms, last_ms)
+    return window
+
+
+def archive_of(store: Store, manifest: Manifest) -> Window:
+    """The window of a backup, which may be empty. A listing can miss files while segments are being joined."""
+    window = listed_window(store, manifest)
+    return listed_window(store, manifest) if window.damage or not window.periods() else window
 
 
 def window_of(store: Store, manifest: Manifest) -> Window | None:
-    """The window of a backup; None if no stream was archived after it."""
+    """The window of a backup; None if it has no archive, or none that leads to any moment."""
     if not manifest.follows:
         return None
-    files = store.files(f"{manifest.name}/stream")
-    chains = []
-    for index, shard in enumerate(manifest.shards):
-        folder = stream_folder(manifest.name, index) + "/"
-        chains.append(chain([file for file in files if file.startswith(folder)], shard.offset))
-    if not all(chains):
-        return None
-    first_ms = max(shard.taken_ms for shard in manifest.shards)
-    last_ms = min(segments[-1].last_ms for segments in chains)
-    window = Window(first_ms, last_ms, chains, late_in(list(files)))
+    window = archive_of(store, manifest)
     return window if window.periods() else None
+
+
+def archive_damage(store: Store, manifest: Manifest) -> list[str]:
+    """The missing segments of an archive, judged by a listing alone."""
+    return archive_of(store, manifest).damage if manifest.follows else []
 
 
 def frames_of(
     store: Store, segments: list[Segment], offset: int, until_ms: int, key: bytes | None
 ) -> Iterator[bytes]:
-    """The stream after an offset, up to and including what arrived at `until_ms`."""
+    """The stream after an offset, up to and including what arrived at `until_ms`. Raises StoreError."""
     for segment in segments:
         if segment.first_ms > until_ms:
             return
-        reader = SealedReader(store.open(segment.file), segment.file, key)
-        at = segment.start
-        try:
-            while head := exactly(reader, FRAME.size):
-                at_ms, size = FRAME.unpack(head)
-                if at_ms > until_ms:
-                    return
-                data = exactly(reader, size)
-                if at + size > offset:
-                    yield data[max(0, offset - at) :]
-                    offset = at + size
-                at += size
-        finally:
-            reader.close()
+        if segment.end <= offset:
+            continue
+        at, frames = read_segment(store, segment, key)
+        for at_ms, data in frames:
+            if at_ms > until_ms or at >= segments[-1].end:
+                return
+            if at + len(data) > offset:
+                yield data[max(0, offset - at) :]
+                offset = at + len(data)
+            at += len(data)
 
 
-def exactly(reader: SealedReader, size: int) -> bytes:
-    """Exactly `size` bytes, or none at the end."""
-    data = b""
-    while len(data) < size:
-        more = reader.read(size - len(data))
-        if not more:
-            assert not data, "a segment ends within a frame"
-            break
-        data += more
-    return data
+def read_segment(store: Store, segment: Segment, key: bytes | None) -> tuple[int, list[tuple[int, bytes]]]:
+    """The first offset and the frames of a segment, or of the one it has been joined into since the listing.
+
+    The segment is read whole, because its checksum comes last.
+    """
+    try:
+        raw = store.open(segment.file)
+    except Absent:
+        joined = chain(list(store.files(segment.file.rpartition("/")[0])), segment.start)
+        if not joined or joined[0] == segment or joined[0].end < segment.end:
+            raise StoreError(f"{store.where(segment.file)}: the segment is missing") from None
+        return read_segment(store, joined[0], key)
+    try:
+        reader = SealedReader(raw, segment.file, key)
+        data = b"".join(iter(lambda: reader.read(SEGMENT_BYTES), b""))
+    finally:
+        raw.close()
+    frames = []
+    place = 0
+    while place + FRAME.size <= len(data):
+        at_ms, size = FRAME.unpack_from(data, place)
+        place += FRAME.size + size
+        frames.append((at_ms, data[place - size : place]))
+    if place != len(data) or place - FRAME.size * len(frames) != segment.end - segment.start:
+        raise StoreError(f"{store.where(segment.file)}: damaged: its length does not match its name")
+    return segment.start, frames

@@ -16,7 +16,9 @@ from datetime import UTC, datetime
 from typing import Final, Protocol
 
 from gossamer.base.errors import CorruptError
-from gossamer.ops.backup.records import MANIFEST, Manifest, ShardRecord, free_name, prune
+from gossamer.ops.backup.records import Manifest, ShardRecord, free_name, read_catalog, write_manifest
+from gossamer.ops.backup.retention import apply_retention, is_baseline
+from gossamer.ops.backup.systems import identify
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
 from gossamer.ops.common.discovery import Connect, Node, Shard, System, discover
 from gossamer.ops.common.progress import size_text
@@ -43,6 +45,8 @@ class Options:
     key: bytes | None = None
     keep: dict[str, int] = field(default_factory=dict)
     scans: bool = False  # use SCAN and DUMP even if replication is allowed
+    system: str = ""  # the name that groups the backups; empty: recognize the system
+    allows_shrink: bool = False  # apply retention even after a collapse in key count
 
 
 class Snapshot(Protocol):
@@ -149,6 +153,7 @@ class Backup:
             "scan" if options.scans else "replication",
             int(now.timestamp() * 1000),
             encrypted=options.key is not None,
+            system=options.system,
         )
 
     def record_of(self, index: int) -> ShardRecord:
@@ -199,7 +204,13 @@ class Backup:
         if not manifest.is_whole():
             raise BackupError(f"no backup: it would hold {manifest.slot_count():,} slots only")
         manifest.ended_ms = int(time.time() * 1000)
-        self.store.put(f"{manifest.name}/{MANIFEST}", manifest.text(self.options.key))
+        catalog = read_catalog(self.store)
+        for error in catalog.unreadable.values():
+            self.say(f"warning: {error}")
+        identify(manifest, catalog.backups, self.target, self.system, self.connect)
+        is_usual = not catalog.unreadable and is_baseline(manifest, catalog.backups)
+        manifest.is_baseline = is_usual or self.options.allows_shrink
+        write_manifest(self.store, manifest, self.options.key)
         return manifest
 
 
@@ -221,8 +232,7 @@ def take_backup(
         raise BackupError("no backup: slots moved meanwhile, and keys with them; run it again when they rest")
     manifest = backup.finish()
     say(summary_line(manifest))
-    for name in prune(store, options.keep, datetime.now(UTC)):
-        say(f"removed {name}")
+    apply_retention(store, manifest, options.keep, options.key, say)
     return manifest
 
 

@@ -10,7 +10,6 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
 from typing import Final
 
 from gossamer.base.errors import CorruptError
@@ -26,7 +25,8 @@ from gossamer.ops.backup.create import (
     store_snapshot,
     summary_line,
 )
-from gossamer.ops.backup.records import Manifest, prune
+from gossamer.ops.backup.records import Manifest
+from gossamer.ops.backup.retention import apply_retention
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect, Node, Shard, discover
 from gossamer.ops.common.targets import Address, Target
@@ -290,8 +290,7 @@ def begin_archive(
     if manifest is None:
         return None
     say(summary_line(manifest) + "; every write is archived from now on")
-    for name in prune(store, options.backup.keep, datetime.now(UTC)):
-        say(f"removed {name}")
+    apply_retention(store, manifest, options.backup.keep, options.backup.key, say)
     return archive
 
 

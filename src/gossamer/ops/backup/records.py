@@ -1,4 +1,4 @@
-"""What a store of backups contains: manifests, snapshots and archived streams; and which backups are kept.
+"""What a store of backups contains: manifests, snapshots and archived streams, grouped by system.
 
 Owns the names in a store and the format of a manifest. Must not know servers.
 
@@ -12,26 +12,18 @@ from __future__ import annotations
 
 import hmac
 import json
-from collections.abc import Callable, Iterable
-from dataclasses import asdict, dataclass, field
+from collections.abc import Iterable, Sequence
+from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.ops.stores.encryption import SealedReader, mac_of
-from gossamer.ops.stores.stores import Absent, Store, StoreError
+from gossamer.ops.stores.stores import Absent, Store, StoreError, open_place
 
 MANIFEST: Final = "manifest.json"
 NAME_FORM: Final = "%Y%m%d-%H%M%S"
 FORMAT: Final = 1
-ABANDONED_AFTER: Final = timedelta(days=1)  # a backup without a manifest after this time was given up
-PERIODS: Final[dict[str, Callable[[datetime], Any]]] = {
-    "hourly": lambda at: (at.date(), at.hour),
-    "daily": lambda at: at.date(),
-    "weekly": lambda at: at.isocalendar()[:2],
-    "monthly": lambda at: (at.year, at.month),
-    "yearly": lambda at: at.year,
-}
 
 
 @dataclass
@@ -69,6 +61,11 @@ class Manifest:
     server: str = ""  # the server's own name and version: valkey 8.0.1
     shards: list[ShardRecord] = field(default_factory=list)
     format: int = FORMAT
+    system: str = ""  # the name that groups backups; derived for manifests that have none
+    identifiers: list[str] = field(default_factory=list)  # by which the system is recognized again
+    primary: str = ""  # its address, unless the system is a cluster
+    is_baseline: bool = False  # its key count is no collapse, or the collapse was accepted
+    has_checkpoints: bool = False  # the archive ends at its last checkpoint, not at its last segment
 
     def begun(self) -> datetime:
         return datetime.fromtimestamp(self.begun_ms / 1000, UTC)
@@ -108,11 +105,11 @@ def parse_manifest(data: bytes, where: str, key: bytes | None) -> Manifest:
             and body["encrypted"]
             and not hmac.compare_digest(mac, mac_of(key, canonical(body)))
         ):
-            raise StoreError(f"{where}: the key is another one, or the manifest was changed")
+            raise StoreError(f"{where}: wrong key, or the manifest was changed")
         shards = [ShardRecord(**shard) for shard in body.pop("shards")]
         return Manifest(**body, shards=shards)
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise StoreError(f"{where}: no manifest: {error}") from None
+        raise StoreError(f"{where}: damaged manifest: {error}") from None
 
 
 def is_name(text: str) -> bool:
@@ -128,15 +125,110 @@ def read_manifest(store: Store, name: str, key: bytes | None = None) -> Manifest
     return parse_manifest(store.get(path), store.where(path), key)
 
 
-def backups_in(store: Store, key: bytes | None = None) -> list[Manifest]:
-    """All complete backups, the oldest first."""
-    found = []
+def write_manifest(store: Store, manifest: Manifest, key: bytes | None) -> None:
+    store.put(f"{manifest.name}/{MANIFEST}", manifest.text(key))
+
+
+@dataclass
+class Catalog:
+    """Everything in a store. The manifests are not authenticated: each system may have its own key."""
+
+    backups: list[Manifest] = field(default_factory=list)  # the oldest first
+    unfinished: list[str] = field(default_factory=list)  # folders without a manifest
+    unreadable: dict[str, StoreError] = field(default_factory=dict)
+
+    def systems(self) -> list[str]:
+        return sorted({backup.system for backup in self.backups})
+
+    def of_system(self, name: str) -> list[Manifest]:
+        return [each for each in self.backups if each.system.removeprefix("@") == name.removeprefix("@")]
+
+
+def read_catalog(store: Store) -> Catalog:
+    catalog = Catalog()
     for name in filter(is_name, store.folders()):
         try:
-            found.append(read_manifest(store, name, key))
+            manifest = read_manifest(store, name)
+            if manifest.name != name:
+                raise StoreError(f"{store.where(name)} holds backup {manifest.name}: rename the folder back")
         except Absent:
-            pass  # not finished yet, or given up
-    return found
+            catalog.unfinished.append(name)
+        except StoreError as error:
+            catalog.unreadable[name] = error
+        else:
+            if not manifest.system:
+                derive_system(manifest, catalog.backups)
+            catalog.backups.append(manifest)
+    catalog.backups.sort(key=lambda backup: backup.begun_ms)
+    return catalog
+
+
+def derive_system(manifest: Manifest, earlier: Sequence[Manifest]) -> None:
+    """Group a backup of a release that did not record the system."""
+    manifest.identifiers = [f"replication {s.replication_id}" for s in manifest.shards if s.replication_id]
+    if manifest.kind == "sentinel" and not manifest.source.startswith("@"):  # one Sentinel, many systems
+        manifest.identifiers += [f"address {shard.node}" for shard in manifest.shards]
+    else:
+        manifest.identifiers.append(f"address {manifest.source}")
+    if manifest.source.startswith("@"):
+        manifest.system = manifest.source
+    elif (found := matching_backup(earlier, manifest.identifiers)) is not None:
+        manifest.system = found.system
+    else:
+        manifest.system = unused_name(manifest.source, earlier)
+
+
+def matching_backup(backups: Sequence[Manifest], identifiers: Iterable[str]) -> Manifest | None:
+    """The newest backup of a system, if it has one of the identifiers. Older ones may have been reused."""
+    wanted = set(identifiers)
+    newest = {backup.system: backup for backup in backups}
+    matches = [backup for backup in newest.values() if wanted.intersection(backup.identifiers)]
+    return max(matches, key=lambda backup: backup.begun_ms, default=None)
+
+
+def unused_name(name: str, backups: Sequence[Manifest]) -> str:
+    used = {backup.system for backup in backups}
+    numbered = (f"{name}-{number}" for number in range(2, len(used) + 2))
+    return next(each for each in (name, *numbered) if each not in used)
+
+
+def authenticated(store: Store, backup: Manifest, key: bytes | None) -> Manifest:
+    """A manifest of the catalog, checked against the key if there is one."""
+    if key is None:
+        return backup
+    return replace(
+        read_manifest(store, backup.name, key), system=backup.system, identifiers=backup.identifiers
+    )
+
+
+def backups_in(store: Store, key: bytes | None = None, system: str = "") -> list[Manifest]:
+    """The complete backups of one system, the oldest first; empty only if it certainly has none.
+
+    Raises StoreError if a manifest is unreadable, or if there are several systems and `system` names none.
+    """
+    catalog = read_catalog(store)
+    for error in catalog.unreadable.values():
+        raise StoreError(f"{error}; name an intact backup as STORE/NAME")
+    names = ", ".join(catalog.systems())
+    backups = catalog.of_system(system or catalog.backups[0].system) if catalog.backups else []
+    if not system and len(backups) < len(catalog.backups):
+        raise StoreError(f"{store.place} holds backups of several systems; choose one with --system: {names}")
+    if catalog.backups and not backups:
+        raise StoreError(f"{store.place} holds no system named {system}, only: {names}")
+    return [authenticated(store, backup, key) for backup in backups]
+
+
+def backups_at(word: str, key: bytes | None = None, system: str = "") -> tuple[Store, list[Manifest]]:
+    """The store and the backups that STORE or STORE/NAME refers to. Raises StoreError, as `backups_in`."""
+    place, slash, name = word.rstrip("/").rpartition("/")
+    if not is_name(name):
+        store = open_place(word)
+        return store, backups_in(store, key, system)
+    store = open_place(place or slash or ".")
+    manifest = read_manifest(store, name, key)
+    if system and name not in [backup.name for backup in read_catalog(store).of_system(system)]:
+        raise StoreError(f"{store.where(name)} is not a backup of {system}")
+    return store, [manifest]
 
 
 def free_name(store: Store, now: datetime) -> str:
@@ -158,49 +250,14 @@ def open_shard(store: Store, manifest: Manifest, shard: ShardRecord, key: bytes 
     return SealedReader(store.open(name), name, key, shard.sha256)
 
 
-# -- what is kept -------------------------------------------------------------------------------------------
-
-
-def parse_keep(text: str) -> dict[str, int]:
-    """Read `daily=7,weekly=4`. Raises ValueError."""
-    rules: dict[str, int] = {}
-    for part in text.split(","):
-        period, _, count = part.strip().partition("=")
-        if (period not in PERIODS and period != "last") or not count.isascii() or not count.isdigit():
-            raise ValueError(f"{part}: expected last, {', '.join(PERIODS)} with =NUMBER")
-        rules[period] = int(count)
-    return rules
-
-
-def kept(backups: Iterable[Manifest], rules: dict[str, int]) -> set[str]:
-    """The names to keep: the newest of all, and of each of the last N hours, days ... that have a backup."""
-    newest_first = sorted(backups, key=lambda backup: backup.begun_ms, reverse=True)
-    names = {backup.name for backup in newest_first[: max(1, rules.get("last", 0))]}
-    for period, count in rules.items():
-        if period == "last":
-            continue
-        newest: dict[Any, str] = {}
-        for backup in newest_first:
-            newest.setdefault(PERIODS[period](backup.begun()), backup.name)
-        names.update(list(newest.values())[:count])
-    return names
-
-
-def remove_backup(store: Store, name: str) -> None:
-    """Remove a backup, the manifest first: what is left after an interruption is then no backup."""
-    files = [file for file in store.files(name) if file != f"{name}/{MANIFEST}"]
-    store.delete([f"{name}/{MANIFEST}", *files])
-
-
-def prune(store: Store, rules: dict[str, int], now: datetime) -> list[str]:
-    """Remove backups that the rules do not keep, and leftovers of killed runs. Returns their names."""
-    backups = backups_in(store)
-    names = {backup.name for backup in backups}
-    leaving = sorted(names - kept(backups, rules)) if rules else []
-    for name in filter(is_name, store.folders()):
-        begun = datetime.strptime(name, NAME_FORM).replace(tzinfo=UTC)
-        if name not in names and now - begun > ABANDONED_AFTER:
-            leaving.append(name)
-    for name in leaving:
-        remove_backup(store, name)
-    return leaving
+def snapshot_damage(store: Store, manifest: Manifest) -> list[str]:
+    """The snapshots that are missing or have the wrong size, judged by a listing alone."""
+    sizes = store.files(manifest.name)
+    found = []
+    for shard in manifest.shards:
+        size = sizes.get(f"{manifest.name}/{shard.file}")
+        if size is None:
+            found.append(f"{shard.file} is missing")
+        elif size != shard.stored_bytes:
+            found.append(f"{shard.file} has {size:,} bytes instead of {shard.stored_bytes:,}")
+    return found

@@ -1,0 +1,132 @@
+"""`gossamer backup list`: the backups in a store, their recovery windows, and whether they are fresh.
+
+Health is judged from manifests and file sizes alone; `gossamer backup verify` reads the contents.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from dataclasses import asdict, dataclass
+from typing import Final
+
+from gossamer.ops.backup.archive import Window, archive_of, window_text
+from gossamer.ops.backup.records import Manifest, authenticated, read_catalog, snapshot_damage
+from gossamer.ops.common.console import complain, say
+from gossamer.ops.common.progress import duration_text, size_text
+from gossamer.ops.common.targets import without_passwords
+from gossamer.ops.stores.stores import Store
+
+CLOCKS_DIFFER_S: Final = 300.0  # between machines; a backup from further in the future has a wrong time
+
+
+@dataclass
+class Listed:
+    backup: Manifest
+    window: Window | None
+    damage: list[str]
+
+    def line(self) -> str:
+        backup, shards = self.backup, len(self.backup.shards)
+        words = [backup.name, backup.system, f"{shards} shard{'s' if shards != 1 else ''}"]
+        words += [f"{backup.key_count():,} keys", size_text(backup.stored_bytes())]
+        if backup.method == "scan":
+            words.append("no point in time")
+        if self.damage:
+            words.append("DAMAGED")
+        if self.window is not None:
+            words.append(f"any second from {window_text(self.window)}")
+        return "  ".join(words)
+
+    def document(self) -> dict[str, object]:
+        periods = self.window.periods() if self.window else []
+        return {**asdict(self.backup), "windows_ms": periods, "damage": self.damage}
+
+
+def inspect(store: Store, backup: Manifest) -> Listed:
+    damage = snapshot_damage(store, backup)
+    if damage or not backup.follows:
+        return Listed(backup, None, damage)
+    window = archive_of(store, backup)
+    return Listed(backup, window if window.periods() else None, window.damage)
+
+
+def newest_times_s(entries: list[Listed]) -> tuple[float, float]:
+    """When the newest intact backup began, and where the newest archive ends; 0 if there is none."""
+    limit_s = time.time() + CLOCKS_DIFFER_S
+    begun = [each.backup.begun_ms / 1000 for each in entries if not each.damage]
+    ends = [each.window.periods()[-1][1] / 1000 for each in entries if each.window]
+    return (
+        max((at for at in begun if at <= limit_s), default=0.0),
+        max((at for at in ends if at <= limit_s), default=0.0),
+    )
+
+
+def list_backups(store: Store, key: bytes | None, system: str, max_age_s: float | None, form: str) -> bool:
+    """Print the backups as "text", "json" or "metrics". Returns whether the store is healthy."""
+    place = without_passwords(store.place)
+    catalog = read_catalog(store)
+    backups = catalog.of_system(system) if system else catalog.backups
+    entries = [inspect(store, authenticated(store, backup, key)) for backup in backups]
+    systems: dict[str, list[Listed]] = {}
+    for each in entries:
+        systems.setdefault(each.backup.system, []).append(each)
+        if each.backup.begun_ms / 1000 > time.time() + CLOCKS_DIFFER_S:
+            complain(f"{each.backup.name} was begun in the future: a clock was wrong; its age does not count")
+    if form == "json":
+        print(json.dumps([each.document() for each in entries], indent=1))
+    elif form == "metrics":
+        print_metrics(place, systems or {system: []}, len(catalog.unreadable))
+    else:
+        for line in [each.line() for each in entries] or [f"{place}: no backup{system and ' of ' + system}"]:
+            say(line)
+    damage = [str(error) for error in catalog.unreadable.values()]
+    damage += [f"{place}/{each.backup.name}: {text}" for each in entries for text in each.damage]
+    stale = [] if max_age_s is None else too_old(place, systems or {system: []}, max_age_s)
+    for line in [*damage, *stale]:
+        complain(line)
+    is_reported = form == "metrics" and max_age_s is None  # failing would keep a collector's file outdated
+    return not stale and (is_reported or not damage)
+
+
+def too_old(place: str, systems: dict[str, list[Listed]], max_age_s: float) -> list[str]:
+    lines = []
+    for name, entries in systems.items():
+        newest_s = max(newest_times_s(entries))
+        if time.time() - newest_s > max_age_s or not newest_s:
+            age = duration_text(time.time() - newest_s) + " old" if newest_s else "absent"
+            where = f"{place}: {name}" if name else place
+            lines.append(f"{where}: the newest backup is {age}; the limit is {duration_text(max_age_s)}")
+    return lines
+
+
+def print_metrics(place: str, systems: dict[str, list[Listed]], unreadable: int) -> None:
+    """One series for each system. The label `system` appears only if there are several."""
+    metrics = {
+        "last_timestamp_seconds": "Start time of the newest intact backup.",
+        "archive_end_timestamp_seconds": "Latest point in time that can be restored.",
+        "count": "Intact backups.",
+        "last_size_bytes": "Stored size of the newest intact backup.",
+        "damaged": "Backups with missing or truncated files, or with an unreadable manifest.",
+    }
+    rows = {}
+    for system, entries in systems.items():
+        intact = [each.backup for each in entries if not each.damage]
+        labels = label("store", place) + ("," + label("system", system) if len(systems) > 1 else "")
+        size_bytes = intact[-1].stored_bytes() if intact else 0
+        rows[labels] = (
+            *newest_times_s(entries),
+            len(intact),
+            size_bytes,
+            len(entries) - len(intact) + unreadable,
+        )
+    for index, (name, text) in enumerate(metrics.items()):
+        say(f"# HELP gossamer_backup_{name} {text}")
+        say(f"# TYPE gossamer_backup_{name} gauge")
+        for labels, values in rows.items():
+            say(f"gossamer_backup_{name}{{{labels}}} {values[index]:.3f}")
+
+
+def label(name: str, value: str) -> str:
+    escaped = value.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
+    return f'{name}="{escaped}"'

@@ -1,0 +1,78 @@
+"""Decides which system a new backup belongs to, so that one store can hold the backups of several.
+
+A system is named by --system or by its entry in the targets file. Otherwise it is recognized by its
+identifiers (`Manifest.identifiers`) and keeps the name of its first backup. In doubt a backup starts a new
+system: that costs space, while a wrong match lets retention remove another system's backups.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Sequence
+from typing import Final
+
+from gossamer.ops.backup.records import Manifest, matching_backup, unused_name
+from gossamer.ops.common.client import Refused, Unreachable, info_fields, text_of
+from gossamer.ops.common.discovery import Connect, System, replication_fields
+from gossamer.ops.common.targets import Address, Target, TargetError, parse_target
+
+LOCAL_HOSTS: Final = ("localhost", "::1", "")
+
+
+def identify(
+    manifest: Manifest, earlier: Sequence[Manifest], target: Target, system: System, connect: Connect
+) -> None:
+    """Record the identifiers of a new backup and, unless it has one, the name of its system."""
+    own = [f"replication {shard.replication_id}" for shard in manifest.shards if shard.replication_id]
+    own += [f"node {node.node_id}" for node in system.nodes() if node.node_id]
+    inherited = []
+    if system.kind != "cluster":
+        primary = system.shards[0].primary.address
+        manifest.primary = str(primary)
+        fields = fields_of(primary, target, connect)
+        own += [f"replication {fields['master_replid']}"] if "master_replid" in fields else []
+        own += [f"process {fields['run_id']}"] if "run_id" in fields else []
+        inherited.append(f"replication {fields.get('master_replid2')}")
+    suffix = f"/{system.sentinel_name}" if system.sentinel_name else ""
+    address = f"address {target if target.name else qualified(target.seeds[0])}{suffix}"
+    manifest.identifiers = sorted({*own, address})
+    if manifest.system or target.name:
+        manifest.system = manifest.system or str(target)
+        return
+    found = matching_backup(earlier, own) or matching_backup(earlier, [address, f"address {target}{suffix}"])
+    if found is None:
+        found = matching_backup(earlier, inherited)
+        if found is not None and is_still_primary(found, target, system, connect):
+            found = None
+    manifest.system = found.system if found else unused_name(f"{target}{suffix}", earlier)
+
+
+def qualified(address: Address) -> str:
+    """An address that means the same on every machine that writes to the store."""
+    is_local = address.host in LOCAL_HOSTS or address.host.startswith("127.")
+    return f"{address} on {socket.gethostname()}" if is_local else str(address)
+
+
+def fields_of(address: Address, target: Target, connect: Connect) -> dict[str, str]:
+    try:
+        with connect(address, target.access) as connection:
+            return info_fields(text_of(connection.call("INFO")))
+    except (Unreachable, Refused):
+        return {}  # the snapshot came from a replica, and its replication ID is enough
+
+
+def is_still_primary(backup: Manifest, target: Target, system: System, connect: Connect) -> bool:
+    """Distinguish a clone from a failover: both inherit a replication ID, but a clone's origin lives on.
+
+    The address comes from the store, so it is never sent a password.
+    """
+    try:
+        address = parse_target((backup.primary or backup.shards[0].node).lstrip("@")).seeds[0]
+        if address in [node.address for node in system.nodes()]:
+            return False
+        with connect(address, target.access.without_login()) as connection:
+            return replication_fields(connection).get("role") == "master"
+    except Unreachable:
+        return False
+    except (Refused, TargetError):
+        return True

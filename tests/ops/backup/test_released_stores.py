@@ -1,0 +1,51 @@
+"""Stores written by commit 730dcf1, from Redis 7.2, still list, verify and restore."""
+
+import json
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from gossamer.cli.main import main
+from support.servers import ServerProcess
+
+pytest.importorskip("zstandard", reason="zstandard is not installed")
+
+STORES = Path(__file__).resolve().parents[2] / "data" / "released" / "stores"
+KEY = ["--key-file", str(STORES / "key.hex")]
+
+
+@pytest.fixture(scope="module")
+def server():
+    with ServerProcess("gossamer") as server:
+        yield server
+
+
+@pytest.mark.parametrize(
+    ("name", "options", "moment_ms"),
+    [
+        ("plain", [], 0),
+        ("encrypted", KEY, 0),
+        ("cluster", [], 0),
+        ("archive", KEY, 1798188605196),  # between RPUSH list c and RPUSH list d
+        ("cluster-archive", [], 1798188614621),
+    ],
+)
+def test_a_released_store_lists_verifies_and_restores(server, capfd, name, options, moment_ms):
+    store = str(STORES / name)
+    assert main(["backup", "list", store, "--json", *options]) == 0
+    listed = json.loads(capfd.readouterr().out)
+    assert len({backup["system"] for backup in listed}) == 1
+    assert bool(listed[-1]["windows_ms"]) == bool(moment_ms)
+    assert main(["backup", "verify", store, *options]) == 0
+    if moment_ms:
+        options = [*options, "--to", datetime.fromtimestamp(moment_ms / 1000, UTC).isoformat()]
+    with server.client() as client:
+        for word in {store, *(f"{store}/{backup['name']}" for backup in listed[:-1])}:
+            client.call("FLUSHALL")
+            assert main(["restore", word, f"127.0.0.1:{server.port}", "--ttl", "keep", *options]) == 0
+            assert client.call("DBSIZE").plain() == 23
+            assert [int(client.call("GET", f"key:{n}").plain()) for n in range(20)] == list(range(20))
+            assert b"".join(client.call("LRANGE", "list", 0, -1).plain()) == (b"abc" if moment_ms else b"ab")
+            assert client.call("HGETALL", "hash").plain() == [b"f", b"v"]
+            assert abs(client.call("PEXPIRETIME", "expiring").plain() - 4_000_000_000_000) < 100
