@@ -35,6 +35,7 @@ COLD_MODULES: Final = (
     "gossamer.config.hints",
     "gossamer.config.ignored",
     "gossamer.server.process.crash_report",
+    "gossamer.server.process.file_lock",
     "gossamer.server.process.start_code",
     "gossamer.server.process.title",
 )

@@ -82,6 +82,13 @@ class Disk:
         """Nothing where there is no such file."""
         raise NotImplementedError
 
+    def lock(self, name: str) -> bool:
+        """Lock this file, in place of the one locked before; False if another server has locked it."""
+        return True
+
+    def unlock(self) -> None:
+        """Release the lock, if there is one."""
+
     def sync_directory(self, name: str = ".") -> None:
         """Return when every creation, renaming and removal in the directory is on the disk."""
         raise NotImplementedError

@@ -90,11 +90,13 @@ class Engine:
     It is large because this is the one place that knows all parts of a server.
     """
 
-    def __init__(self, clock: Clock, limits: Limits, rng: Random64, databases: int) -> None:
+    def __init__(
+        self, clock: Clock, limits: Limits, rng: Random64, databases: int, config: Config | None = None
+    ) -> None:
         self.clock: Clock = clock
         self.turn: Turn = Turn(clock)
         self.limits: Limits = limits
-        self.config: Config = Config(limits.compat)  # the defaults, until use_config()
+        self.config: Config = config if config is not None else Config(limits.compat)
         self.debug: DebugSettings = DebugSettings()
         self.doors: Doors = Doors()
         self.gates: Gates = Gates()

@@ -65,6 +65,11 @@ class RemoveTask(BackgroundTask):
         self.disk.remove(self.name)
 
 
+def lock_name(directory: str, prefix: str) -> str:
+    """The file that the writer of an AOF locks. It lies beside the directory, which backups copy as a whole."""
+    return f".{directory}-{prefix}.lock"
+
+
 def temporary_base(process_id: i64) -> str:
     return f"temp-rewriteaof-bg-{process_id}.aof"
 
@@ -130,6 +135,16 @@ class Rewrites:
     def read_names(self) -> None:
         self.directory = decode_name(self.config.settings.appenddirname)
         self.prefix = decode_name(self.config.settings.appendfilename)
+
+    def lock(self) -> None:
+        """Keep other servers from writing to these files. Raises OSError if one does already."""
+        self.read_names()
+        if not self.disk.lock(lock_name(self.directory, self.prefix)):
+            raise OSError(
+                16,
+                f"{self.path(self.prefix)} is in use by another server. Give each server its own dir, "
+                "appenddirname or appendfilename.",
+            )
 
     def current_bytes(self) -> i64:
         """How long all files are together that would be loaded."""
@@ -314,6 +329,7 @@ class Rewrites:
                 return self.fail("the AOF cannot be written")
         self.catching_up = False
         try:
+            self.lock()
             if self.state == ON:
                 self.begin_increment(self.manifest.copy(), "on background rewrite")
             else:
@@ -333,7 +349,6 @@ class Rewrites:
 
     def begin_outside_the_list(self) -> None:
         """While the append only file is off or turned on: a base, and what is fed from now on, make a data set."""
-        self.read_names()
         self.disk.make_directory(self.directory)
         self.disk.sync_directory()
         if self.state == FIRST_REWRITE:
@@ -467,6 +482,8 @@ class Rewrites:
             self.advance()
         elif not self.other_child_active and self.is_due():
             self.start()
+        elif self.state == OFF and not self.removing and not self.config.settings.appendonly:
+            self.disk.unlock()
 
     def is_due(self) -> bool:
         """Whether a rewrite was put off, or the files have grown enough."""
@@ -494,6 +511,10 @@ class Rewrites:
 
         Amid a transaction the base would hold a part of it, so it has to wait.
         """
+        try:
+            self.lock()
+        except OSError as error:
+            return self.fail(f"{error.strerror or error}")
         self.cancel()
         self.state = FIRST_REWRITE
         if self.other_child_active:

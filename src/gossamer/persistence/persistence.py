@@ -121,6 +121,10 @@ class Persistence:
 
     def begin_loading_aof(self) -> None:
         try:
+            self.rewrites.lock()  # before loading, which cuts off what looks like a torn end
+        except OSError as refusal:
+            raise LoadingFailed(f"Can't open the append-only file: {refusal.strerror}") from refusal
+        try:
             self.manifest = prepare(self.disk, self.config, self.log)
             if self.manifest is not None:
                 self.loading = AofLoading(self.engine, self.disk, self.config, self.log, self.manifest)

@@ -32,7 +32,7 @@ def assemble_engine(
     limits.compat = config.compat
     settings = config.settings
     databases = settings.cluster_databases if settings.cluster_enabled else settings.databases
-    engine = Engine(clock, limits, rng or Random64(1), databases)
+    engine = Engine(clock, limits, rng or Random64(1), databases, config)
     if hooks is not None:
         engine.doors.hooks = hooks
     if log is not None:

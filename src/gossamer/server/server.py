@@ -357,4 +357,5 @@ class Server:
         self.replication.close()
         self.migration_targets.close_all()
         self.debugger.close()
+        self.persistence.disk.unlock()
         self.loop.poller.close()

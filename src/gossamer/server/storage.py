@@ -1,5 +1,6 @@
 """The files of this machine (`Disk` in base/disk.py) and the thread that syncs and closes them."""
 
+import errno
 import os
 import time
 from typing import TYPE_CHECKING, final
@@ -11,6 +12,7 @@ from gossamer.base.processes import (
     Background,
     BackgroundTask,
 )
+from gossamer.server.process.file_lock import FileLock
 from gossamer.server.process.system import OPEN_FLAGS, sync_file
 
 if TYPE_CHECKING:
@@ -63,6 +65,29 @@ class SystemInputFile(InputFile):
 @final
 class SystemDisk(Disk):
     """The working directory of the process."""
+
+    def __init__(self) -> None:
+        self.held: FileLock | None = None
+
+    def lock(self, name: str) -> bool:
+        path = os.path.realpath(name)
+        if self.held is not None and self.held.path == path:
+            return True
+        wanted = FileLock(path)
+        try:
+            if not wanted.try_acquire():
+                return False
+        except OSError as error:
+            if error.errno not in (errno.ENOLCK, errno.ENOTSUP, errno.ENOSYS):  # a file system without locks
+                raise
+        self.unlock()
+        self.held = wanted
+        return True
+
+    def unlock(self) -> None:
+        if self.held is not None:
+            self.held.release()
+            self.held = None
 
     def create(self, name: str) -> OutputFile:
         return SystemOutputFile(name, os.O_TRUNC)

@@ -68,7 +68,7 @@ def acl_list(client: Caller, argv: list[bytes]) -> None:
 
 
 def acl_cat(client: Caller, argv: list[bytes]) -> None:
-    categories = client.engine.acl.catalogue.categories
+    categories = client.engine.acl.catalogue.categories()
     if len(argv) == 2:
         client.reply.bulk_array(list(categories))
         return

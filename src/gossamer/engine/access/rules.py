@@ -60,21 +60,27 @@ class Catalogue:
         self.lists_databases: bool = compat.acl_lists_databases
         self.database_count: i64 = DATABASE_MAX
         self.commands: dict[bytes, Command] = {}
-        self.categories: dict[bytes, list[Command]] = {name.encode(): [] for name in CATEGORY_ORDER}
+        self.by_category: dict[bytes, list[Command]] = {}
 
     def add(self, commands: dict[bytes, Command]) -> None:
         """Learn the commands of a table that are new."""
         for command in commands.values():
-            if command.name in self.commands:
-                continue
-            self.commands[command.name] = command
-            self.file(command)
-            for subcommand in command.subcommands.values():
-                self.file(subcommand)
+            self.commands.setdefault(command.name, command)
+        self.by_category = {}
+
+    def categories(self) -> dict[bytes, list[Command]]:
+        """The commands of each category. Sorted on first use: most servers never need them."""
+        if not self.by_category:
+            self.by_category = {name.encode(): [] for name in CATEGORY_ORDER}
+            for command in self.commands.values():
+                self.file(command)
+                for subcommand in command.subcommands.values():
+                    self.file(subcommand)
+        return self.by_category
 
     def file(self, command: Command) -> None:
         for category in command.all_categories:
-            self.categories[category.encode()].append(command)
+            self.by_category[category.encode()].append(command)
 
     def find(self, name: bytes) -> Command | None:
         """A command by `name` or `container|subcommand`, in any case of letters."""
@@ -227,7 +233,7 @@ class Selector:
             raise RuleError(SYNTAX)
 
     def apply_category(self, name: bytes, allow: bool) -> None:
-        members = self.catalogue.categories.get(name)
+        members = self.catalogue.categories().get(name)
         if members is None:
             raise RuleError(NO_SUCH_COMMAND)
         self.set_category(members, allow)
@@ -419,7 +425,7 @@ def compacted(selector: Selector) -> list[bytes]:
     result depends on the set alone, not on how it was made.
     """
     adds = not selector.future_commands
-    categories = selector.catalogue.categories
+    categories = selector.catalogue.categories()
     words: list[bytes] = []
     made = Selector(selector.catalogue, False)
     made.apply(b"-@all" if adds else b"+@all")

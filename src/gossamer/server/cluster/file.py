@@ -7,7 +7,6 @@ file.
 from __future__ import annotations
 
 import os
-import sys
 from typing import final
 
 from mypy_extensions import i64
@@ -16,7 +15,7 @@ from gossamer.base.errors import ConfigError
 from gossamer.cluster.nodes import State
 from gossamer.cluster.nodes_file import read_file
 from gossamer.server.host import Host
-from gossamer.server.process.system import OPEN_FLAGS, lock_file
+from gossamer.server.process.system import IS_POSIX, OPEN_FLAGS, lock_file
 
 
 @final
@@ -57,14 +56,14 @@ class FileOfNodes:
                 rest = rest[taken:]
             if durable:
                 self.host.sync(descriptor)
-            if sys.platform != "win32":
+            if IS_POSIX:
                 os.replace(temporary, self.name)
         except BaseException:
             os.close(descriptor)
             os.unlink(temporary)
             raise
         self.unlock()
-        if sys.platform == "win32":  # which neither renames nor replaces an open file
+        if not IS_POSIX:  # Windows neither renames nor replaces an open file
             os.close(descriptor)
             os.replace(temporary, self.name)
             descriptor = os.open(self.name, os.O_WRONLY | OPEN_FLAGS)

@@ -1,5 +1,6 @@
 """Listening sockets: addresses of `bind`, the unix socket, the TLS port; accepting and refusing clients."""
 
+import errno
 import os
 import socket
 import stat
@@ -120,10 +121,10 @@ def listen_addresses(binds: list[str], port: int, backlog: int) -> list[socket.s
         except (OSError, UnicodeError, TypeError) as error:
             reason = error.strerror if isinstance(error, OSError) else "not an address"
             missing = isinstance(error, OSError) and error.errno in (
-                99,
-                97,
-                93,
-            )  # not available, not supported
+                errno.EADDRNOTAVAIL,
+                errno.EAFNOSUPPORT,
+                errno.EPROTONOSUPPORT,
+            )
             if optional and missing:
                 continue
             for sock in sockets:

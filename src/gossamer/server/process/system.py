@@ -13,6 +13,7 @@ from typing import Final
 # For every file that is opened: no child inherits it, and Windows changes no line end.
 OPEN_FLAGS: Final[int] = getattr(os, "O_CLOEXEC", 0) | getattr(os, "O_BINARY", 0)
 
+IS_POSIX: Final[bool] = hasattr(os, "fork")  # Windows has no fork, and renames or removes no open file
 PAGE_BYTES: Final[int] = os.sysconf("SC_PAGE_SIZE") if hasattr(os, "sysconf") else 0
 UNIX_FAMILY: Final[int] = getattr(socket, "AF_UNIX", -1)  # -1: no socket is of that kind
 

@@ -1,0 +1,107 @@
+"""Locks on files, which the system releases when their process ends, however it ends.
+
+Invariants: two FileLocks exclude each other also within one process. A forked child does not keep its parent's
+exclusive locks. A lock file is never removed: a second one of the same name could then be locked as well.
+"""
+
+import os
+import sys
+import time
+import weakref
+from collections.abc import Callable
+
+from gossamer.server.process.system import OPEN_FLAGS
+
+POLL_S = 0.01
+WINDOWS_OFFSET = 1 << 30  # Windows lets nobody read locked bytes, so they lie far behind the end
+
+
+class FileLock:
+    """An exclusive or a shared lock on a file, which is created if necessary."""
+
+    def __init__(self, path: str, shared: bool = False) -> None:
+        self.path = path
+        self.shared = shared
+        self.descriptor = -1
+        self.closer: Callable[[], object] | None = None
+
+    def try_acquire(self) -> bool:
+        """Take the lock; False if somebody else has it. Raises OSError."""
+        if self.closer is not None:
+            return True
+        try:
+            descriptor = os.open(self.path, os.O_RDWR | os.O_CREAT | OPEN_FLAGS, 0o644)
+        except PermissionError:  # another user's file can be locked all the same
+            descriptor = os.open(self.path, os.O_RDONLY | os.O_CREAT | OPEN_FLAGS, 0o644)
+        closer = weakref.finalize(self, os.close, descriptor)
+        closer.atexit = False
+        self.descriptor, self.closer = descriptor, closer
+        if not self.shared:
+            EXCLUSIVE.add(self)
+        try:
+            flock(descriptor, "LOCK_SH" if self.shared else "LOCK_EX")
+        except OSError as error:
+            self.close()
+            if isinstance(error, BlockingIOError | PermissionError):
+                return False
+            raise
+        return True
+
+    def acquire(self, timeout_s: float) -> bool:
+        """Wait for the lock; False after the timeout."""
+        return poll(self.try_acquire, timeout_s)
+
+    def release(self) -> None:
+        """Give the lock up. A shared lock lasts until forked children have given it up too."""
+        if self.closer is not None and not self.shared:
+            flock(self.descriptor, "LOCK_UN")  # a child that is just starting has a copy of the descriptor
+        self.close()
+
+    def close(self) -> None:
+        closer, self.closer = self.closer, None
+        if closer is not None:
+            closer()
+
+
+def flock(descriptor: int, operation: str) -> None:
+    """flock(2) without waiting. Windows has exclusive locks only."""
+    if sys.platform == "win32":
+        import msvcrt
+
+        os.lseek(descriptor, WINDOWS_OFFSET, os.SEEK_SET)
+        msvcrt.locking(descriptor, msvcrt.LK_UNLCK if operation == "LOCK_UN" else msvcrt.LK_NBLCK, 1)
+    else:
+        import fcntl
+
+        fcntl.flock(descriptor, getattr(fcntl, operation) | fcntl.LOCK_NB)
+
+
+def is_free(path: str, shared: bool = False) -> bool:
+    """Whether such a lock could be taken now."""
+    probe = FileLock(path, shared)
+    try:
+        return probe.try_acquire()
+    except FileNotFoundError:
+        return True
+    finally:
+        probe.release()
+
+
+def poll(condition: Callable[[], bool], timeout_s: float) -> bool:
+    """Wait until the condition holds; False after the timeout. It sleeps, so that greenlets go on meanwhile."""
+    while not condition():
+        if timeout_s <= 0:
+            return False
+        time.sleep(POLL_S)
+        timeout_s -= POLL_S
+    return True
+
+
+def close_inherited() -> None:
+    for lock in list(EXCLUSIVE):
+        lock.close()
+
+
+EXCLUSIVE: weakref.WeakSet[FileLock] = weakref.WeakSet()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=close_inherited)
