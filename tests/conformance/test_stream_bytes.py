@@ -101,8 +101,8 @@ def test_payloads_with_groups_pass_both_ways(compat: str, targets: Pair) -> None
 def test_the_commands_of_a_stream_build_it_anew_on_the_real_server(compat: str, targets: Pair) -> None:
     from gossamer.base.limits import Limits
     from gossamer.datatypes.streams import Stream
-    from gossamer.persistence.stream_commands import commands_of_stream
     from gossamer.rdb.payload import restore
+    from gossamer.rdb.stream_commands import commands_of_stream
 
     ours, theirs = targets(compat)
     for seed in range(4):

@@ -9,8 +9,8 @@ from gossamer.config.config import Config
 from gossamer.datatypes.hashes import Hash
 from gossamer.engine.debug.digest import keyspace_digest
 from gossamer.persistence.aof_content import write_commands
-from gossamer.persistence.hash_commands import commands_of_field_expiry
 from gossamer.persistence.snapshot import READERS_REDIS, READERS_UNKNOWN, READERS_VALKEY, SnapshotContent
+from gossamer.rdb.hashes import commands_of_field_expiry
 from persistence.aof_content import commands_of
 from rdb.content import collect
 from support.caller import Caller

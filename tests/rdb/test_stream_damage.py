@@ -11,8 +11,8 @@ from gossamer.datatypes import listpack
 from gossamer.datatypes.stream_groups import PendingEntry
 from gossamer.datatypes.stream_ids import ID_MAX, ID_MIN, NUMBER_MAX, make_id, next_id
 from gossamer.datatypes.streams import Stream
-from gossamer.persistence.stream_commands import commands_of_stream
 from gossamer.rdb.payload import dump, restore
+from gossamer.rdb.stream_commands import commands_of_stream
 
 LIMITS = Limits()
 LIMITS.stream_node_max_entries = 4
@@ -46,7 +46,9 @@ def exercise(stream: Stream) -> None:
         owed = group.pending.rows()
         assert len(owed) == sum(consumer.pending.count for consumer in group.consumers.values())
         for row in owed:
-            assert group.owner(PendingEntry.of_row(row)).pending.find(row[:16]) is not None
+            assert (
+                group.consumers[group.owner_name(PendingEntry.of_row(row))].pending.find(row[:16]) is not None
+            )
             assert group.acknowledge(row[:16])
         assert group.pending.count == 0
     if stream.last_id != ID_MAX:

@@ -10,8 +10,10 @@ __all__: Final = [
     "ConfigError",
     "CorruptError",
     "GossamerError",
+    "NewerVersionError",
     "ProtocolError",
     "ServerEnds",
+    "UnsupportedError",
 ]
 
 
@@ -42,6 +44,21 @@ class CorruptError(GossamerError):
         super().__init__(f"{reason} at offset {offset}" if offset >= 0 else reason)
         self.reason = reason
         self.offset = offset
+
+    def describe(self) -> str:
+        """What to tell a user after the name of the file."""
+        return f"damaged: {self}"
+
+
+class UnsupportedError(CorruptError):
+    """The input may be intact, but holds something that this release cannot load."""
+
+    def describe(self) -> str:
+        return self.reason
+
+
+class NewerVersionError(UnsupportedError):
+    """The input states an RDB version newer than any that this release knows."""
 
 
 class ConfigError(GossamerError):

@@ -54,6 +54,12 @@ class Limits:
         self.list_packed_threshold_bytes: i64 = 0  # DEBUG's; 0: no element is large but by the size of a node
         self.stream_node_max_bytes: i64 = 4096
         self.stream_node_max_entries: i64 = 100
+        self.array_slice_size: i64 = 4096
+        self.array_sparse_kmax: i64 = 10
+        self.array_sparse_kmin: i64 = 5
+        self.stream_idmp_duration: i64 = 100
+        self.stream_idmp_maxsize: i64 = 100
+        self.rdb_version_check: i64 = 0  # 0: strict; 1: relaxed
         self.hll_sparse_max_bytes: i64 = 3000
         self.proto_max_bulk_len_bytes: i64 = 512 * 1024 * 1024
         self.client_query_buffer_limit_bytes: i64 = 1024 * 1024 * 1024

@@ -11,7 +11,6 @@ from gossamer.base.errors import CommandError, CorruptError
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
-from gossamer.datatypes.hashes import Hash
 from gossamer.keyspace.database import NO_EXPIRE
 from gossamer.keyspace.events import NOTIFY_GENERIC
 from gossamer.keyspace.state import ACCESS_LFU
@@ -19,7 +18,6 @@ from gossamer.rdb.format import TYPE_HASH_ZIPMAP
 from gossamer.rdb.payload import dump as dump_payload
 from gossamer.rdb.payload import is_sound
 from gossamer.rdb.payload import restore as restore_payload
-from gossamer.rdb.values import version_with_field_expiry
 from gossamer.resp.errors import BUSY_KEY, SYNTAX
 
 BAD_VERSION_OR_CHECKSUM: Final = b"ERR DUMP payload version or checksum are wrong"
@@ -37,9 +35,9 @@ def dump(session: Session, argv: list[bytes]) -> None:
         return
     limits = session.limits
     version = limits.compat.dump_version
-    if isinstance(value, Hash) and value.expiring() > 0:
-        version = version_with_field_expiry(version, limits.compat.valkey_rdb_format)
-    session.reply.bulk(dump_payload(value, version, limits.rdb_compression != 0))
+    session.reply.bulk(
+        dump_payload(value, version, limits.rdb_compression != 0, limits.compat.valkey_rdb_format)
+    )
 
 
 @final

@@ -21,6 +21,7 @@ from gossamer.commands.table import Command
 from gossamer.datatypes.packed_content import items_in, keys_in
 from gossamer.datatypes.packed_table import PackedTable
 from gossamer.keyspace.database import Database
+from gossamer.rdb.registry import TYPES_BY_NAME
 from gossamer.resp.errors import INVALID_CURSOR, NOT_INTEGER, SYNTAX
 from gossamer.resp.writer import ReplyWriter
 
@@ -34,7 +35,6 @@ _COUNT_LIMIT: Final = 1 << 40  # more would only overflow the bound on buckets
 _CURSOR_MASK: Final = 0x7FFFFFFFFFFFFFFF
 _CURSOR_LIMIT: Final = 1 << 64
 _BLANKS: Final = b" \t\n\v\f\r"
-_KNOWN_TYPES: Final = (b"string", b"list", b"set", b"zset", b"hash", b"stream", b"module")
 
 
 @final
@@ -93,7 +93,7 @@ def parse_scan_options(argv: list[bytes], start: i64, kind: i64, compat: Compat)
             options.pattern = argv[i + 1] if argv[i + 1] != b"*" else None
         elif name == b"TYPE" and has_value and kind == SCAN_KEYSPACE:
             options.type_name = argv[i + 1].lower()
-            if compat.scan_checks_type_name and options.type_name not in _KNOWN_TYPES:
+            if compat.scan_checks_type_name and options.type_name not in TYPES_BY_NAME:
                 raise CommandError(b"ERR unknown type name '" + argv[i + 1].split(b"\0", 1)[0] + b"'")
         elif name == b"NOVALUES" and compat.hscan_novalues:
             if kind != SCAN_HASH:

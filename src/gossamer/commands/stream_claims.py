@@ -78,7 +78,7 @@ class Claim:
         return consumer
 
     def propagate(
-        self, group: ConsumerGroup, consumer: Consumer, stream_id: bytes, entry: PendingEntry
+        self, group: ConsumerGroup, consumer_name: bytes, stream_id: bytes, entry: PendingEntry
     ) -> None:
         self.changes += 1
         if self.session.listener.wants_effects():
@@ -87,7 +87,7 @@ class Claim:
                 self.key,
                 self.group_name,
                 group,
-                consumer.name,
+                consumer_name,
                 format_id(stream_id),
                 entry.delivery_time_ms,
                 entry.delivery_count,
@@ -95,7 +95,7 @@ class Claim:
 
     def forget(self, group: ConsumerGroup, stream_id: bytes, entry: PendingEntry) -> None:
         """Drop a pending entry whose stream entry is gone."""
-        self.propagate(group, group.owner(entry), stream_id, entry)
+        self.propagate(group, group.owner_name(entry), stream_id, entry)
         group.acknowledge(stream_id)
 
     def take(self, stream: Stream, group: ConsumerGroup, stream_id: bytes, entry: PendingEntry) -> None:
@@ -113,7 +113,7 @@ class Claim:
             stream.write_range(self.out, stream_id, stream_id, 1, False, None)
         self.claimed += 1
         consumer.active_time_ms = self.session.state.now_ms
-        self.propagate(group, consumer, stream_id, entry)
+        self.propagate(group, consumer.name, stream_id, entry)
 
     def is_idle(self, entry: PendingEntry) -> bool:
         if self.min_idle_ms == 0:

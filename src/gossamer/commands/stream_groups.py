@@ -317,7 +317,7 @@ def reply_rows(session: Session, group: ConsumerGroup, rows: list[bytes]) -> Non
         entry = PendingEntry.of_row(row)
         reply.array(4)
         reply.bulk(format_id(row[:ID_BYTES]))
-        reply.bulk(group.owner(entry).name)
+        reply.bulk(group.owner_name(entry))
         reply.integer(max(idle_ms(session, entry), 0))
         reply.integer(entry.delivery_count)
 

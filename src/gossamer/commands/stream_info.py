@@ -173,7 +173,7 @@ def reply_full(session: Session, stream: Stream, count: i64) -> None:
             entry = PendingEntry.of_row(row)
             reply.array(4)
             reply.bulk(format_id(row[:ID_BYTES]))
-            reply.bulk(group.owner(entry).name)
+            reply.bulk(group.owner_name(entry))
             reply.integer(entry.delivery_time_ms)
             reply.integer(entry.delivery_count)
         reply.bulk(b"consumers")

@@ -6,7 +6,7 @@ Owns groups, consumers and their pending entries; knows neither the stream nor k
     row of a consumer's pending entries:  id
 
 Invariants: every pending entry of a group is pending for exactly one consumer, the one whose number stands in its
-row; a consumer's number belongs to it alone as long as the group lives.
+row, or for NOBODY, and then it is in `released`; a consumer's number belongs to it alone as long as the group lives.
 """
 
 from typing import Final, final
@@ -20,6 +20,8 @@ from gossamer.datatypes.value import BYTES_OVERHEAD, OBJECT_BYTES
 
 ENTRIES_READ_UNKNOWN: Final = -1
 NEVER_MS: Final = -1
+NOBODY: Final = -1  # as the number of a consumer
+RELEASED_BYTES: Final = BYTES_OVERHEAD + ID_BYTES + 56
 
 GROUP_ROW_BYTES: Final = ID_BYTES + 3 * 8
 # The objects behind a group and behind a consumer, with their share of the dictionaries.
@@ -75,6 +77,8 @@ class ConsumerGroup:
         self.consumers: dict[bytes, Consumer] = {}
         self.names: dict[i64, bytes] = {}
         self.next_number: i64 = 0
+        self.released: dict[bytes, None] = {}  # by XNACK, in that order
+        self.earliest_delivery_ms: i64 = 0  # no consumer got a pending entry before this time
 
     def add_consumer(self, name: bytes, seen_time_ms: i64, active_time_ms: i64) -> Consumer:
         """Add a consumer under a name that is free."""
@@ -94,8 +98,23 @@ class ConsumerGroup:
         del self.names[consumer.number]
         self.tally.bytes -= CONSUMER_BYTES + len(consumer.name)
 
-    def owner(self, entry: PendingEntry) -> Consumer:
-        return self.consumers[self.names[entry.consumer_number]]
+    def owner_name(self, entry: PendingEntry) -> bytes:
+        """Empty for a released entry."""
+        return self.names.get(entry.consumer_number, b"")
+
+    def _disown(self, stream_id: bytes, entry: PendingEntry) -> None:
+        if entry.consumer_number != NOBODY:
+            self.consumers[self.names[entry.consumer_number]].pending.remove(stream_id)
+        elif stream_id in self.released:
+            del self.released[stream_id]
+            self.tally.bytes -= RELEASED_BYTES
+
+    def release(self, stream_id: bytes, entry: PendingEntry) -> None:
+        """Keep an entry pending for nobody, so that any consumer can claim it at once."""
+        self._disown(stream_id, entry)
+        self.pending.put(PendingEntry(0, entry.delivery_count, NOBODY).row(stream_id))
+        self.released[stream_id] = None
+        self.tally.bytes += RELEASED_BYTES
 
     def find_pending(self, stream_id: bytes) -> PendingEntry | None:
         row = self.pending.find(stream_id)
@@ -104,11 +123,11 @@ class ConsumerGroup:
     def assign(self, stream_id: bytes, entry: PendingEntry, consumer: Consumer) -> None:
         """Make an entry pending for a consumer, and no longer for the one that had it before."""
         if entry.consumer_number != consumer.number:
-            if entry.consumer_number >= 0:
-                self.owner(entry).pending.remove(stream_id)
+            self._disown(stream_id, entry)
             entry.consumer_number = consumer.number
             consumer.pending.put(stream_id)
         self.pending.put(entry.row(stream_id))
+        self.earliest_delivery_ms = min(self.earliest_delivery_ms, entry.delivery_time_ms)
 
     def deliver(self, stream_id: bytes, consumer: Consumer, now_ms: i64) -> None:
         """Make an entry pending for the consumer that gets it, with a delivery count of 1."""
@@ -116,7 +135,7 @@ class ConsumerGroup:
         if pending.count > 0 and stream_id <= pending.last_id():
             known = self.find_pending(stream_id)
             if known is not None and known.consumer_number != consumer.number:
-                self.owner(known).pending.remove(stream_id)
+                self._disown(stream_id, known)
         pending.put(PendingEntry(now_ms, 1, consumer.number).row(stream_id))
         consumer.pending.put(stream_id)
 
@@ -125,7 +144,7 @@ class ConsumerGroup:
         row = self.pending.take(stream_id)
         if row is None:
             return False
-        self.owner(PendingEntry.of_row(row)).pending.remove(stream_id)
+        self._disown(stream_id, PendingEntry.of_row(row))
         return True
 
     def copy(self, tally: Tally) -> "ConsumerGroup":
@@ -137,4 +156,6 @@ class ConsumerGroup:
             other.pending = consumer.pending.copy(tally)
         twin.next_number = self.next_number
         twin.pending = self.pending.copy(tally)
+        twin.released = self.released.copy()
+        tally.bytes += RELEASED_BYTES * len(self.released)
         return twin

@@ -25,6 +25,7 @@ from gossamer.datatypes.stream_groups import (
     CONSUMER_BYTES,
     ENTRIES_READ_UNKNOWN,
     GROUP_BYTES,
+    RELEASED_BYTES,
     ConsumerGroup,
 )
 from gossamer.datatypes.stream_ids import (
@@ -42,6 +43,7 @@ from gossamer.datatypes.stream_nodes import (
     live_count,
     with_deleted,
 )
+from gossamer.datatypes.stream_producers import Producers
 from gossamer.datatypes.stream_replies import write_entry
 from gossamer.datatypes.value import BYTES_OVERHEAD, OBJECT_BYTES, Value
 
@@ -91,6 +93,7 @@ class Stream(Value):
         self.groups: dict[bytes, ConsumerGroup] = {}
         self.nodes_bytes: i64 = 0
         self.tally: Tally = Tally()
+        self.producers: Producers | None = None  # None stands for an unused one
 
     def type_name(self) -> bytes:
         return b"stream"
@@ -101,9 +104,14 @@ class Stream(Value):
     def length(self) -> i64:
         return self.entry_count
 
+    def is_void(self) -> bool:
+        return False
+
     def memory_bytes(self) -> i64:
         total: i64 = STREAM_BYTES + self.nodes_bytes + self.tally.bytes
         total += len(self.nodes) * NODE_OVERHEAD_BYTES
+        if self.producers is not None:
+            total += self.producers.size_bytes
         open_node = self.open_node
         if open_node is not None:
             total += OPEN_NODE_BYTES + open_node.size()
@@ -122,6 +130,7 @@ class Stream(Value):
         stream.max_deleted_id = self.max_deleted_id
         stream.entries_added = self.entries_added
         stream.nodes_bytes = self.nodes_bytes
+        stream.producers = None if self.producers is None else self.producers.copy()
         for name, group in self.groups.items():
             stream.groups[name] = group.copy(stream.tally)
             stream.tally.bytes += GROUP_BYTES + len(name)
@@ -401,6 +410,7 @@ class Stream(Value):
             consumer.pending.clear()
             self.tally.bytes -= CONSUMER_BYTES + len(consumer.name)
         group.pending.clear()
+        self.tally.bytes -= RELEASED_BYTES * len(group.released)
         self.tally.bytes -= GROUP_BYTES + len(name)
 
     def estimate_entries_read(self, stream_id: bytes) -> i64:

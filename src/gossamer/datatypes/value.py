@@ -40,6 +40,10 @@ class Value:
     def length(self) -> i64:
         raise NotImplementedError
 
+    def is_void(self) -> bool:
+        """Whether no key may hold it: an empty container, unless its type allows those."""
+        return self.length() == 0
+
     def packed(self) -> bytes | None:
         return None
 

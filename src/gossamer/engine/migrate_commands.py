@@ -16,12 +16,10 @@ from gossamer.base.errors import CommandError
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.key_positions import migrate_keys
 from gossamer.commands.table import Command, KeySpec
-from gossamer.datatypes.hashes import Hash
 from gossamer.engine.engine import Caller
 from gossamer.engine.migration_door import NO_DATABASE, MigrationTarget, TargetLost
 from gossamer.keyspace.events import NOTIFY_GENERIC
 from gossamer.rdb.payload import dump
-from gossamer.rdb.values import version_with_field_expiry
 from gossamer.resp.errors import SYNTAX
 from gossamer.resp.requests import request_bytes
 
@@ -130,9 +128,9 @@ class Transfer:
             if ttl_ms < 0:
                 return  # due while others were sent
             ttl_ms = max(ttl_ms, 1)
-        if isinstance(value, Hash) and value.expiring() > 0:
-            version = version_with_field_expiry(version, client.limits.compat.valkey_rdb_format)
-        payload = dump(value, version, client.limits.rdb_compression != 0)
+        payload = dump(
+            value, version, client.limits.rdb_compression != 0, client.limits.compat.valkey_rdb_format
+        )
         words = [restore, key, b"%d" % ttl_ms, payload]
         if self.migration.replace:
             words.append(b"REPLACE")

@@ -9,22 +9,14 @@ from typing import Final
 from librt.strings import BytesWriter
 from mypy_extensions import i64
 
-from gossamer.base.numbers import format_double_17
-from gossamer.datatypes.hashes import Hash
-from gossamer.datatypes.lists import List
-from gossamer.datatypes.sets import Set
-from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
-from gossamer.datatypes.zsets import ZSet
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.walker import Walker
 from gossamer.persistence.aof_format import write_timestamp
-from gossamer.persistence.hash_commands import commands_of_field_expiry
-from gossamer.persistence.stream_commands import commands_of_stream
+from gossamer.rdb.registry import type_of
 from gossamer.resp.requests import write_request
 
-ELEMENTS_PER_COMMAND: Final = 64
 PIECE_BYTES: Final = 1 << 18
 
 
@@ -70,34 +62,6 @@ def write_value_commands(out: BytesWriter, key: bytes, value: bytes | Value) -> 
     """The commands that make one key."""
     if isinstance(value, bytes):
         write_request(out, [b"SET", key, value])
-    elif isinstance(value, List):
-        write_in_pieces(out, b"RPUSH", key, value.elements(), ELEMENTS_PER_COMMAND)
-    elif isinstance(value, Set):
-        write_in_pieces(out, b"SADD", key, value.members(), ELEMENTS_PER_COMMAND)
-    elif isinstance(value, ZSet):
-        members: list[bytes] = []
-        scores: list[float] = []
-        value.collect(0, value.length(), members, scores)
-        flat: list[bytes] = []
-        for i in range(len(members)):
-            flat.append(format_double_17(scores[i]))
-            flat.append(members[i])
-        write_in_pieces(out, b"ZADD", key, flat, 2 * ELEMENTS_PER_COMMAND)
-    elif isinstance(value, Hash):
-        write_in_pieces(out, b"HMSET", key, value.items(), 2 * ELEMENTS_PER_COMMAND)
-        for argv in commands_of_field_expiry(key, value):
-            write_request(out, argv)
     else:
-        assert isinstance(value, Stream)
-        for argv in commands_of_stream(key, value):
+        for argv in type_of(value).commands(key, value):
             write_request(out, argv)
-
-
-def write_in_pieces(out: BytesWriter, name: bytes, key: bytes, words: list[bytes], most: i64) -> None:
-    """One variadic command again and again until all words are written."""
-    n: i64 = len(words)
-    start: i64 = 0
-    while start < n:
-        end: i64 = start + most if start + most < n else n
-        write_request(out, [name, key, *words[start:end]])
-        start = end

@@ -28,9 +28,9 @@ from gossamer.keyspace.database import Database
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.walker import Walker
 from gossamer.rdb.format import VERSION_WITH_LISTPACKS
+from gossamer.rdb.hashes import version_with_field_expiry
 from gossamer.rdb.loader import LoadReport
 from gossamer.rdb.streams import has_history
-from gossamer.rdb.values import version_with_field_expiry
 from gossamer.rdb.writer import Writer
 
 ALREADY_RUNNING: Final = b"ERR Background save already in progress"
@@ -285,6 +285,8 @@ class Snapshots(SnapshotDoor):
 
     def note_loaded(self, report: LoadReport) -> None:
         """What a file held that was loaded last."""
+        for warning in report.warnings:
+            self.log.warning(warning)
         self.keys_loaded = report.keys_loaded
         self.keys_expired_at_load = report.keys_expired
 

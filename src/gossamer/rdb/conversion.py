@@ -10,29 +10,23 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.limits import Limits
-from gossamer.datatypes.hashes import Hash
-from gossamer.datatypes.streams import Stream
-from gossamer.rdb.entries import oldest_version, skip_value
+from gossamer.datatypes.value import Value
+from gossamer.rdb.entries import Entry, oldest_version, skip_value
 from gossamer.rdb.format import (
     TYPE_HASH_2,
     TYPE_HASH_LISTPACK_EX_PRE_GA,
     TYPE_MODULE_2,
-    TYPE_STREAM_LISTPACKS_3,
-    VERSION_VALKEY,
-    VERSION_WITH_FIELD_EXPIRY,
-    VERSION_WITH_LISTPACKS,
+    includes,
 )
 from gossamer.rdb.input import Input
 from gossamer.rdb.modules import skip_module
+from gossamer.rdb.payload import dump
 from gossamer.rdb.reader import KeyAttributes, Passer
-from gossamer.rdb.streams import has_history
+from gossamer.rdb.registry import FORMS, type_of
 from gossamer.rdb.values import Decoder
 from gossamer.rdb.writer import Writer
 
 LOST_MODULE: Final = "keys of modules, left out"
-LOST_FIELD_EXPIRY: Final = "hashes whose fields no longer expire"
-LOST_HISTORY: Final = "streams without their counters of deleted and read entries"
-LOST_ACTIVE_TIME: Final = "streams without the time when their consumers last succeeded"
 EXAMPLES_MAX: Final = 10
 
 
@@ -87,7 +81,7 @@ class Converter(Passer):
             writer.select(attributes.db_index)
             self.databases[writer] = int(attributes.db_index)
         self.keys += 1
-        if self.can_hold(value_type):
+        if can_hold(value_type, self.version, self.is_valkey_file):
             writer.raw_key(
                 key,
                 value_type,
@@ -102,52 +96,43 @@ class Converter(Passer):
         else:
             self._rewrite(source, key, attributes, writer)
 
-    def can_hold(self, value_type: i64) -> bool:
-        """Whether a value of that type can be copied as it is."""
-        if value_type == TYPE_HASH_2 and self.is_valkey_file:
-            return self.version == VERSION_VALKEY
-        if value_type == TYPE_HASH_2 or value_type == TYPE_HASH_LISTPACK_EX_PRE_GA:
-            return False
-        if value_type > TYPE_HASH_2:
-            return self.version == VERSION_WITH_FIELD_EXPIRY
-        return oldest_version(value_type) <= self.version
-
     def _rewrite(self, source: Input, key: bytes, attributes: KeyAttributes, writer: Writer) -> None:
-        self.rewritten += 1
         self.decoder.is_valkey = self.is_valkey_file
         value = self.decoder.read(source, attributes.value_type)
-        if isinstance(value, Hash) and value.expiring() > 0 and self.version < VERSION_WITH_FIELD_EXPIRY:
-            self.losses.add(LOST_FIELD_EXPIRY, key)
-            value = self._without_expiry(value)
-            if value.length() == 0:
-                return  # all fields have expired, so the hash has expired, too
-        elif isinstance(value, Stream):
-            if self.version < VERSION_WITH_LISTPACKS and has_history(value):
-                self.losses.add(LOST_HISTORY, key)
-            elif attributes.value_type == TYPE_STREAM_LISTPACKS_3 and has_consumers(value):
-                self.losses.add(LOST_ACTIVE_TIME, key)
-        writer.key(key, value, attributes.expire_at_ms, attributes.idle_seconds, attributes.frequency)
-
-    def _without_expiry(self, value: Hash) -> Hash:
-        """The hash with the fields that have not expired yet, without their expire times."""
-        table = value.table
-        assert table is not None
-        flat: list[bytes] = []
-        buckets: i64 = len(table.buckets)
-        index: i64 = 0
-        while index < buckets:
-            there: bool = table.note_first(index)
-            while there:
-                if table.at_expire == 0 or table.at_expire > self.now_ms:
-                    flat.append(table.found_key())
-                    flat.append(table.found_payload())
-                there = table.note_next()
-            index += 1
-        return Hash.from_pairs(flat, self.decoder.limits)
+        kept = downgraded(key, value, attributes.value_type, self.version, self.now_ms, self.losses)
+        if kept is None:
+            self.keys -= 1
+            return
+        self.rewritten += 1
+        writer.key(key, kept, attributes.expire_at_ms, attributes.idle_seconds, attributes.frequency)
 
 
-def has_consumers(stream: Stream) -> bool:
-    for group in stream.groups.values():
-        if group.consumers:
-            return True
-    return False
+def downgraded(
+    key: bytes, value: bytes | Value, type_byte: i64, version: int, now_ms: i64, losses: Losses
+) -> bytes | Value | None:
+    """What `version` can hold of a value, None for nothing; the rest goes into `losses`. May change `value`."""
+    if isinstance(value, bytes):
+        return value
+    lost: list[str] = []
+    kept = type_of(value).downgrade(value, type_byte, version, now_ms, lost)
+    for what in lost:
+        losses.add(what, key)
+    return None if kept is None or kept.is_void() else kept
+
+
+def can_hold(value_type: i64, version: int, is_valkey_file: bool) -> bool:
+    """Whether a value of that type can be copied as it is."""
+    if value_type == TYPE_HASH_LISTPACK_EX_PRE_GA or (value_type == TYPE_HASH_2 and not is_valkey_file):
+        return False  # only release candidates wrote these
+    return value_type in FORMS and includes(version, oldest_version(value_type))
+
+
+def payload_for(
+    entry: Entry, is_valkey_file: bool, version: int, now_ms: i64, losses: Losses
+) -> bytes | None:
+    """A RESTORE payload for a server that reads `version`; None where it can hold nothing of the key."""
+    if can_hold(entry.value_type, version, is_valkey_file):
+        return entry.payload()
+    value = Decoder(Limits(), is_valkey_file).read(Input(entry.value), entry.value_type)
+    kept = downgraded(entry.key, value, entry.value_type, version, now_ms, losses)
+    return None if kept is None else dump(kept, version)

@@ -8,9 +8,11 @@ from typing import final
 
 from mypy_extensions import i64, mypyc_attr
 
+from gossamer.base.limits import Limits
 from gossamer.base.numbers import format_double_shortest
 from gossamer.datatypes import intset, listpack
 from gossamer.datatypes.streams import Stream
+from gossamer.datatypes.value import Value
 from gossamer.rdb.entries import skip_value
 from gossamer.rdb.format import (
     QUICKLIST_NODE_PACKED,
@@ -38,18 +40,18 @@ from gossamer.rdb.legacy import ziplist_entries, zipmap_entries
 from gossamer.rdb.measure import (
     KIND_HASH,
     KIND_LIST,
-    KIND_MODULE,
     KIND_SET,
     KIND_STREAM,
     KIND_STRING,
     KIND_ZSET,
     KeyFilter,
-    kind_of,
 )
-from gossamer.rdb.modules import skip_module
+from gossamer.rdb.modules import copy_module
 from gossamer.rdb.reader import KeyAttributes, Passer
+from gossamer.rdb.registry import UNKNOWN_MODULE, kind_of, type_at
 from gossamer.rdb.sanitize import checked_count
 from gossamer.rdb.streams import read_stream
+from gossamer.rdb.value_type import ValueType
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -71,8 +73,14 @@ class ElementVisitor:
     def stream(self, value: Stream) -> None:
         """All of a stream."""
 
-    def module(self, module_type: bytes) -> None:
-        """The value belongs to a module, and was passed over."""
+    def other(self, value_type: ValueType, value: Value) -> None:
+        """All of a value of any other registered type; by default it is told as pairs."""
+        flat = value_type.pairs(value)
+        for i in range(0, len(flat), 2):
+            self.pair(flat[i], flat[i + 1], 0)
+
+    def module(self, module_type: bytes, data: bytes) -> None:
+        """The value belongs to an unknown module; `data` is all that follows the key."""
 
     def end(self) -> None:
         """The value is complete."""
@@ -94,6 +102,7 @@ class ElementReader(Passer):
             skip_value(source, value_type, self.is_valkey_file)
             return
         visitor = self.visitor
+        registered = type_at(source, value_type, self.is_valkey_file)
         kind = kind_of(value_type)
         visitor.begin(key, kind, attributes)
         if kind == KIND_STRING:
@@ -108,9 +117,13 @@ class ElementReader(Passer):
             _hash(source, visitor, value_type, self.is_valkey_file)
         elif kind == KIND_STREAM:
             visitor.stream(read_stream(source, value_type))
+        elif registered is UNKNOWN_MODULE:
+            module_type, data = copy_module(source)
+            visitor.module(module_type, data)
         else:
-            assert kind == KIND_MODULE
-            visitor.module(skip_module(source))
+            value = registered.read(source, value_type, self.is_valkey_file, Limits())
+            assert not isinstance(value, bytes)
+            visitor.other(registered, value)
         visitor.end()
 
 

@@ -1,4 +1,4 @@
-"""The RDB format's numbers: versions, opcodes, value types, length forms. Owns no code, knows no value.
+"""The RDB format's numbers: versions, opcodes, value types, length forms. Knows no value.
 
 A file, from its first byte to its last:
 
@@ -46,7 +46,8 @@ MAGIC_REDIS: Final = b"REDIS"
 MAGIC_VALKEY: Final = b"VALKEY"
 HEADER_BYTES: Final = 9
 
-# Versions: Redis 6.2 writes 9, 7.0 writes 10, 7.2 and Valkey 8 write 11, Redis 7.4 and 8.0 write 12.
+# Versions: Redis 6.2 writes 9, 7.0 writes 10, 7.2 and Valkey 8 write 11, Redis 7.4 and 8.0 write 12,
+# 8.6 writes 13 and 8.8 writes 14. Valkey 9 writes 80, which is 11 plus its own form of expiring fields.
 VERSION_FIRST: Final = 1
 VERSION_WITH_CHECKSUM: Final = 5
 VERSION_WITH_AUX: Final = 7  # and with every other opcode below EXPIRE_TIME_MS
@@ -55,7 +56,9 @@ VERSION_DEFAULT: Final = 10
 VERSION_WITH_LISTPACKS: Final = 10  # also function libraries, and streams with a history
 VERSION_WITH_SET_LISTPACK: Final = 11  # also streams with a consumer's active time
 VERSION_WITH_FIELD_EXPIRY: Final = 12
-VERSION_LAST: Final = 12  # the last one behind REDIS
+VERSION_WITH_IDEMPOTENCE: Final = 13
+VERSION_WITH_ARRAYS: Final = 14  # also pending stream entries that have no consumer
+VERSION_LAST: Final = 14  # the last one behind REDIS
 VERSION_VALKEY: Final = 80  # the only one behind VALKEY
 
 # Opcodes: bytes that stand where a type could stand.
@@ -100,7 +103,9 @@ TYPE_HASH_2: Final = 22  # behind VALKEY: hash whose fields carry an expiry
 TYPE_HASH_LISTPACK_EX_PRE_GA: Final = 23
 TYPE_HASH_METADATA: Final = 24
 TYPE_HASH_LISTPACK_EX: Final = 25
-TYPE_LAST: Final = 25
+TYPE_STREAM_LISTPACKS_4: Final = 26
+TYPE_STREAM_LISTPACKS_5: Final = 27
+TYPE_ARRAY: Final = 28
 
 # Special forms of a string, the lower six bits behind 11.
 ENCODING_INT8: Final = 0
@@ -131,3 +136,21 @@ SCORE_NEGATIVE_INFINITY: Final = 255
 PAYLOAD_FOOTER_BYTES: Final = 10
 
 NO_EXPIRE: Final = -1
+
+
+def includes(version: int, other: int) -> bool:
+    """Whether a reader of `version` knows everything of `other`. Redis and Valkey forked after version 11."""
+    if version == VERSION_VALKEY:
+        return other == VERSION_VALKEY or other <= VERSION_WITH_SET_LISTPACK
+    return other <= version
+
+
+def at_least(version: int, needed: int) -> int:
+    """`version` if it includes `needed`, else `needed`."""
+    return version if includes(version, needed) else needed
+
+
+def common_version(versions: list[int]) -> int:
+    """The oldest version that can hold the data of files of all these versions."""
+    beyond_valkey = [each for each in versions if VERSION_WITH_FIELD_EXPIRY < each < VERSION_VALKEY]
+    return max(beyond_valkey or versions)

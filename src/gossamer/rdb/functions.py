@@ -8,11 +8,11 @@ Before the release of 7.0 the name and the engine stood beside the code; today t
 
 from mypy_extensions import i64
 
-from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.format import OPCODE_FUNCTION, PAYLOAD_FOOTER_BYTES
 from gossamer.rdb.input import Input
 from gossamer.rdb.lzf import Compressor
 from gossamer.rdb.output import Output
+from gossamer.rdb.payload import with_footer
 
 
 def read_function(source: Input, opcode: i64) -> bytes:
@@ -37,8 +37,7 @@ def dump_functions(codes: list[bytes], version: int) -> bytes:
     output = Output(version, Compressor())
     for code in codes:
         write_function(output, code)
-    body = output.drain() + version.to_bytes(2, "little")
-    return body + crc64(body).to_bytes(8, "little")
+    return with_footer(output.drain(), version)
 
 
 def restore_functions(payload: bytes) -> list[bytes]:

@@ -16,16 +16,19 @@ Hashes whose fields expire (times are Unix milliseconds):
 Written are HASH and HASH_LISTPACK; a hash with expiring fields as METADATA, in a file of VALKEY as HASH_2.
 """
 
-from typing import Final
+from typing import Final, cast, final
 
 from mypy_extensions import i64
 
+from gossamer.base.compat import Compat
+from gossamer.base.digests import Digest
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
 from gossamer.datatypes.field_expiry import earliest_expire_ms
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.packed_content import all_items, items_in
 from gossamer.datatypes.packed_table import PackedTable
+from gossamer.datatypes.value import Value
 from gossamer.rdb.format import (
     TYPE_HASH,
     TYPE_HASH_2,
@@ -36,6 +39,7 @@ from gossamer.rdb.format import (
     TYPE_HASH_ZIPLIST,
     TYPE_HASH_ZIPMAP,
     VERSION_VALKEY,
+    VERSION_WITH_FIELD_EXPIRY,
     VERSION_WITH_LISTPACKS,
 )
 from gossamer.rdb.input import Input
@@ -43,6 +47,7 @@ from gossamer.rdb.legacy import ziplist_entries, zipmap_entries
 from gossamer.rdb.output import Output
 from gossamer.rdb.plain import write_plain
 from gossamer.rdb.sanitize import checked_count
+from gossamer.rdb.value_type import ITEMS_PER_COMMAND, Form, ValueType, in_batches
 
 _DUPLICATE: Final = "Hash has a field twice"
 _BAD_TIME: Final = "Hash has a time that is out of range"
@@ -218,3 +223,113 @@ def _write_expiring(output: Output, table: PackedTable) -> None:
             there = table.note_next()
         output.flush_if_large()
         index += 1
+
+
+def _without_expiry(value: Hash, now_ms: i64) -> Hash:
+    """The hash with the fields that have not expired yet, without their expire times."""
+    table = value.table
+    assert table is not None
+    flat: list[bytes] = []
+    buckets: i64 = len(table.buckets)
+    index: i64 = 0
+    while index < buckets:
+        there: bool = table.note_first(index)
+        while there:
+            if table.at_expire == 0 or table.at_expire > now_ms:
+                flat.append(table.found_key())
+                flat.append(table.found_payload())
+            there = table.note_next()
+        index += 1
+    return Hash.from_pairs(flat, value.limits)
+
+
+def commands_of_field_expiry(key: bytes, value: Hash) -> list[list[bytes]]:
+    """HPEXPIREAT for every time at which fields of the hash expire, in order; none for a hash without such fields."""
+    by_time: dict[int, list[bytes]] = {}
+    for field, time_ms in value.expiring_fields():
+        by_time.setdefault(time_ms, []).append(field)
+    commands: list[list[bytes]] = []
+    for time_ms in sorted(by_time):
+        fields = by_time[time_ms]
+        start: i64 = 0
+        while start < len(fields):
+            piece = fields[start : start + ITEMS_PER_COMMAND]
+            commands.append([b"HPEXPIREAT", key, b"%d" % time_ms, b"FIELDS", b"%d" % len(piece), *piece])
+            start += ITEMS_PER_COMMAND
+    return commands
+
+
+def version_with_field_expiry(version: int, for_valkey: bool) -> int:
+    """`version`, or the first that holds expiring fields: 12 for Redis, 80 for Valkey."""
+    if version >= VERSION_WITH_FIELD_EXPIRY:
+        return version
+    return VERSION_VALKEY if for_valkey else VERSION_WITH_FIELD_EXPIRY
+
+
+@final
+class HashType(ValueType):
+    def __init__(self) -> None:
+        forms = [
+            Form(TYPE_HASH, "hashtable"),
+            Form(TYPE_HASH_ZIPMAP, "zipmap"),
+            Form(TYPE_HASH_ZIPLIST, "ziplist"),
+            Form(TYPE_HASH_LISTPACK, "listpack", VERSION_WITH_LISTPACKS),
+            Form(TYPE_HASH_2, "hashtable with expiring fields", VERSION_VALKEY),
+            Form(
+                TYPE_HASH_LISTPACK_EX_PRE_GA,
+                "listpack with expiring fields, pre-release",
+                VERSION_WITH_FIELD_EXPIRY,
+            ),
+            Form(TYPE_HASH_METADATA, "hashtable with expiring fields", VERSION_WITH_FIELD_EXPIRY),
+            Form(TYPE_HASH_LISTPACK_EX, "listpack with expiring fields", VERSION_WITH_FIELD_EXPIRY),
+        ]
+        super().__init__(b"hash", 4, "HLEN", "fields", forms)
+
+    def read(self, source: Input, type_byte: i64, is_valkey: bool, limits: Limits) -> bytes | Value:
+        if type_byte < TYPE_HASH_2:
+            return read_hash(source, type_byte, limits)
+        return read_hash_with_expiry(source, type_byte, is_valkey, limits)
+
+    def skip(self, source: Input, type_byte: i64, is_valkey: bool) -> None:
+        if type_byte == TYPE_HASH_METADATA or type_byte == TYPE_HASH_LISTPACK_EX:
+            source.int64()
+        expires: bool = type_byte == TYPE_HASH_METADATA or type_byte == TYPE_HASH_2
+        if not expires and type_byte != TYPE_HASH:
+            source.skip_string()
+            return
+        fields = source.count(2)
+        while fields > 0:
+            if expires and not is_valkey:
+                source.unsigned()
+            source.skip_string()
+            source.skip_string()
+            if expires and is_valkey:
+                source.int64()
+            fields -= 1
+
+    def type_byte(self, value: Value, version: i64) -> i64:
+        return hash_type(cast(Hash, value), version)
+
+    def write(self, output: Output, value: Value) -> None:
+        write_hash(output, cast(Hash, value))
+
+    def version_for(self, value: Value, version: int, for_valkey: bool) -> int:
+        return version_with_field_expiry(version, for_valkey) if cast(Hash, value).expiring() > 0 else version
+
+    def downgrade(
+        self, value: Value, type_byte: i64, version: int, now_ms: i64, lost: list[str]
+    ) -> Value | None:
+        if self.version_for(value, version, False) == version:
+            return value
+        lost.append("hashes whose fields no longer expire")
+        return _without_expiry(cast(Hash, value), now_ms)
+
+    def commands(self, key: bytes, value: Value) -> list[list[bytes]]:
+        fields = cast(Hash, value)
+        return in_batches(b"HMSET", key, fields.items(), 2) + commands_of_field_expiry(key, fields)
+
+    def digest(self, value: Value, digest: Digest, compat: Compat) -> None:
+        fields = cast(Hash, value)
+        digest.combine_pairs(fields.items())
+        for field, expire_ms in fields.expiring_fields():
+            digest.combine_pairs([field, b"!!hexpire!!%d" % expire_ms])

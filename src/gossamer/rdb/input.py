@@ -63,6 +63,7 @@ class Input:
         self._copied: i64 = 0  # position in `data` up to which the copy goes
         self.number_bytes: i64 = 0  # of the last string that was passed: its width as an integer, 0 for none
         self.passed_bytes: i64 = 0
+        self.warnings: dict[str, int] = {}  # harmless irregularities, each with its first offset
 
     def offset(self) -> i64:
         """Where the next byte stands in the whole input."""
@@ -77,6 +78,10 @@ class Input:
 
     def fail_at(self, reason: str, offset: i64) -> CorruptError:
         return CorruptError(reason, int(offset))
+
+    def tolerate(self, reason: str) -> None:
+        """Note an irregularity that loses no data, and that the real servers accept in files."""
+        self.warnings.setdefault(reason, int(self.offset()))
 
     def has_duplicates(self, lp: bytes, stride: i64, is_converted: bool) -> bool:
         """Whether elements 0, `stride`, 2 `stride` ... of a listpack repeat; False where this is not checked.
@@ -265,6 +270,16 @@ class Input:
         value = int(read_i64_be(self.data, self.position + 1))
         self.position += 9
         return value + _TWO_TO_64 if value < 0 else value
+
+    def peek_unsigned(self) -> int:
+        """What `unsigned` will return, if that takes all 64 bits as a module's type id does; else 0."""
+        if self.position >= self.end:
+            self._refill(1)
+        if self.data[self.position] != 0x81:
+            return 0
+        value = self.unsigned()
+        self.position -= 9
+        return value
 
     def string(self) -> bytes:
         """A string in any of its forms."""

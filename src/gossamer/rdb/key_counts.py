@@ -85,5 +85,8 @@ class KeyCounts(Visitor):
     def on_module_aux(self, module_type: bytes) -> None:
         self.head.on_module_aux(module_type)
 
+    def on_warning(self, text: str) -> None:
+        self.head.on_warning(text)
+
     def on_end(self) -> None:
         self.head.on_end()

@@ -15,10 +15,12 @@ from librt.strings import BytesWriter, read_i32_le, read_i64_le, write_i32_le, w
 from mypy_extensions import i32, i64, u8
 
 from gossamer.datatypes.streams import Stream
+from gossamer.datatypes.value import Value
 from gossamer.rdb.elements import ElementReader, ElementVisitor
 from gossamer.rdb.input import Input
 from gossamer.rdb.measure import KIND_LIST, Facts, FactsVisitor, Measurer
 from gossamer.rdb.reader import KeyAttributes, Passer
+from gossamer.rdb.value_type import ValueType
 
 RECORD_BYTES: Final = 41
 FLUSH_BYTES: Final = 1 << 14
@@ -59,8 +61,12 @@ class Fingerprint(ElementVisitor):
             parts.extend([name, group.last_id, int(group.pending.count), len(group.consumers)])
         self.sum = i64(hash(tuple(parts))) & _MASK
 
-    def module(self, module_type: bytes) -> None:
-        self.sum = i64(hash(module_type)) & _MASK
+    def other(self, value_type: ValueType, value: Value) -> None:
+        for command in value_type.commands(b"", value):
+            self.sum = i64(hash((int(self.sum), tuple(command)))) & _MASK
+
+    def module(self, module_type: bytes, data: bytes) -> None:
+        self.sum = i64(hash(data)) & _MASK
 
 
 @final

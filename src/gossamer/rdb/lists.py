@@ -10,18 +10,24 @@
 Written is LIST_QUICKLIST_2, whose nodes go out and come in as they are; before version 10 it is LIST.
 """
 
+from typing import cast, final
+
 from mypy_extensions import i64
 
+from gossamer.base.compat import Compat
+from gossamer.base.digests import Digest
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
 from gossamer.datatypes.lists import PACKED_MAX_BYTES, List
 from gossamer.datatypes.quicklist import exceeds
+from gossamer.datatypes.value import Value
 from gossamer.rdb.format import (
     QUICKLIST_NODE_PACKED,
     QUICKLIST_NODE_PLAIN,
     TYPE_LIST,
     TYPE_LIST_QUICKLIST,
     TYPE_LIST_QUICKLIST_2,
+    TYPE_LIST_ZIPLIST,
     VERSION_WITH_LISTPACKS,
 )
 from gossamer.rdb.input import Input
@@ -29,6 +35,7 @@ from gossamer.rdb.legacy import ziplist_entries
 from gossamer.rdb.output import Output
 from gossamer.rdb.plain import write_plain
 from gossamer.rdb.sanitize import checked_count
+from gossamer.rdb.value_type import Form, ValueType, in_batches
 
 
 def read_list(source: Input, value_type: i64, limits: Limits) -> List:
@@ -111,3 +118,39 @@ def write_list(output: Output, value: List) -> None:
             output.length(QUICKLIST_NODE_PACKED)
             output.string(listpack.encode([node.data]) if node.raw else node.data)
         output.flush_if_large()
+
+
+@final
+class ListType(ValueType):
+    def __init__(self) -> None:
+        forms = [
+            Form(TYPE_LIST, "linked"),
+            Form(TYPE_LIST_ZIPLIST, "ziplist"),
+            Form(TYPE_LIST_QUICKLIST, "quicklist of ziplists"),
+            Form(TYPE_LIST_QUICKLIST_2, "quicklist", VERSION_WITH_LISTPACKS),
+        ]
+        super().__init__(b"list", 1, "LLEN", "items", forms)
+
+    def read(self, source: Input, type_byte: i64, is_valkey: bool, limits: Limits) -> bytes | Value:
+        return read_list(source, type_byte, limits)
+
+    def skip(self, source: Input, type_byte: i64, is_valkey: bool) -> None:
+        nodes: i64 = 1 if type_byte == TYPE_LIST_ZIPLIST else source.count(1)
+        while nodes > 0:
+            if type_byte == TYPE_LIST_QUICKLIST_2:
+                source.length()
+            source.skip_string()
+            nodes -= 1
+
+    def type_byte(self, value: Value, version: i64) -> i64:
+        return list_type(version)
+
+    def write(self, output: Output, value: Value) -> None:
+        write_list(output, cast(List, value))
+
+    def commands(self, key: bytes, value: Value) -> list[list[bytes]]:
+        return in_batches(b"RPUSH", key, cast(List, value).elements(), 1)
+
+    def digest(self, value: Value, digest: Digest, compat: Compat) -> None:
+        for element in cast(List, value).elements():
+            digest.mix(element)

@@ -12,6 +12,7 @@ from gossamer.base.errors import CorruptError
 from gossamer.datatypes.field_expiry import remove_due
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.value import Value
+from gossamer.rdb.modules import unloadable
 from gossamer.rdb.reader import KeyAttributes, Visitor
 
 KEEP_EXPIRED: Final = -1
@@ -46,6 +47,10 @@ class LoadTarget:
     def add_function(self, code: bytes) -> None:
         """Load a function library."""
 
+    def add_module_aux(self, module_type: bytes, data: bytes) -> bool:
+        """Load a module's auxiliary data; False where nothing here can use it."""
+        return False
+
 
 @final
 class LoadReport:
@@ -59,6 +64,7 @@ class LoadReport:
         self.keys_expired: i64 = 0
         self.keys_empty: i64 = 0
         self.fields_expired: i64 = 0
+        self.warnings: list[str] = []  # for the log
 
 
 @final
@@ -99,8 +105,17 @@ class Loader(Visitor):
         self.target.add_function(code)
 
     def on_module_key(self, key: bytes, module_type: bytes, attributes: KeyAttributes) -> None:
-        name = module_type.decode("ascii")
-        raise CorruptError(f"Value of the module type {name} cannot be loaded", int(attributes.offset))
+        raise unloadable(module_type, attributes.offset)
+
+    def on_module_aux_data(self, module_type: bytes, data: bytes) -> None:
+        if not self.target.add_module_aux(module_type, data):
+            self.on_warning(
+                f"Dropped auxiliary data of the module type {module_type.decode()} ({len(data)} bytes, such as "
+                "search index definitions): it is not loaded, and will not be in files that this server writes"
+            )
+
+    def on_warning(self, text: str) -> None:
+        self.report.warnings.append(text)
 
     def on_end(self) -> None:
         self.target.complete()
@@ -108,7 +123,7 @@ class Loader(Visitor):
     def on_key(self, key: bytes, value: bytes | Value, attributes: KeyAttributes) -> None:
         expire_at_ms = attributes.expire_at_ms
         report = self.report
-        if not isinstance(value, bytes) and value.length() == 0 and value.type_name() != b"stream":
+        if not isinstance(value, bytes) and value.is_void():
             report.keys_empty += 1
             return
         due: bool = expire_at_ms != -1 and self.now_ms >= 0 and expire_at_ms < self.now_ms

@@ -10,6 +10,7 @@ from typing import Final, final
 
 from mypy_extensions import i64, mypyc_attr
 
+from gossamer.base.limits import Limits
 from gossamer.base.numbers import is_int64
 from gossamer.rdb.entries import skip_value
 from gossamer.rdb.format import (
@@ -22,18 +23,14 @@ from gossamer.rdb.format import (
     TYPE_HASH_ZIPLIST,
     TYPE_HASH_ZIPMAP,
     TYPE_LIST,
-    TYPE_LIST_QUICKLIST,
     TYPE_LIST_QUICKLIST_2,
     TYPE_LIST_ZIPLIST,
-    TYPE_MODULE_2,
-    TYPE_SET,
     TYPE_SET_INTSET,
     TYPE_SET_LISTPACK,
     TYPE_STREAM_LISTPACKS,
     TYPE_STREAM_LISTPACKS_2,
     TYPE_STREAM_LISTPACKS_3,
     TYPE_STRING,
-    TYPE_ZSET,
     TYPE_ZSET_2,
     TYPE_ZSET_LISTPACK,
     TYPE_ZSET_ZIPLIST,
@@ -64,6 +61,8 @@ from gossamer.rdb.memory import (
 from gossamer.rdb.modules import skip_module
 from gossamer.rdb.packed_scan import PackedScan, element_bytes, score_bytes
 from gossamer.rdb.reader import KeyAttributes, Passer
+from gossamer.rdb.registry import TYPES, kind_of, type_at
+from gossamer.rdb.streams import read_producers, skip_released
 
 KIND_STRING: Final = 0
 KIND_LIST: Final = 1
@@ -72,7 +71,7 @@ KIND_ZSET: Final = 3
 KIND_HASH: Final = 4
 KIND_STREAM: Final = 5
 KIND_MODULE: Final = 6
-KINDS: Final = (b"string", b"list", b"set", b"sortedset", b"hash", b"stream", b"module")
+KINDS: Final = [each.report_name for each in TYPES]
 
 ENCODING_STRING: Final = 0
 ENCODING_INT: Final = 1
@@ -83,7 +82,7 @@ ENCODING_HASHTABLE: Final = 5
 ENCODING_SKIPLIST: Final = 6
 ENCODING_STREAM: Final = 7
 ENCODING_MODULE: Final = 8
-ENCODINGS: Final = (
+ENCODINGS: Final = [
     b"string",
     b"int",
     b"quicklist",
@@ -92,8 +91,7 @@ ENCODINGS: Final = (
     b"hashtable",
     b"skiplist",
     b"stream",
-    b"module",
-)
+] + [each.report_encoding for each in TYPES[KIND_MODULE:]]
 
 HASH_MAX_PACKED: Final = 512
 ZSET_MAX_PACKED: Final = 128
@@ -166,35 +164,6 @@ class KeyFilter:
         return excludes is None or excludes(key) is None
 
 
-def kind_of(value_type: i64) -> i64:
-    """The type that a type byte stands for."""
-    if value_type == TYPE_STRING:
-        return KIND_STRING
-    if (
-        value_type == TYPE_LIST
-        or value_type == TYPE_LIST_ZIPLIST
-        or value_type == TYPE_LIST_QUICKLIST
-        or value_type == TYPE_LIST_QUICKLIST_2
-    ):
-        return KIND_LIST
-    if value_type == TYPE_SET or value_type == TYPE_SET_INTSET or value_type == TYPE_SET_LISTPACK:
-        return KIND_SET
-    if (
-        value_type == TYPE_ZSET
-        or value_type == TYPE_ZSET_2
-        or value_type == TYPE_ZSET_ZIPLIST
-        or value_type == TYPE_ZSET_LISTPACK
-    ):
-        return KIND_ZSET
-    if (
-        value_type == TYPE_STREAM_LISTPACKS
-        or value_type == TYPE_STREAM_LISTPACKS_2
-        or value_type == TYPE_STREAM_LISTPACKS_3
-    ):
-        return KIND_STREAM
-    return KIND_MODULE if value_type == TYPE_MODULE_2 or value_type == 6 else KIND_HASH
-
-
 @final
 class Measurer(Passer):
     """Measures what passes. `in_detail` finds the longest element too, so compressed values are unpacked.
@@ -255,12 +224,27 @@ class Measurer(Passer):
             self._list(source, facts, value_type)
         elif facts.kind == KIND_STREAM:
             _stream(source, facts, value_type, self.is_valkey)
+        elif facts.kind != KIND_MODULE:
+            self._decoded(source, facts, value_type)
         else:
             start = source.offset()
             skip_module(source)
             facts.encoding = ENCODING_MODULE
             facts.elements = 1
             facts.memory_bytes = OBJECT_BYTES + source.offset() - start
+
+    def _decoded(self, source: Input, facts: Facts, type_byte: i64) -> None:
+        """A type without a model of its own here: it is built, and estimated as its size in the file."""
+        start = source.offset()
+        value_type = type_at(source, type_byte, self.is_valkey_file)
+        value = value_type.read(source, type_byte, self.is_valkey_file, Limits())
+        assert not isinstance(value, bytes)
+        facts.encoding = ENCODING_MODULE + facts.kind - KIND_MODULE
+        facts.elements = value.length()
+        facts.memory_bytes = OBJECT_BYTES + source.offset() - start
+        if self.in_detail:
+            for text in value_type.pairs(value)[1::2]:
+                facts.largest = max(facts.largest, i64(len(text)))
 
     # -- values of a table's form, element by element -------------------------------------------------------
 
@@ -538,7 +522,9 @@ def _stream(source: Input, facts: Facts, value_type: i64, is_valkey: bool) -> No
     groups = source.count(5)
     while groups > 0:
         memory += _group(source, value_type, CONSUMER_BYTES + 8 if is_valkey else i64(CONSUMER_BYTES))
+        skip_released(source, value_type)
         groups -= 1
+    read_producers(source, value_type)
     facts.encoding = ENCODING_STREAM
     facts.memory_bytes = memory
 

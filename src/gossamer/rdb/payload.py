@@ -15,11 +15,11 @@ from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
 from gossamer.datatypes.value import Value
 from gossamer.rdb.crc64 import crc64
-from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES, TYPE_LAST, VERSION_LAST, VERSION_VALKEY
+from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES, VERSION_LAST, VERSION_VALKEY
 from gossamer.rdb.input import Input
 from gossamer.rdb.lzf import Compressor
 from gossamer.rdb.output import Output
-from gossamer.rdb.values import Decoder, value_type_of, write_value
+from gossamer.rdb.values import Decoder, value_type_of, version_for, write_value
 
 # Its table is scratch space; nothing of one payload shows in another.
 _COMPRESSOR: Final = Compressor()
@@ -27,12 +27,17 @@ _COMPRESSOR: Final = Compressor()
 _TWO_TO_64: Final = 1 << 64
 
 
-def dump(value: bytes | Value, version: int, compress: bool = True) -> bytes:
-    """The payload of a value."""
+def dump(value: bytes | Value, version: int, compress: bool = True, for_valkey: bool = False) -> bytes:
+    """The payload of a value, in `version` or else the oldest one that can hold it."""
+    version = version_for(value, version, for_valkey)
     output = Output(version, _COMPRESSOR if compress else None)
     output.byte(value_type_of(value, version))
     write_value(output, value)
-    body = output.drain() + version.to_bytes(2, "little")
+    return with_footer(output.drain(), version)
+
+
+def with_footer(data: bytes, version: int) -> bytes:
+    body = data + version.to_bytes(2, "little")
     return body + crc64(body).to_bytes(8, "little")
 
 
@@ -56,13 +61,13 @@ def restore(payload: bytes, limits: Limits, deep: bool = True) -> bytes | Value:
     """The value of a payload for which `is_sound` holds; CorruptError if it is damaged all the same."""
     size: i64 = len(payload) - PAYLOAD_FOOTER_BYTES
     source = Input(payload[:size], None, -1, deep)
-    decoder = Decoder(limits, i64(read_i16_le(payload, size)) == VERSION_VALKEY)
+    decoder = Decoder(limits, i64(read_i16_le(payload, size)) >= VERSION_VALKEY)
     value_type = source.byte()
-    if value_type > TYPE_LAST:
-        raise source.fail_at("Value of a type that is not known", 0)
     value = decoder.read(source, value_type)
+    if deep and source.warnings:
+        raise source.fail(min(source.warnings))
     if not source.at_end():
         raise source.fail("Bytes remain behind the value")
-    if not isinstance(value, bytes) and value.length() == 0 and value.type_name() != b"stream":
+    if not isinstance(value, bytes) and value.is_void():
         raise CorruptError("Value is empty", 0)
     return value

@@ -11,6 +11,7 @@ from typing import Final, final
 
 from mypy_extensions import i64, mypyc_attr
 
+from gossamer.base.errors import NewerVersionError
 from gossamer.base.limits import Limits
 from gossamer.datatypes.value import Value
 from gossamer.rdb.format import (
@@ -40,10 +41,12 @@ from gossamer.rdb.format import (
 )
 from gossamer.rdb.functions import read_function
 from gossamer.rdb.input import Input
-from gossamer.rdb.modules import skip_module
+from gossamer.rdb.modules import copy_module, skip_module
+from gossamer.rdb.registry import UNKNOWN_MODULE, type_at
 from gossamer.rdb.values import Decoder
 
 _MAX_DB_INDEX: Final = 0x7FFFFFFF
+_EARLY_OPCODE: Final = "Opcode is newer than the file's version"
 _ALL: Final = 1 << 40  # as `limit_bytes`: no limit
 
 
@@ -85,6 +88,12 @@ class Visitor:
 
     def on_module_aux(self, module_type: bytes) -> None:
         """Auxiliary data of a module, passed over."""
+
+    def on_module_aux_data(self, module_type: bytes, data: bytes) -> None:
+        """The same with its bytes, for `Writer.module_aux`."""
+
+    def on_warning(self, text: str) -> None:
+        """The file is irregular in a way that loses no data."""
 
     def on_key(self, key: bytes, value: bytes | Value, attributes: KeyAttributes) -> None:
         """A key with its value: bytes for a string. `attributes` is used again for the next key."""
@@ -152,6 +161,8 @@ class Reader:
             if code >= OPCODE_SLOT_IMPORT:
                 if code == OPCODE_EOF:
                     self._read_checksum()
+                    for reason, offset in source.warnings.items():
+                        self.visitor.on_warning(f"{reason} at offset {offset}")
                     self.visitor.on_end()
                     return True
                 self._read_opcode(code)
@@ -161,7 +172,7 @@ class Reader:
             key = source.string()
             if passer is not None:
                 passer.take(source, key, attributes)
-            elif code == TYPE_MODULE_2:
+            elif code == TYPE_MODULE_2 and type_at(source, code, self.is_valkey) is UNKNOWN_MODULE:
                 module_type = skip_module(source)
                 attributes.size_bytes = source.offset() - attributes.offset
                 self.visitor.on_module_key(key, module_type, attributes)
@@ -186,11 +197,14 @@ class Reader:
             if digit < 48 or digit > 57:
                 raise source.fail_at("Version of the file is not a number", magic_bytes)
             version = version * 10 + (digit - 48)
-        if self.is_valkey:
-            if version != VERSION_VALKEY:
-                raise source.fail_at("Version of the file is not known", magic_bytes)
-        elif version < VERSION_FIRST or version > VERSION_LAST:
+        if version < (VERSION_VALKEY if self.is_valkey else VERSION_FIRST):
             raise source.fail_at("Version of the file is not known", magic_bytes)
+        newest: i64 = VERSION_VALKEY if self.is_valkey else VERSION_LAST
+        if version > newest:
+            reason = f"RDB version {version} is newer than this release of Gossamer reads (up to {newest})"
+            if self.decoder.limits.rdb_version_check == 0:
+                raise NewerVersionError(reason, magic_bytes)
+            source.tolerate(reason)
         self.version = version
         self.decoder.is_valkey = self.is_valkey
         self.visitor.on_header(int(version), self.is_valkey)
@@ -199,7 +213,9 @@ class Reader:
         source = self.source
         if code < OPCODE_EXPIRE_TIME_MS and self.version < VERSION_WITH_AUX:
             # One wrong bit turns version 0011 into 0001, which has no check sum: this finds it all the same.
-            raise source.fail_at("Opcode is newer than the file's version", source.offset() - 1)
+            if self.version < VERSION_WITH_CHECKSUM:
+                raise source.fail_at(_EARLY_OPCODE, source.offset() - 1)
+            source.tolerate(_EARLY_OPCODE)
         attributes = self.attributes
         if code == OPCODE_EXPIRE_TIME_MS:
             attributes.expire_at_ms = source.int64()
@@ -224,7 +240,9 @@ class Reader:
         elif code == OPCODE_FUNCTION or code == OPCODE_FUNCTION_PRE_GA:
             self.visitor.on_function(read_function(source, code))
         elif code == OPCODE_MODULE_AUX:
-            self.visitor.on_module_aux(skip_module(source))
+            module_type, data = copy_module(source)
+            self.visitor.on_module_aux(module_type)
+            self.visitor.on_module_aux_data(module_type, data)
         elif code == OPCODE_SLOT_INFO:
             slot = source.length()
             keys = source.length()

@@ -7,19 +7,28 @@
 A set that is held as a listpack is written as SET where the version does not know SET_LISTPACK.
 """
 
-from typing import Final
+from typing import Final, cast, final
 
 from mypy_extensions import i64
 
+from gossamer.base.compat import Compat
+from gossamer.base.digests import Digest
 from gossamer.base.limits import Limits
 from gossamer.datatypes import intset
 from gossamer.datatypes.packed_content import keys_in
 from gossamer.datatypes.sets import Set
-from gossamer.rdb.format import TYPE_SET, TYPE_SET_INTSET, TYPE_SET_LISTPACK, VERSION_WITH_SET_LISTPACK
+from gossamer.datatypes.value import Value
+from gossamer.rdb.format import (
+    TYPE_SET,
+    TYPE_SET_INTSET,
+    TYPE_SET_LISTPACK,
+    VERSION_WITH_SET_LISTPACK,
+)
 from gossamer.rdb.input import Input
 from gossamer.rdb.output import Output
 from gossamer.rdb.plain import write_plain
 from gossamer.rdb.sanitize import checked_count
+from gossamer.rdb.value_type import Form, ValueType, in_batches
 
 _DUPLICATE: Final = "Set has a member twice"
 
@@ -98,3 +107,36 @@ def write_set(output: Output, value: Set) -> None:
             output.string(member)
         output.flush_if_large()
         index += 1
+
+
+@final
+class SetType(ValueType):
+    def __init__(self) -> None:
+        forms = [
+            Form(TYPE_SET, "hashtable"),
+            Form(TYPE_SET_INTSET, "intset"),
+            Form(TYPE_SET_LISTPACK, "listpack", VERSION_WITH_SET_LISTPACK),
+        ]
+        super().__init__(b"set", 2, "SCARD", "members", forms)
+
+    def read(self, source: Input, type_byte: i64, is_valkey: bool, limits: Limits) -> bytes | Value:
+        return read_set(source, type_byte, limits)
+
+    def skip(self, source: Input, type_byte: i64, is_valkey: bool) -> None:
+        strings: i64 = source.count(1) if type_byte == TYPE_SET else 1
+        while strings > 0:
+            source.skip_string()
+            strings -= 1
+
+    def type_byte(self, value: Value, version: i64) -> i64:
+        return set_type(cast(Set, value), version)
+
+    def write(self, output: Output, value: Value) -> None:
+        write_set(output, cast(Set, value))
+
+    def commands(self, key: bytes, value: Value) -> list[list[bytes]]:
+        return in_batches(b"SADD", key, cast(Set, value).members(), 1)
+
+    def digest(self, value: Value, digest: Digest, compat: Compat) -> None:
+        for member in cast(Set, value).members():
+            digest.combine(member)

@@ -4,22 +4,34 @@ nodes count | ( id string of 16 bytes | listpack string ) ...
 length | last id ms | last id seq
 since the second form:  first id ms, seq | greatest deleted id ms, seq | entries ever added
 groups count | group ...
+since the fourth form:  duration | max size | producers count | producer ... | messages added | duplicates
 
 group:     name | last id ms | seq | [second form: entries read] | pending count | pending ... |
-           consumers count | consumer ...
+           consumers count | consumer ... | [fifth form: released count | id, 16 raw bytes ...]
+producer:  name | messages count | ( idempotency id | ms | seq ) ...
 pending:   id, 16 raw bytes | delivery time i64 | delivery count
 consumer:  name | seen time i64 | [third form: active time i64] | pending count | id, 16 raw bytes ...
 """
 
-from typing import Final
+from typing import cast, final
 
 from mypy_extensions import i64
 
+from gossamer.base.compat import Compat
+from gossamer.base.digests import Digest
+from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
-from gossamer.datatypes.stream_groups import ENTRIES_READ_UNKNOWN, Consumer, ConsumerGroup, PendingEntry
+from gossamer.datatypes.stream_groups import (
+    ENTRIES_READ_UNKNOWN,
+    NOBODY,
+    Consumer,
+    ConsumerGroup,
+    PendingEntry,
+)
 from gossamer.datatypes.stream_ids import (
     ID_BYTES,
     ID_MIN,
+    format_id,
     id_milliseconds,
     id_sequence,
     make_id,
@@ -27,27 +39,35 @@ from gossamer.datatypes.stream_ids import (
     unsigned64,
 )
 from gossamer.datatypes.stream_nodes import check_node
+from gossamer.datatypes.stream_producers import DURATION_LIMIT_S, MAX_SIZE_LIMIT, Producers
 from gossamer.datatypes.streams import Stream
+from gossamer.datatypes.value import Value
 from gossamer.rdb.format import (
     TYPE_STREAM_LISTPACKS,
     TYPE_STREAM_LISTPACKS_2,
     TYPE_STREAM_LISTPACKS_3,
+    TYPE_STREAM_LISTPACKS_4,
+    TYPE_STREAM_LISTPACKS_5,
+    VERSION_WITH_ARRAYS,
+    VERSION_WITH_IDEMPOTENCE,
     VERSION_WITH_LISTPACKS,
     VERSION_WITH_SET_LISTPACK,
+    at_least,
+    includes,
 )
 from gossamer.rdb.input import Input
 from gossamer.rdb.output import Output
-
-_NOBODY: Final = -1  # the number of the consumer in a pending entry that is not assigned yet
+from gossamer.rdb.stream_commands import commands_of_stream
+from gossamer.rdb.value_type import Form, ValueType
 
 
 def read_stream(source: Input, value_type: i64) -> Stream:
-    """A stream in any of its three forms."""
+    """A stream in any of its forms."""
     stream = Stream()
     _read_nodes(source, stream)
     stated = source.length()
     if stated != stream.entry_count:
-        raise source.fail("Stream states another length than it has")
+        source.tolerate("Stream states another length than it has")
     stream.last_id = _read_id(source)
     if stream.last_id < stream.top_id:
         raise source.fail("Stream has an entry above its last id")
@@ -61,7 +81,31 @@ def read_stream(source: Input, value_type: i64) -> Stream:
     while groups > 0:
         _read_group(source, stream, value_type)
         groups -= 1
+    stream.producers = read_producers(source, value_type)
     return stream
+
+
+def read_producers(source: Input, value_type: i64) -> Producers | None:
+    """The end of a stream; None where it has never used idempotent production."""
+    if value_type < TYPE_STREAM_LISTPACKS_4:
+        return None
+    duration_s = source.length()
+    max_size = source.length()
+    if not 0 < duration_s <= DURATION_LIMIT_S or not 0 < max_size <= MAX_SIZE_LIMIT:
+        raise source.fail("Stream has idempotence limits that are out of range")
+    producers = Producers(duration_s, max_size)
+    count = source.count(2)
+    while count > 0:
+        name = source.string()
+        messages = source.count(3)
+        while messages > 0:
+            message = source.string()
+            producers.record(name, message, _read_id(source))
+            messages -= 1
+        count -= 1
+    producers.added = source.unsigned()
+    producers.duplicates = source.unsigned()
+    return None if producers.is_unused() else producers
 
 
 def _read_nodes(source: Input, stream: Stream) -> None:
@@ -112,7 +156,7 @@ def _read_group(source: Input, stream: Stream, value_type: i64) -> None:
     while pending > 0:
         stream_id = source.take(ID_BYTES)
         delivery_time_ms = source.int64()
-        owed = PendingEntry(delivery_time_ms, signed64(source.unsigned()), _NOBODY)
+        owed = PendingEntry(delivery_time_ms, signed64(source.unsigned()), NOBODY)
         if not group.pending.put(owed.row(stream_id)):
             raise source.fail("Stream pending entry stands twice")
         pending -= 1
@@ -121,7 +165,14 @@ def _read_group(source: Input, stream: Stream, value_type: i64) -> None:
     while consumers > 0:
         assigned += _read_consumer(source, group, value_type)
         consumers -= 1
-    if assigned != group.pending.count:
+    released: i64 = source.count(ID_BYTES) if value_type >= TYPE_STREAM_LISTPACKS_5 else 0
+    while len(group.released) < released:
+        stream_id = source.take(ID_BYTES)
+        entry = group.find_pending(stream_id)
+        if entry is None or entry.consumer_number != NOBODY or stream_id in group.released:
+            raise source.fail("Stream has a released entry that is not pending, or has an owner")
+        group.release(stream_id, entry)
+    if assigned + released != group.pending.count:
         raise source.fail("Stream pending entry belongs to no consumer")
 
 
@@ -144,7 +195,7 @@ def _read_consumer(source: Input, group: ConsumerGroup, value_type: i64) -> i64:
             raise source.fail("Stream consumer owes an entry that its group does not know")
         if owed.consumer_number == consumer.number:
             raise source.fail("Stream consumer owes an entry twice")
-        if owed.consumer_number != _NOBODY:
+        if owed.consumer_number != NOBODY:
             raise source.fail("Stream pending entry belongs to two consumers")
         group.assign(stream_id, owed, consumer)
         left -= 1
@@ -163,6 +214,10 @@ def has_history(stream: Stream) -> bool:
 
 def stream_type(version: i64) -> i64:
     """The form in which a stream stands in files of that version."""
+    if includes(version, VERSION_WITH_ARRAYS):
+        return TYPE_STREAM_LISTPACKS_5
+    if includes(version, VERSION_WITH_IDEMPOTENCE):
+        return TYPE_STREAM_LISTPACKS_4
     if version >= VERSION_WITH_SET_LISTPACK:
         return TYPE_STREAM_LISTPACKS_3
     if version >= VERSION_WITH_LISTPACKS:
@@ -178,6 +233,7 @@ def write_stream(output: Output, stream: Stream) -> None:
     for i in range(len(stream.nodes)):
         output.string(stream.node_ids[i])
         output.string(stream.nodes[i])
+        output.flush_if_large()
     output.length(stream.entry_count)
     _write_id(output, stream.last_id)
     if value_type >= TYPE_STREAM_LISTPACKS_2:
@@ -207,8 +263,139 @@ def write_stream(output: Output, stream: Stream) -> None:
             output.length(consumer.pending.count)
             for chunk in consumer.pending.chunks:
                 output.raw(chunk)
+        if value_type >= TYPE_STREAM_LISTPACKS_5:
+            output.length(len(group.released))
+            output.raw(b"".join(list(group.released)))
+        else:
+            assert not group.released, "the version was not chosen by version_for()"
+    if value_type >= TYPE_STREAM_LISTPACKS_4:
+        _write_producers(output, stream.producers or Producers())
+
+
+def _write_producers(output: Output, producers: Producers) -> None:
+    output.length(producers.duration_s)
+    output.length(producers.max_size)
+    output.length(len(producers.messages))
+    for name in sorted(producers.messages):
+        messages = producers.messages[name]
+        output.string(name)
+        output.length(len(messages))
+        for message, stream_id in messages.items():
+            output.string(message)
+            _write_id(output, stream_id)
+    output.unsigned(producers.added)
+    output.unsigned(producers.duplicates)
 
 
 def _write_id(output: Output, stream_id: bytes) -> None:
     output.unsigned(id_milliseconds(stream_id))
     output.unsigned(id_sequence(stream_id))
+
+
+def _skip_stream(source: Input, value_type: i64) -> None:
+    nodes = source.count(2)
+    while nodes > 0:
+        source.skip_string()
+        source.skip_string()
+        nodes -= 1
+    numbers: i64 = 3 if value_type == TYPE_STREAM_LISTPACKS else 8
+    while numbers > 0:
+        source.unsigned()
+        numbers -= 1
+    groups = source.count(5)
+    while groups > 0:
+        source.skip_string()
+        source.unsigned()
+        source.unsigned()
+        if value_type >= TYPE_STREAM_LISTPACKS_2:
+            source.unsigned()
+        pending = source.count(ID_BYTES + 9)
+        while pending > 0:
+            source.skip(ID_BYTES + 8)
+            source.unsigned()
+            pending -= 1
+        consumers = source.count(10)
+        while consumers > 0:
+            source.skip_string()
+            source.skip(16 if value_type >= TYPE_STREAM_LISTPACKS_3 else 8)
+            source.skip(source.count(ID_BYTES) * ID_BYTES)
+            consumers -= 1
+        skip_released(source, value_type)
+        groups -= 1
+    read_producers(source, value_type)
+
+
+def skip_released(source: Input, value_type: i64) -> None:
+    """Pass over the end of a group."""
+    if value_type >= TYPE_STREAM_LISTPACKS_5:
+        source.skip(source.count(ID_BYTES) * ID_BYTES)
+
+
+def _has_released(stream: Stream) -> bool:
+    return any([len(group.released) > 0 for group in stream.groups.values()])
+
+
+def _adopt_released(group: ConsumerGroup, now_ms: i64) -> None:
+    """Give released entries to the consumer "". Their delivery time stays 0, so they can be claimed at once."""
+    for stream_id in list(group.released):
+        entry = group.find_pending(stream_id)
+        assert entry is not None
+        group.assign(stream_id, entry, group.consumers.get(b"") or group.add_consumer(b"", now_ms, now_ms))
+
+
+@final
+class StreamType(ValueType):
+    def __init__(self) -> None:
+        forms = [
+            Form(TYPE_STREAM_LISTPACKS, "listpacks"),
+            Form(TYPE_STREAM_LISTPACKS_2, "listpacks of version 2", VERSION_WITH_LISTPACKS),
+            Form(TYPE_STREAM_LISTPACKS_3, "listpacks of version 3", VERSION_WITH_SET_LISTPACK),
+            Form(TYPE_STREAM_LISTPACKS_4, "listpacks of version 4", VERSION_WITH_IDEMPOTENCE),
+            Form(TYPE_STREAM_LISTPACKS_5, "listpacks of version 5", VERSION_WITH_ARRAYS),
+        ]
+        super().__init__(b"stream", 6, "XLEN", "entries", forms)
+
+    def read(self, source: Input, type_byte: i64, is_valkey: bool, limits: Limits) -> bytes | Value:
+        return read_stream(source, type_byte)
+
+    def skip(self, source: Input, type_byte: i64, is_valkey: bool) -> None:
+        _skip_stream(source, type_byte)
+
+    def type_byte(self, value: Value, version: i64) -> i64:
+        return stream_type(version)
+
+    def write(self, output: Output, value: Value) -> None:
+        write_stream(output, cast(Stream, value))
+
+    def version_for(self, value: Value, version: int, for_valkey: bool) -> int:
+        stream = cast(Stream, value)
+        if _has_released(stream):
+            return at_least(version, VERSION_WITH_ARRAYS)
+        return version if stream.producers is None else at_least(version, VERSION_WITH_IDEMPOTENCE)
+
+    def downgrade(
+        self, value: Value, type_byte: i64, version: int, now_ms: i64, lost: list[str]
+    ) -> Value | None:
+        stream = cast(Stream, value)
+        if version < VERSION_WITH_LISTPACKS and has_history(stream):
+            lost.append("streams without their counters of deleted and read entries")
+        elif version < VERSION_WITH_SET_LISTPACK and type_byte >= TYPE_STREAM_LISTPACKS_3:
+            if any([len(group.consumers) > 0 for group in stream.groups.values()]):
+                lost.append("streams without the time when their consumers last succeeded")
+        if stream.producers is not None and not includes(version, VERSION_WITH_IDEMPOTENCE):
+            lost.append("streams without their idempotency ids and limits")
+            stream.producers = None
+        if _has_released(stream) and not includes(version, VERSION_WITH_ARRAYS):
+            lost.append('streams whose released entries now belong to the consumer ""')
+            for group in stream.groups.values():
+                _adopt_released(group, now_ms)
+        return stream
+
+    def commands(self, key: bytes, value: Value) -> list[list[bytes]]:
+        return commands_of_stream(key, cast(Stream, value))
+
+    def digest(self, value: Value, digest: Digest, compat: Compat) -> None:
+        for entry in cast(Stream, value).entries():
+            digest.mix(format_id(entry.stream_id).replace(b"-", b"."))
+            for word in entry.flat:
+                digest.mix(word)

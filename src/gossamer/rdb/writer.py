@@ -19,19 +19,22 @@ from gossamer.rdb.format import (
     OPCODE_EXPIRE_TIME_MS,
     OPCODE_FREQUENCY,
     OPCODE_IDLE,
+    OPCODE_MODULE_AUX,
     OPCODE_RESIZE_DB,
     OPCODE_SELECT_DB,
     VERSION_DEFAULT,
+    VERSION_LAST,
     VERSION_OLDEST_WRITTEN,
     VERSION_VALKEY,
     VERSION_WITH_LISTPACKS,
 )
 from gossamer.rdb.functions import write_function
 from gossamer.rdb.lzf import Compressor
+from gossamer.rdb.modules import follows_keys
 from gossamer.rdb.output import Output
 from gossamer.rdb.values import packed_type, value_type_of, write_packed, write_value
 
-VERSIONS_WRITTEN: Final = (VERSION_OLDEST_WRITTEN, 10, 11, 12, VERSION_VALKEY)
+VERSIONS_WRITTEN: Final = [*range(VERSION_OLDEST_WRITTEN, VERSION_LAST + 1), VERSION_VALKEY]
 
 
 @final
@@ -50,6 +53,7 @@ class Writer:
         self.checksum_enabled: bool = checksum
         self.checksum: int = 0
         self.written_bytes: i64 = 0
+        self.after_keys: list[bytes] = []
         self.output: Output = Output(version, Compressor() if compress else None, self._emit)
 
     def _emit(self, data: bytes) -> None:
@@ -75,6 +79,14 @@ class Writer:
             return
         write_function(self.output, code)
         self.output.flush_if_large()
+
+    def module_aux(self, data: bytes) -> None:
+        """A module's auxiliary data from another file. What belongs after the keys waits for `end`."""
+        record = bytes([OPCODE_MODULE_AUX]) + data
+        if follows_keys(data):
+            self.after_keys.append(record)
+        else:
+            self.raw(record)
 
     def database(self, index: i64, keys: i64, expires: i64) -> None:
         """Begin a database of `keys` keys, `expires` of them with an expiry."""
@@ -148,6 +160,7 @@ class Writer:
     def end(self) -> None:
         """The end mark and the check sum; eight zero bytes where none is kept."""
         output = self.output
+        output.raw(b"".join(self.after_keys))
         output.byte(OPCODE_EOF)
         output.flush()
         tail = self.checksum.to_bytes(8, "little")

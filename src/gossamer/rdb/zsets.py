@@ -8,13 +8,16 @@
 A score as text is a byte with its length and the digits, or one byte alone: 253 nan, 254 inf, 255 -inf.
 """
 
-from typing import Final
+from typing import Final, cast, final
 
 from mypy_extensions import i64
 
+from gossamer.base.compat import Compat
+from gossamer.base.digests import Digest
 from gossamer.base.limits import Limits
-from gossamer.base.numbers import NotANumber, parse_double
+from gossamer.base.numbers import NotANumber, format_double_17, format_double_shortest, parse_double
 from gossamer.datatypes import listpack
+from gossamer.datatypes.value import Value
 from gossamer.datatypes.zsets import ZSet
 from gossamer.rdb.format import (
     SCORE_NAN,
@@ -31,6 +34,7 @@ from gossamer.rdb.legacy import ziplist_entries
 from gossamer.rdb.output import Output
 from gossamer.rdb.plain import write_as_ziplist
 from gossamer.rdb.sanitize import ORDERED, UNORDERED, checked_count, zset_order
+from gossamer.rdb.value_type import Form, ValueType, in_batches
 
 _DUPLICATE: Final = "Sorted set has a member twice"
 _BAD_SCORE: Final = "Sorted set has a score that is no number"
@@ -142,3 +146,55 @@ def write_zset(output: Output, value: ZSet) -> None:
             index -= 1
         output.flush_if_large()
         rest -= size
+
+
+def _scored_members(value: ZSet) -> list[tuple[bytes, float]]:
+    members: list[bytes] = []
+    scores: list[float] = []
+    value.collect(0, value.length(), members, scores)
+    return list(zip(members, scores, strict=True))
+
+
+@final
+class ZSetType(ValueType):
+    def __init__(self) -> None:
+        forms = [
+            Form(TYPE_ZSET, "skiplist of version 1"),
+            Form(TYPE_ZSET_2, "skiplist"),
+            Form(TYPE_ZSET_ZIPLIST, "ziplist"),
+            Form(TYPE_ZSET_LISTPACK, "listpack", VERSION_WITH_LISTPACKS),
+        ]
+        super().__init__(b"zset", 3, "ZCARD", "members", forms)
+        self.report_name = b"sortedset"
+
+    def read(self, source: Input, type_byte: i64, is_valkey: bool, limits: Limits) -> bytes | Value:
+        return read_zset(source, type_byte, limits)
+
+    def skip(self, source: Input, type_byte: i64, is_valkey: bool) -> None:
+        if type_byte != TYPE_ZSET and type_byte != TYPE_ZSET_2:
+            source.skip_string()
+            return
+        members = source.count(2)
+        while members > 0:
+            source.skip_string()
+            size: i64 = 8 if type_byte == TYPE_ZSET_2 else source.byte()
+            if size < SCORE_NAN:
+                source.skip(size)
+            members -= 1
+
+    def type_byte(self, value: Value, version: i64) -> i64:
+        return zset_type(cast(ZSet, value), version)
+
+    def write(self, output: Output, value: Value) -> None:
+        write_zset(output, cast(ZSet, value))
+
+    def commands(self, key: bytes, value: Value) -> list[list[bytes]]:
+        flat: list[bytes] = []
+        for member, score in _scored_members(cast(ZSet, value)):
+            flat += [format_double_17(score), member]
+        return in_batches(b"ZADD", key, flat, 2)
+
+    def digest(self, value: Value, digest: Digest, compat: Compat) -> None:
+        score_text = format_double_shortest if compat.since_72 else format_double_17
+        for member, score in _scored_members(cast(ZSet, value)):
+            digest.combine_pairs([member, score_text(score)])

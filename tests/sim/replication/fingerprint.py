@@ -50,7 +50,7 @@ def describe_stream(stream: Stream) -> tuple[object, ...]:
         pending = []
         for row in group.pending.rows():
             entry = PendingEntry.of_row(row)
-            owner = group.owner(entry)
+            owner = group.consumers[group.owner_name(entry)]
             pending.append(
                 (row[:ID_BYTES], int(entry.delivery_time_ms), int(entry.delivery_count), owner.name)
             )

@@ -12,9 +12,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from gossamer.base.compat import REDIS_72
+from gossamer.base.digests import Digest
 from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
-from gossamer.engine.debug.digest import Mixed, add_value
+from gossamer.engine.debug.digest import add_value
 from gossamer.ops.backup.records import Manifest, open_shard
 from gossamer.ops.backup.restore import Options, pour_all
 from gossamer.ops.backup.restore import Part as RestorePart
@@ -40,7 +41,7 @@ class Content:
         self.limits = Limits()
 
     def add(self, entry: Entry) -> None:
-        mixed = Mixed()
+        mixed = Digest()
         mixed.mix(b"%d" % entry.db_index)
         mixed.mix(entry.key)
         try:

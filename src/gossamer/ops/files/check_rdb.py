@@ -86,7 +86,7 @@ def content_lines(findings: RdbFindings) -> list[str]:
         names = ", ".join(sorted({name.decode("latin-1") for name in findings.module_types}))
         refused = "; a server without them refuses the keys" if TYPE_MODULE_2 in findings.forms else ""
         lines.append(f"modules      data of {names}, not looked into{refused}")
-    return lines
+    return lines + [f"warning      {text}" for text in findings.warnings]
 
 
 def form_order(value_type: int) -> tuple[str, int]:
@@ -178,6 +178,8 @@ def report_lines(scan: RdbScan, head: bytes, trailing: int) -> Iterable[str]:
     if damage is None and not trailing:
         yield f"{findings.name}: sound, {findings.size_bytes:,} bytes"
         yield f"{INDENT}check sum    {checksum_text(findings)}"
+    elif damage is not None and damage.is_newer:
+        yield f"{findings.name}: not checked: {damage.reason}"
     else:
         yield f"{findings.name}: DAMAGED"
         if damage is not None:
@@ -201,7 +203,7 @@ def report_lines(scan: RdbScan, head: bytes, trailing: int) -> Iterable[str]:
 def save_rest(file: BinaryIO, findings: RdbFindings, target: str, say: Callable[[str], None]) -> None:
     """Write the part before the damage as a new, complete file. Raises CheckError and OSError."""
     if findings.version == 0:
-        raise CheckError("nothing can be salvaged: the header is damaged")
+        raise CheckError("nothing can be salvaged: the header is damaged, or of a newer version")
     try:
         descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o644)
     except OSError as error:

@@ -25,7 +25,13 @@ from gossamer.ops.files.key_parts import KeyParts, parts_for
 from gossamer.ops.files.rdb_reading import Head, Selection, ToolError, read_source
 from gossamer.ops.files.rdb_text import backslashed
 from gossamer.rdb.conversion import Converter
-from gossamer.rdb.format import VERSION_OLDEST_WRITTEN, VERSION_VALKEY, VERSION_WITH_LISTPACKS
+from gossamer.rdb.format import (
+    VERSION_LAST,
+    VERSION_OLDEST_WRITTEN,
+    VERSION_VALKEY,
+    VERSION_WITH_LISTPACKS,
+    common_version,
+)
 from gossamer.rdb.writer import Writer
 
 # The RDB version for each server: the newest one that all releases of this line can read.
@@ -35,6 +41,8 @@ TARGETS: Final = {
     "redis-7.2": 11,
     "redis-7.4": 12,
     "redis-8": 12,
+    "redis-8.6": 13,
+    "redis-8.8": 14,
     "valkey-7.2": 11,
     "valkey-8": 11,
     "valkey-9": VERSION_VALKEY,
@@ -160,7 +168,9 @@ def version_like(source: Source) -> int:
     digits = head[-3:] if head.startswith(b"VALKEY") else head[-4:]
     if not digits.isdigit():
         raise ToolError(f"{source.name}: not an RDB file")
-    return max(int(digits), VERSION_OLDEST_WRITTEN)
+    if head.startswith(b"VALKEY"):
+        return VERSION_VALKEY
+    return min(max(int(digits), VERSION_OLDEST_WRITTEN), VERSION_LAST)  # reading reports a newer one
 
 
 def known_version(sources: Sequence[Source], target: str) -> int:
@@ -169,7 +179,7 @@ def known_version(sources: Sequence[Source], target: str) -> int:
         return target_version(target)
     if any(source.size_bytes < 0 for source in sources):
         raise ToolError("this source can be read only once: say with --to for which server the file is")
-    return max(version_like(source) for source in sources)
+    return common_version([version_like(source) for source in sources])
 
 
 def convert(

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import BinaryIO, Final
 
-from gossamer.base.errors import CorruptError
+from gossamer.base.errors import CorruptError, NewerVersionError
 from gossamer.base.limits import Limits
 from gossamer.base.quoting import quote
 from gossamer.ops.common.progress import Progress
@@ -17,6 +17,7 @@ from gossamer.rdb.format import HEADER_BYTES, VERSION_WITH_CHECKSUM
 from gossamer.rdb.input import Input
 from gossamer.rdb.key_counts import DatabaseCount, KeyCounts
 from gossamer.rdb.reader import Reader, Visitor
+from gossamer.rdb.registry import TYPES
 
 CHECKSUM_BYTES: Final = 8
 SHOWN_BYTES: Final = 100
@@ -24,31 +25,7 @@ ENDS_EARLY: Final = "Input ends inside a value"  # the error text of rdb/input.p
 
 # Type byte -> the type as in the reply to TYPE, and the encoding in the file.
 FORMS: Final[dict[int, tuple[str, str]]] = {
-    0: ("string", "string"),
-    1: ("list", "linked"),
-    2: ("set", "hashtable"),
-    3: ("zset", "skiplist of version 1"),
-    4: ("hash", "hashtable"),
-    5: ("zset", "skiplist"),
-    6: ("module", "pre-release"),
-    7: ("module", "module"),
-    9: ("hash", "zipmap"),
-    10: ("list", "ziplist"),
-    11: ("set", "intset"),
-    12: ("zset", "ziplist"),
-    13: ("hash", "ziplist"),
-    14: ("list", "quicklist of ziplists"),
-    15: ("stream", "listpacks"),
-    16: ("hash", "listpack"),
-    17: ("zset", "listpack"),
-    18: ("list", "quicklist"),
-    19: ("stream", "listpacks of version 2"),
-    20: ("set", "listpack"),
-    21: ("stream", "listpacks of version 3"),
-    22: ("hash", "hashtable with expiring fields"),
-    23: ("hash", "listpack with expiring fields, pre-release"),
-    24: ("hash", "hashtable with expiring fields"),
-    25: ("hash", "listpack with expiring fields"),
+    form.type_byte: (each.name.decode(), form.description) for each in TYPES for form in each.forms
 }
 
 
@@ -77,6 +54,7 @@ class RdbDamage:
     doing: str
     at_checksum: bool  # only the check sum at the end is wrong
     ends_early: bool  # the file is shorter than its content says
+    is_newer: bool = False  # no damage is known: the version is newer than we read
 
 
 @dataclass
@@ -93,6 +71,7 @@ class RdbFindings(Visitor):
     module_types: list[bytes] = field(default_factory=list)
     databases: dict[int, DatabaseCount] = field(default_factory=dict)
     forms: dict[int, int] = field(default_factory=dict)  # number of keys by type byte
+    warnings: list[str] = field(default_factory=list)
     keys: int = 0
     expires: int = 0
     expired: int = 0
@@ -116,6 +95,9 @@ class RdbFindings(Visitor):
 
     def on_module_aux(self, module_type: bytes) -> None:
         self.module_types.append(module_type)
+
+    def on_warning(self, text: str) -> None:
+        self.warnings.append(text)
 
     def on_end(self) -> None:
         self.complete = True
@@ -192,7 +174,14 @@ def damage_of(file: BinaryIO, findings: RdbFindings, reader: Reader, error: Corr
         doing = "while reading what stands before the first key"
     else:
         doing = f"behind key {shown(findings.last_key)}, while reading what comes next"
-    return RdbDamage(error.reason, error.offset, doing, at_checksum, error.reason == ENDS_EARLY)
+    return RdbDamage(
+        error.reason,
+        error.offset,
+        doing,
+        at_checksum,
+        error.reason == ENDS_EARLY,
+        isinstance(error, NewerVersionError),
+    )
 
 
 def key_under_way(file: BinaryIO, size_bytes: int, offset: int, value_type: int) -> str:

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, Protocol
 
-from gossamer.base.errors import CorruptError
+from gossamer.base.errors import CorruptError, UnsupportedError
 from gossamer.base.limits import Limits
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.sources import Source
@@ -103,6 +103,8 @@ def read_source(source: Source, passer: Passer, head: Head, progress: Progress) 
             reader = Reader(Input(b"", read), head, Limits(), True, passer)
             try:
                 reader.read_all()
+            except UnsupportedError as error:
+                raise ToolError(f"{source.name}: {error.describe()}") from None
             except CorruptError as error:
                 raise ToolError(
                     f"{source.name}: damaged at offset {error.offset:,}: {error.reason} (see gossamer check-rdb)"

@@ -14,10 +14,14 @@ from typing import Final
 
 from gossamer.datatypes.stream_ids import format_id
 from gossamer.datatypes.streams import Stream
-from gossamer.persistence.stream_commands import commands_of_stream
+from gossamer.datatypes.value import Value
 from gossamer.rdb.elements import ElementVisitor
+from gossamer.rdb.format import TYPE_MODULE_2, VERSION_OLDEST_WRITTEN
 from gossamer.rdb.measure import KIND_HASH, KIND_LIST, KIND_SET, KIND_STRING, KIND_ZSET
+from gossamer.rdb.payload import with_footer
 from gossamer.rdb.reader import KeyAttributes
+from gossamer.rdb.stream_commands import commands_of_stream
+from gossamer.rdb.value_type import ValueType
 from gossamer.resp.requests import request_bytes
 
 ESCAPES: Final = ("raw", "print", "utf8", "base64")
@@ -200,7 +204,7 @@ class JsonText(TextVisitor):
         }
         self.write(b'},"last_id":"%b","groups":%b' % (format_id(value.last_id), json.dumps(groups).encode()))
 
-    def module(self, module_type: bytes) -> None:
+    def module(self, module_type: bytes, data: bytes) -> None:
         self.write(b'"module":' + self.quoted(module_type))
 
     def end(self) -> None:
@@ -272,7 +276,7 @@ class DiffText(TextVisitor):
             fields = b" ".join([spelled(part, self.escape) for part in entry.flat])
             self.line(b"[%b] -> %b" % (format_id(entry.stream_id), fields))
 
-    def module(self, module_type: bytes) -> None:
+    def module(self, module_type: bytes, data: bytes) -> None:
         self.line(b" -> module-name=" + module_type)
 
 
@@ -312,6 +316,14 @@ class ProtocolText(TextVisitor):
     def stream(self, value: Stream) -> None:
         for command in commands_of_stream(self.key, value):
             self.emit(*command)
+
+    def other(self, value_type: ValueType, value: Value) -> None:
+        for command in value_type.commands(self.key, value):
+            self.emit(*command)
+
+    def module(self, module_type: bytes, data: bytes) -> None:
+        payload = with_footer(bytes([TYPE_MODULE_2]) + data, VERSION_OLDEST_WRITTEN)
+        self.emit(b"RESTORE", self.key, b"0", payload, b"REPLACE")
 
     def end(self) -> None:
         if self.expire_at_ms >= 0 and self.expires:

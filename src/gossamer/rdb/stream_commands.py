@@ -9,6 +9,7 @@ from mypy_extensions import i64
 
 from gossamer.datatypes.stream_groups import Consumer, ConsumerGroup
 from gossamer.datatypes.stream_ids import ID_BYTES, format_id, format_number, unsigned64
+from gossamer.datatypes.stream_producers import Producers
 from gossamer.datatypes.streams import Stream
 
 _UNTIL_NEXT_ENTRY: Final = b"0-1"  # an id for the entry that makes an empty stream and is trimmed at once
@@ -39,7 +40,23 @@ def commands_of_stream(key: bytes, stream: Stream) -> list[list[bytes]]:
         commands.append([b"XGROUP", b"CREATE", key, name, format_id(group.last_id), b"ENTRIESREAD", read])
         for consumer in group.consumers.values():
             add_consumer(commands, key, name, group, consumer)
+        for stream_id in group.released:
+            released = group.find_pending(stream_id)
+            assert released is not None
+            options = [b"RETRYCOUNT", b"%d" % released.delivery_count, b"FORCE"]
+            commands.append([b"XNACK", key, name, b"FAIL", b"IDS", b"1", format_id(stream_id), *options])
+    if stream.producers is not None:
+        add_producers(commands, key, stream, stream.producers)
     return commands
+
+
+def add_producers(commands: list[list[bytes]], key: bytes, stream: Stream, producers: Producers) -> None:
+    duration, size = b"%d" % producers.duration_s, b"%d" % producers.max_size
+    commands.append([b"XCFGSET", key, b"IDMP-DURATION", duration, b"IDMP-MAXSIZE", size])
+    for producer, messages in producers.messages.items():
+        for message, stream_id in messages.items():
+            if stream.contains(stream_id):
+                commands.append([b"XIDMPRECORD", key, producer, message, format_id(stream_id)])
 
 
 def add_consumer(

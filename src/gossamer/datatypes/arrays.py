@@ -1,0 +1,239 @@
+"""Arrays: strings at unsigned 64-bit indexes, with gaps that take no memory.
+
+The index space is divided into slices of `array-slice-size`. A slice with few elements lists their offsets (sparse);
+one with more than `array-sparse-kmax` is a window that is indexed directly (dense), until it shrinks to
+`array-sparse-kmin`.
+
+Invariants: no slice is empty; `numbers` is the sorted keys of `slices`; a dense window ends with an element.
+"""
+
+from bisect import bisect_left, bisect_right, insort
+from typing import Any, Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.limits import Limits
+from gossamer.datatypes.value import BYTES_OVERHEAD, OBJECT_BYTES, Value
+
+INDEX_LIMIT: Final = (1 << 64) - 1  # the first number that is no index
+
+_ARRAY_BYTES: Final = 2 * OBJECT_BYTES + 300
+_SLICE_BYTES: Final = OBJECT_BYTES + 260
+
+
+@final
+class Slice:
+    """Sparse: values[i] is at offsets[i]. Dense: values[i] is at start + i, and None is a gap."""
+
+    def __init__(self) -> None:
+        self.is_dense: bool = False
+        self.offsets: list[int] = []
+        self.start: int = 0
+        self.values: list[bytes | None] = []
+        self.count: i64 = 0
+
+    def place(self, offset: int) -> int:
+        """The first position in `values` whose offset is not below this one."""
+        if self.is_dense:
+            return min(max(offset - self.start, 0), len(self.values))
+        return bisect_left(self.offsets, offset)
+
+    def offset_at(self, place: int) -> int:
+        return self.start + place if self.is_dense else self.offsets[place]
+
+    def get(self, offset: int) -> bytes | None:
+        place = self.place(offset)
+        return self.values[place] if place < len(self.values) and self.offset_at(place) == offset else None
+
+    def add(self, offset: int, value: bytes) -> None:
+        """Fill a gap."""
+        self.count += 1
+        if not self.is_dense:
+            place = self.place(offset)
+            self.offsets.insert(place, offset)
+            self.values.insert(place, value)
+            return
+        if offset < self.start:
+            start = max(min(offset, self.start - len(self.values)), 0)
+            gap: list[bytes | None] = [None] * (self.start - start)
+            self.values = gap + self.values
+            self.start = start
+        while len(self.values) <= offset - self.start:
+            self.values.append(None)
+        self.values[offset - self.start] = value
+
+    def remove(self, offset: int) -> None:
+        """Remove an element that exists."""
+        self.count -= 1
+        place = self.place(offset)
+        if self.is_dense:
+            self.values[place] = None
+            while self.values and self.values[-1] is None:
+                self.values.pop()
+        else:
+            del self.offsets[place]
+            del self.values[place]
+
+    def rebuilt(self, is_dense: bool) -> "Slice":
+        other = Slice()
+        other.is_dense = is_dense
+        other.start = self.offset_at(0)
+        for place, value in enumerate(self.values):
+            if value is not None:
+                other.add(self.offset_at(place), value)
+        return other
+
+    def overhead_bytes(self) -> i64:
+        return 0 if self.count == 0 else _SLICE_BYTES + 8 * len(self.values) + 40 * len(self.offsets)
+
+
+@final
+class Array(Value):
+    """The value behind an array key. `cursor` is the index that ARINSERT uses next."""
+
+    def __init__(self, limits: Limits) -> None:
+        super().__init__()
+        self.limits: Limits = limits
+        self.slice_size: int = int(limits.array_slice_size)
+        self.slices: dict[int, Slice] = {}
+        self.numbers: list[int] = []
+        self.count: i64 = 0
+        self.cursor: int = 0
+        self.size_bytes: i64 = _ARRAY_BYTES
+
+    def type_name(self) -> bytes:
+        return b"array"
+
+    def encoding(self) -> bytes:
+        return b"sliced-array"
+
+    def length(self) -> i64:
+        return self.count
+
+    def memory_bytes(self) -> i64:
+        return self.size_bytes
+
+    def copy(self) -> "Array":
+        twin = Array(self.limits)
+        twin.slice_size = self.slice_size
+        twin.cursor = self.cursor
+        walk = ArrayWalk(self, 0, INDEX_LIMIT)
+        while walk.next():
+            twin.put(walk.index, walk.value)
+        return twin
+
+    def hand_over(self, lists: list[list[Any]]) -> None:
+        for part in self.slices.values():
+            lists.append(part.values)
+        self.slices = {}
+
+    def end(self) -> int:
+        """The highest index plus one."""
+        if not self.numbers:
+            return 0
+        last = self.slices[self.numbers[-1]]
+        return self.numbers[-1] * self.slice_size + last.offset_at(len(last.values) - 1) + 1
+
+    def get(self, index: int) -> bytes | None:
+        part = self.slices.get(index // self.slice_size)
+        return None if part is None else part.get(index % self.slice_size)
+
+    def put(self, index: int, value: bytes) -> bool:
+        """Set an element; True if its place was empty."""
+        number = index // self.slice_size
+        offset = index % self.slice_size
+        part = self.slices.get(number)
+        if part is None:
+            part = Slice()
+            self.slices[number] = part
+            insort(self.numbers, number)
+        old = part.get(offset)
+        if old is not None:
+            part.values[part.place(offset)] = value
+            self.size_bytes += len(value) - len(old)
+            return False
+        before = part.overhead_bytes()
+        part.add(offset, value)
+        if not part.is_dense and part.count > self.limits.array_sparse_kmax:
+            part = part.rebuilt(True)
+            self.slices[number] = part
+        self.count += 1
+        self.size_bytes += part.overhead_bytes() - before + BYTES_OVERHEAD + len(value)
+        return True
+
+    def remove(self, index: int) -> bool:
+        """Remove an element; False if there is none."""
+        old = self.get(index)
+        if old is None:
+            return False
+        number = index // self.slice_size
+        part = self.slices[number]
+        before = part.overhead_bytes()
+        part.remove(index % self.slice_size)
+        if part.count == 0:
+            del self.slices[number]
+            del self.numbers[bisect_left(self.numbers, number)]
+        elif part.is_dense and part.count <= self.limits.array_sparse_kmin:
+            part = part.rebuilt(False)
+            self.slices[number] = part
+        self.count -= 1
+        self.size_bytes += part.overhead_bytes() - before - BYTES_OVERHEAD - len(old)
+        return True
+
+    def remove_range(self, first: int, last: int) -> i64:
+        """Remove the elements between two indexes, both included; how many there were."""
+        indexes: list[int] = []
+        walk = ArrayWalk(self, max(first, last), min(first, last))
+        while walk.next():
+            indexes.append(walk.index)
+        for index in indexes:
+            self.remove(index)
+        return len(indexes)
+
+
+@final
+class ArrayWalk:
+    """The elements from one index to another, both included, in either direction. The array must not change."""
+
+    def __init__(self, array: Array, first: int, last: int) -> None:
+        self.array: Array = array
+        self.low: int = min(first, last)
+        self.high: int = max(first, last)
+        self.step: int = 1 if first <= last else -1
+        begin = bisect_left(array.numbers, self.low // array.slice_size)
+        end = bisect_right(array.numbers, self.high // array.slice_size)
+        self.slices_left: int = end - begin
+        self.next_slice: int = begin if first <= last else end - 1
+        self.part: Slice = Slice()
+        self.base: int = 0
+        self.place: int = 0
+        self.places_left: int = 0
+        self.index: int = 0
+        self.value: bytes = b""
+
+    def next(self) -> bool:
+        """Set `index` and `value` to the next element; False where there is none."""
+        while self.places_left > 0 or self.slices_left > 0:
+            if self.places_left == 0:
+                self._open_slice()
+                continue
+            place = self.place
+            self.place += self.step
+            self.places_left -= 1
+            value = self.part.values[place]
+            if value is not None:
+                self.index = self.base + self.part.offset_at(place)
+                self.value = value
+                return True
+        return False
+
+    def _open_slice(self) -> None:
+        number = self.array.numbers[self.next_slice]
+        self.next_slice += self.step
+        self.slices_left -= 1
+        self.part = self.array.slices[number]
+        self.base = number * self.array.slice_size
+        begin = self.part.place(self.low - self.base)
+        end = self.part.place(self.high - self.base + 1)
+        self.places_left = end - begin
+        self.place = begin if self.step > 0 else end - 1

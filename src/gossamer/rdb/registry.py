@@ -1,0 +1,65 @@
+"""Every value type. The server and the tools know a type once it is in `TYPES`."""
+
+from typing import Final
+
+from mypy_extensions import i64
+
+from gossamer.datatypes.value import Value
+from gossamer.rdb.arrays import ArrayType
+from gossamer.rdb.format import TYPE_HASH_2, TYPE_MODULE_2
+from gossamer.rdb.hashes import HashType
+from gossamer.rdb.input import Input
+from gossamer.rdb.lists import ListType
+from gossamer.rdb.modules import UnknownModuleType, module_type_name
+from gossamer.rdb.sets import SetType
+from gossamer.rdb.streams import StreamType
+from gossamer.rdb.strings import StringType
+from gossamer.rdb.value_type import Form, ValueType
+from gossamer.rdb.zsets import ZSetType
+
+UNKNOWN_MODULE: Final = UnknownModuleType()
+
+# Append only: a type's position is its kind in measure.py.
+TYPES: Final[list[ValueType]] = [
+    StringType(),
+    ListType(),
+    SetType(),
+    ZSetType(),
+    HashType(),
+    StreamType(),
+    UNKNOWN_MODULE,
+    ArrayType(),
+]
+
+TYPES_BY_NAME: Final[dict[bytes, ValueType]] = {each.name: each for each in TYPES}
+FORMS: Final[dict[int, Form]] = {form.type_byte: form for each in TYPES for form in each.forms}
+
+
+def _kinds_by_byte() -> list[int]:
+    kinds = [-1] * 256
+    for kind, value_type in enumerate(TYPES):
+        for form in value_type.forms:
+            kinds[form.type_byte] = kind
+    return kinds
+
+
+_KINDS: Final = _kinds_by_byte()
+
+
+def kind_of(type_byte: i64) -> i64:
+    """The position in `TYPES` for a type byte; -1 if it is unknown. All module types share one."""
+    return _KINDS[type_byte]
+
+
+def type_of(value: Value) -> ValueType:
+    return TYPES_BY_NAME[value.type_name()]
+
+
+def type_at(source: Input, type_byte: i64, is_valkey: bool) -> ValueType:
+    """The type of the value that comes next; consumes nothing. Raises CorruptError."""
+    kind = kind_of(type_byte)
+    if kind < 0 or (is_valkey and type_byte > TYPE_HASH_2):
+        raise source.fail("Value of a type that is not known")
+    if type_byte == TYPE_MODULE_2:
+        return TYPES_BY_NAME.get(module_type_name(source.peek_unsigned()), UNKNOWN_MODULE)
+    return TYPES[kind]
