@@ -18,6 +18,7 @@ from gossamer.rdb.format import TYPE_HASH_ZIPMAP
 from gossamer.rdb.payload import dump as dump_payload
 from gossamer.rdb.payload import is_sound
 from gossamer.rdb.payload import restore as restore_payload
+from gossamer.rdb.values import needs_newer_rdb
 from gossamer.resp.errors import BUSY_KEY, SYNTAX
 
 BAD_VERSION_OR_CHECKSUM: Final = b"ERR DUMP payload version or checksum are wrong"
@@ -116,6 +117,8 @@ def restore(session: Session, argv: list[bytes]) -> None:
         db.set_string(key, value, expire_ms, False)
     else:
         db.store_with_expire(key, value, expire_ms)
+    if needs_newer_rdb(value):
+        session.state.may_need_newer_rdb = True
     set_access(session, key, options)
     if expire_ms != NO_EXPIRE and not options.absolute_ttl:
         argv = argv[:]

@@ -58,6 +58,7 @@ class KeyspaceState:
         self.expired_time_cap_reached: i64 = 0
         self.evicted_keys: i64 = 0
         self.payloads_sanitized: i64 = 0
+        self.may_need_newer_rdb: bool = False  # once a value needed more than RDB 12: snapshots then look
         self.routed_key: bytes | None = None  # the key whose hash slot was asked for last, and that slot
         self.routed_slot: i64 = 0
 

@@ -20,6 +20,7 @@ from gossamer.keyspace.walker import load_entry
 from gossamer.rdb.input import Input
 from gossamer.rdb.loader import Loader, LoadReport, LoadTarget
 from gossamer.rdb.reader import Reader
+from gossamer.rdb.values import needs_newer_rdb
 
 STEP_BYTES: Final = 2 << 20
 AT_ONCE: Final = 32  # keys that are stored together: enough for the memory of their buckets to come together
@@ -56,6 +57,8 @@ class KeyspaceTarget(LoadTarget):
         offset: i64,
     ) -> None:
         state = self.keyspace.state
+        if needs_newer_rdb(value):
+            state.may_need_newer_rdb = True
         access: i64 = state.access_now
         if state.access_mode == ACCESS_LFU:
             if frequency >= 0:

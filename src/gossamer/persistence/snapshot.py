@@ -21,16 +21,18 @@ from gossamer.base.limits import POLICY_LFU, POLICY_LRU
 from gossamer.base.processes import CALLED_OFF, Job, Processes
 from gossamer.config.config import Config
 from gossamer.datatypes.streams import Stream
+from gossamer.datatypes.value import Value
 from gossamer.engine.observation.latency import LatencyMonitor
 from gossamer.engine.snapshot_door import SnapshotDoor
 from gossamer.keyspace.access import lfu_decayed, lru_idle_seconds
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.walker import Walker
-from gossamer.rdb.format import VERSION_WITH_LISTPACKS
+from gossamer.rdb.format import VERSION_LAST, VERSION_WITH_LISTPACKS
 from gossamer.rdb.hashes import version_with_field_expiry
 from gossamer.rdb.loader import LoadReport
 from gossamer.rdb.streams import has_history
+from gossamer.rdb.values import version_for
 from gossamer.rdb.writer import Writer
 
 ALREADY_RUNNING: Final = b"ERR Background save already in progress"
@@ -93,7 +95,17 @@ class SnapshotContent:
         version = self.wanted_version or max(self.config.settings.rdb_version, VERSION_WITH_LISTPACKS)
         for database in self.keyspace.databases:
             if database.timed_hashes.count() > 0:
-                return version_with_field_expiry(version, self.is_for_valkey())
+                version = version_with_field_expiry(version, self.is_for_valkey())
+        return self.version_for_values(version) if self.keyspace.state.may_need_newer_rdb else version
+
+    def version_for_values(self, version: int) -> int:
+        for database in self.keyspace.databases:
+            for table in database.tables():
+                for held in table.objects:
+                    if version == VERSION_LAST:
+                        return version
+                    if isinstance(held, Value) and held.type_name() != b"string":
+                        version = version_for(held, version, self.is_for_valkey())
         return version
 
     def is_for_valkey(self) -> bool:

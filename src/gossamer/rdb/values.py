@@ -24,6 +24,7 @@ from gossamer.rdb.format import (
     TYPE_SET_INTSET,
     TYPE_SET_LISTPACK,
     TYPE_STRING,
+    VERSION_WITH_FIELD_EXPIRY,
     VERSION_WITH_LISTPACKS,
     VERSION_WITH_SET_LISTPACK,
 )
@@ -101,3 +102,8 @@ def write_value(output: Output, value: bytes | Value) -> None:
         output.string(value)
     else:
         type_of(value).write(output, value)
+
+
+def needs_newer_rdb(value: bytes | Value) -> bool:
+    """Whether version 12 cannot hold it; see `KeyspaceState.may_need_newer_rdb`."""
+    return version_for(value, VERSION_WITH_FIELD_EXPIRY, False) != VERSION_WITH_FIELD_EXPIRY

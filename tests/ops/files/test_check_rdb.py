@@ -80,7 +80,7 @@ def test_the_files_of_every_server_are_sound_and_counted_whole(name: str):
 
 
 def test_every_type_byte_that_is_read_has_a_name():
-    unused = {8}
+    unused = {6, 8}
     assert set(FORMS) == set(range(TYPE_ARRAY + 1)) - unused
 
 
@@ -181,7 +181,7 @@ def test_a_file_without_a_check_sum_is_sound_and_said_to_have_none(tmp_path: Pat
         (b"*1\r\n$4\r\nPING\r\n", "looks like an append only file"),
         (b"file a.1.base.rdb seq 1 type b\n", "looks like the manifest"),
         (b"RIDES0010..", "wrong magic"),
-        (b"REDIS0099..", "Version of the file is not known"),
+        (b"REDIS0099..", "not checked: RDB version 99 is newer"),
     ],
 )
 def test_what_is_no_rdb_file_is_told_what_it_looks_like(tmp_path: Path, content: bytes, hint: str):
