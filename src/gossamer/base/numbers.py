@@ -28,6 +28,7 @@ __all__: Final = [
     "format_double_17",
     "format_int",
     "format_int_with",
+    "format_long_double",
     "is_infinite_long_double",
     "is_int64",
     "is_integral_double",
@@ -35,6 +36,8 @@ __all__: Final = [
     "parse_double",
     "parse_int64",
     "parse_int64_within",
+    "parse_long_double",
+    "sum_long_double",
     "to_int64",
     "write_decimal",
 ]
@@ -418,16 +421,28 @@ def add_long_double(left: bytes, right: bytes) -> bytes:
     left_infinite = is_infinite_long_double(left)
     if is_infinite_long_double(right) or left_infinite:
         raise NotFinite
-    left_significand, left_exponent = _parse_long_double(left)
-    right_significand, right_exponent = _parse_long_double(right)
-    exponent = min(left_exponent, right_exponent)
-    total = (left_significand << (left_exponent - exponent)) + (
-        right_significand << (right_exponent - exponent)
-    )
-    significand, exponent = _round_significand(total, exponent, 0)
-    if _is_too_large(significand, exponent):
+    return format_long_double(sum_long_double(_parse_long_double(left), _parse_long_double(right)))
+
+
+def parse_long_double(data: bytes) -> tuple[int, int]:
+    """Significand and exponent; an infinity is a number beyond the range. Raises NotANumber."""
+    if is_infinite_long_double(data):
+        return -1 if data.startswith(b"-") else 1, _BIT_LENGTH_LIMIT + 2
+    return _parse_long_double(data)
+
+
+def sum_long_double(left: tuple[int, int], right: tuple[int, int]) -> tuple[int, int]:
+    """The rounded sum, which may lie beyond the range."""
+    exponent = min(left[1], right[1])
+    total = (left[0] << (left[1] - exponent)) + (right[0] << (right[1] - exponent))
+    return _round_significand(total, exponent, 0)
+
+
+def format_long_double(value: tuple[int, int]) -> bytes:
+    """Seventeen places after the point, trailing zeros dropped; raises NotFinite."""
+    if _is_too_large(value[0], value[1]):
         raise NotFinite
-    return _format_long_double(significand, exponent)
+    return _format_long_double(value[0], value[1])
 
 
 def _parse_long_double(data: bytes) -> tuple[int, int]:

@@ -332,6 +332,7 @@ def bitop(session: Session, argv: list[bytes]) -> None:
     result = combined(operation, sources)
     target = argv[2]
     if len(result) > 0:
+        session.replacing(target, b"string")
         session.db.set_string(target, result, NO_EXPIRE, True)
         session.changed(target, NOTIFY_STRING, b"set")
         if newer:

@@ -31,10 +31,9 @@ def expire_option(word: bytes) -> i64:
     return _LT if word == b"LT" else 0
 
 
-def parse_expire_options(argv: list[bytes]) -> i64:
-    """NX, XX, GT and LT from argv[3] on; raises CommandError."""
+def parse_expire_options(argv: list[bytes], n: i64) -> i64:
+    """NX, XX, GT and LT in argv[3:n]; raises CommandError."""
     options: i64 = 0
-    n: i64 = len(argv)
     i: i64 = 3
     while i < n:
         option: i64 = expire_option(argv[i])
@@ -62,7 +61,7 @@ def allows(options: i64, current_ms: i64, expire_ms: i64) -> bool:
 
 def expire_at(session: Session, argv: list[bytes], base_ms: i64, in_seconds: bool, name: bytes) -> None:
     """Give a key an expire time: base_ms plus the argument."""
-    options: i64 = parse_expire_options(argv)
+    options: i64 = parse_expire_options(argv, len(argv))
     value: i64 = integer_argument(argv[2])
     if in_seconds:
         if value > INT64_MAX // 1000 or value < -(INT64_MAX // 1000):
@@ -72,15 +71,12 @@ def expire_at(session: Session, argv: list[bytes], base_ms: i64, in_seconds: boo
         raise CommandError(invalid_expire(name))
     value += base_ms
     db = session.db
-    state = session.state
     key = argv[1]
     if not db.find_write(key) or not allows(options, db.expire_time(key), value):
         session.reply.integer(0)
         return
-    if value <= state.now_ms and state.expires_now:
-        db.delete(key)
-        session.changed(key, NOTIFY_GENERIC, b"del")
-        session.propagate_removal(key, session.limits.lazyfree_lazy_expire)
+    if session.is_past(value):
+        session.expire_now(key)
     else:
         db.set_expire(key, value if value > 0 else 1)
         session.changed(key, NOTIFY_GENERIC, b"expire")

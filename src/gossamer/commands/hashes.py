@@ -31,7 +31,7 @@ from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes import listpack
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.listpack_replies import write_entry, write_run
-from gossamer.keyspace.events import NOTIFY_GENERIC, NOTIFY_HASH
+from gossamer.keyspace.events import NOTIFY_GENERIC, NOTIFY_HASH, NOTIFY_SUBKEYS
 from gossamer.resp.errors import (
     NAN_OR_INFINITY,
     NOT_FLOAT,
@@ -74,6 +74,8 @@ def set_fields(session: Session, argv: list[bytes], name: bytes) -> i64:
     if before is None or value.packed() is not before:
         session.db.store(key, value)
     session.changed(key, NOTIFY_HASH, b"hset", (size - 2) >> 1)  # every pair counts as a change
+    if session.state.notify_mask & NOTIFY_SUBKEYS:
+        session.notify_fields(b"hset", key, argv[2::2])
     return added
 
 
@@ -86,6 +88,12 @@ def hmset(session: Session, argv: list[bytes]) -> None:
     """HMSET key field value [field value ...]"""
     set_fields(session, argv, b"hmset")
     session.reply.ok()
+
+
+def field_changed(session: Session, key: bytes, event: bytes, field: bytes) -> None:
+    session.changed(key, NOTIFY_HASH, event)
+    if session.state.notify_mask & NOTIFY_SUBKEYS:
+        session.notify_fields(event, key, [field])
 
 
 def hsetnx(session: Session, argv: list[bytes]) -> None:
@@ -101,7 +109,7 @@ def hsetnx(session: Session, argv: list[bytes]) -> None:
         session.db.field_expiry.expire_hidden(key, value, argv[2])
     value.set(argv[2], argv[3])
     session.db.store(key, value)
-    session.changed(key, NOTIFY_HASH, b"hset")
+    field_changed(session, key, b"hset", argv[2])
     session.reply.integer(1)
 
 
@@ -112,26 +120,27 @@ def hdel(session: Session, argv: list[bytes]) -> None:
     if value is None:
         session.reply.integer(0)
         return
-    removed: i64 = 0
+    removed: list[bytes] = []
     size: i64 = len(argv)
     index: i64 = 2
     while index < size:
         if value.remove(argv[index]):
-            removed += 1
+            removed.append(argv[index])
         index += 1
-    if removed > 0:
+    if removed:
         store_rest(session, key, value, b"hdel", removed)
-    session.reply.integer(removed)
+    session.reply.integer(len(removed))
 
 
-def store_rest(session: Session, key: bytes, value: Hash, event: bytes, changes: i64) -> None:
+def store_rest(session: Session, key: bytes, value: Hash, event: bytes, fields: list[bytes]) -> None:
     """Store a hash that may have lost fields, or delete the key of an empty one, and report the change."""
     empty = value.length() == 0
     if empty:
         session.db.delete(key)
     else:
         session.db.store(key, value)
-    session.changed(key, NOTIFY_HASH, event, changes)
+    session.changed(key, NOTIFY_HASH, event, len(fields))
+    session.notify_fields(event, key, fields)
     if empty:
         session.notify(NOTIFY_GENERIC, b"del", key)
 
@@ -157,7 +166,7 @@ def hincrby(session: Session, argv: list[bytes]) -> None:
     total: i64 = old + increment
     value.set_keeping_time(field, format_int(total))
     session.db.store(key, value)
-    session.changed(key, NOTIFY_HASH, b"hincrby")
+    field_changed(session, key, b"hincrby", field)
     session.reply.integer(total)
 
 
@@ -186,13 +195,27 @@ def hincrbyfloat(session: Session, argv: list[bytes]) -> None:
         raise CommandError(NAN_OR_INFINITY) from None
     value.set_keeping_time(field, total)
     session.db.store(key, value)
-    session.changed(key, NOTIFY_HASH, b"hincrbyfloat")
+    field_changed(session, key, b"hincrbyfloat", field)
     # AOF and replicas get the sum itself: another machine might compute a different one.
-    if value.expire_time(field) >= 0:
-        session.propagate([b"HSETEX", key, b"KEEPTTL", b"FIELDS", b"1", field, total])
-    else:
-        session.propagate([b"HSET", key, field, total])
+    propagate_pairs(session, key, [field, total], value.expire_time(field))
     session.reply.bulk(total)
+
+
+def propagate_pairs(session: Session, key: bytes, pairs: list[bytes], expire_ms: i64) -> None:
+    """Propagate fields and values with one expiry time (negative: none), in commands that the release has."""
+    if expire_ms >= 0 and session.limits.compat.propagates_hsetex:
+        count = format_int(len(pairs) // 2)
+        session.propagate([b"HSETEX", key, b"PXAT", format_int(expire_ms), b"FIELDS", count, *pairs])
+        return
+    session.propagate([b"HSET", key, *pairs])
+    if expire_ms >= 0:
+        propagate_expiry(session, key, pairs[::2], expire_ms)
+
+
+def propagate_expiry(session: Session, key: bytes, fields: list[bytes], expire_ms: i64) -> None:
+    session.propagate(
+        [b"HPEXPIREAT", key, format_int(expire_ms), b"FIELDS", format_int(len(fields)), *fields]
+    )
 
 
 # -- reading ----------------------------------------------------------------------------------------------

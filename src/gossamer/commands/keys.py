@@ -127,7 +127,9 @@ def rename_key(session: Session, argv: list[bytes], only_new: bool) -> bool:
         raise CommandError(NO_SUCH_KEY)
     if source == target:
         return not only_new
-    if db.find_write(target):
+    new_type = db.found_type_name()
+    old_type = db.found_type_name() if db.find_write(target) else b""
+    if old_type:
         if only_new:
             return False
         db.delete(target)
@@ -135,6 +137,7 @@ def rename_key(session: Session, argv: list[bytes], only_new: bool) -> bool:
     session.changed(source, NOTIFY_GENERIC, b"rename_from")
     session.state.listener.on_modified(target, db.index)
     session.notify(NOTIFY_GENERIC, b"rename_to", target)
+    session.replaced(db, target, old_type, new_type)
     return True
 
 
@@ -207,13 +210,16 @@ def copy(session: Session, argv: list[bytes]) -> None:
     if not source.find_read(key):
         session.reply.integer(0)
         return
-    if target.find_write(new_key):
+    new_type = source.found_type_name()
+    old_type = target.found_type_name() if target.find_write(new_key) else b""
+    if old_type:
         if not replace:
             session.reply.integer(0)
             return
         target.delete(new_key)
     source.transfer(key, target, new_key, True)
     session.changed_in(target, new_key, NOTIFY_GENERIC, b"copy_to")
+    session.replaced(target, new_key, old_type, new_type)
     session.reply.integer(1)
 
 

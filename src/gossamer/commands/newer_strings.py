@@ -1,4 +1,4 @@
-"""Commands on strings that came after Redis 7.2 and Valkey 8.0: DELIFEQ (Valkey 9.0), MSETEX (Redis 8.4, Valkey 9.1).
+"""MSETEX (Redis 8.4, Valkey 9.1).
 
 AOF and replicas get the older commands that have the same effect.
 """
@@ -8,9 +8,14 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
-from gossamer.base.numbers import NotANumber, to_int64
+from gossamer.base.numbers import format_int, parse_int64
 from gossamer.commands.session import Session
-from gossamer.commands.strings import StringOptions, parse_expire_at, parse_string_options, set_until
+from gossamer.commands.strings import (
+    StringOptions,
+    overwrite,
+    parse_expire_at,
+    parse_string_options,
+)
 from gossamer.commands.table import Command, KeySpec
 from gossamer.keyspace.database import KEEP_EXPIRE, NO_EXPIRE
 from gossamer.keyspace.events import NOTIFY_GENERIC, NOTIFY_STRING
@@ -21,31 +26,17 @@ _NOT_SET: Final = 0
 _SET: Final = 1
 
 
-def delifeq(session: Session, argv: list[bytes]) -> None:
-    """DELIFEQ key value"""
-    key = argv[1]
-    if session.db.get_string_write(key) != argv[2]:
-        session.reply.integer(0)
-        return
-    session.db.delete(key)
-    session.changed(key, NOTIFY_GENERIC, b"del")
-    session.propagate([b"DEL", key])
-    session.reply.integer(1)
-
-
 def msetex(session: Session, argv: list[bytes]) -> None:
     """MSETEX numkeys key value [key value ...] [NX | XX] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]"""
     size: i64 = len(argv)
-    try:
-        count: i64 = to_int64(argv[1])
-    except NotANumber:
-        raise CommandError(_BAD_NUMKEYS) from None
-    if count < 1:
-        raise CommandError(_BAD_NUMKEYS)
+    valkey_wording: bool = session.limits.compat.valkey_wording
+    is_integer, count = parse_int64(argv[1])
+    if not is_integer or not 1 <= count <= 0x7FFFFFFF:
+        raise CommandError(_BAD_NUMKEYS + (b" or out of range" if valkey_wording else b""))
     if count > (size - 2) // 2:
-        raise CommandError(SYNTAX)
+        raise CommandError(SYNTAX if valkey_wording else b"ERR wrong number of key-value pairs")
     end: i64 = 2 + 2 * count
-    options = parse_string_options(argv, end, True)
+    options = parse_string_options(session, argv, end, True)
     if options.get or options.is_comparison():
         raise CommandError(SYNTAX)
     expire_ms: i64 = NO_EXPIRE
@@ -70,20 +61,29 @@ def set_all(session: Session, argv: list[bytes], end: i64, options: StringOption
     for index in range(2, end, 2):
         key = argv[index]
         if options.unit:
-            set_until(session, key, argv[index + 1], expire_ms, True)
+            set_expiring(session, key, argv[index + 1], expire_ms)
         else:
-            session.db.set_string(key, argv[index + 1], KEEP_EXPIRE if options.keepttl else NO_EXPIRE, False)
-            session.changed(key, NOTIFY_STRING, b"set")
+            overwrite(session, key, argv[index + 1], KEEP_EXPIRE if options.keepttl else NO_EXPIRE)
             if options.keepttl:
                 session.propagate([b"SET", key, argv[index + 1], b"KEEPTTL"])
     if not options.unit and not options.keepttl:
         session.propagate([b"MSET", *argv[2:end]])
 
 
+def set_expiring(session: Session, key: bytes, value: bytes, expire_ms: i64) -> None:
+    """Unlike SET, MSETEX stores a key whose time has passed; it expires like any other."""
+    session.replacing(key, b"string")
+    session.db.set_string(key, value, expire_ms, False)
+    expire_first: bool = session.limits.compat.msetex_expire_event_first
+    if expire_first:
+        session.notify(NOTIFY_GENERIC, b"expire", key)
+    session.changed(key, NOTIFY_STRING, b"set")
+    if not expire_first:
+        session.notify(NOTIFY_GENERIC, b"expire", key)
+    session.propagate([b"SET", key, value, b"PXAT", format_int(expire_ms)])
+
+
 COMMANDS: Final = (
-    Command(
-        b"delifeq", delifeq, 3, "write fast", "string", (KeySpec("RW access delete", index=1),), newer=True
-    ),
     Command(
         b"msetex",
         msetex,

@@ -10,7 +10,14 @@ from gossamer.base.limits import SANITIZE_NOBODY, Limits
 from gossamer.base.rng import Random64
 from gossamer.datatypes.value import Value
 from gossamer.keyspace.database import NO_EXPIRE, Database
-from gossamer.keyspace.events import KeyspaceListener
+from gossamer.keyspace.events import (
+    NOTIFY_EXPIRED,
+    NOTIFY_GENERIC,
+    NOTIFY_OVERWRITTEN,
+    NOTIFY_REPLACEMENTS,
+    NOTIFY_TYPE_CHANGED,
+    KeyspaceListener,
+)
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.state import KeyspaceState
 from gossamer.resp.writer import ReplyWriter
@@ -71,6 +78,7 @@ class Session:
         had a value of any type.
         """
         there = self.db.find_write(key)
+        self.replacing(key, value.type_name())
         self.db.store_with_expire(key, value, NO_EXPIRE)
         if not there:
             self.changed(key, event_class, event, changes)
@@ -82,6 +90,37 @@ class Session:
     def notify(self, event_class: i64, event: bytes, key: bytes) -> None:
         """A further keyspace event of the same change (`del` after the last `lpop`)."""
         self.state.notify(event_class, event, key, self.db.index)
+
+    def notify_fields(self, event: bytes, key: bytes, fields: list[bytes]) -> None:
+        """Name the fields of the hash event that was just reported."""
+        self.state.notify_fields(event, key, fields, self.db.index)
+
+    def replacing(self, key: bytes, new_type: bytes) -> None:
+        """Report that the whole value of `key`, if it has one, is about to be replaced."""
+        if self.state.notify_mask & NOTIFY_REPLACEMENTS and self.db.exists(key):
+            self.replaced(self.db, key, self.db.found_type_name(), new_type)
+
+    def replaced(self, db: Database, key: bytes, old_type: bytes, new_type: bytes) -> None:
+        """Publish the events `overwritten` and `type_changed`; `old_type` is empty if the key is new."""
+        if old_type:
+            self.state.notify(NOTIFY_OVERWRITTEN, b"overwritten", key, db.index)
+            if old_type != new_type:
+                self.state.notify(NOTIFY_TYPE_CHANGED, b"type_changed", key, db.index)
+
+    def is_past(self, expire_ms: i64) -> bool:
+        """Whether an expiry time deletes at once. A replica stores it and waits for its primary's DEL."""
+        return expire_ms <= self.state.now_ms and self.state.expires_now
+
+    def expire_now(self, key: bytes) -> None:
+        """Delete a key, if it exists, because a command gave it an expiry time in the past."""
+        if not self.db.delete(key):
+            return
+        if self.limits.compat.past_time_is_expiry:
+            self.state.expired_keys += 1
+            self.changed(key, NOTIFY_EXPIRED, b"expired")
+        else:
+            self.changed(key, NOTIFY_GENERIC, b"del")
+        self.propagate_removal(key, self.limits.lazyfree_lazy_expire)
 
     def propagate(self, argv: list[bytes]) -> None:
         """Send this to AOF and replicas in place of the command; call again for each further command."""

@@ -392,6 +392,7 @@ def store_result(session: Session, key: bytes, result: Set, event: bytes) -> Non
     """Replace whatever the destination holds by the result of a set operation."""
     count: i64 = result.length()
     if count > 0:
+        session.replacing(key, b"set")
         session.db.store_with_expire(key, result, NO_EXPIRE)
         session.changed(key, NOTIFY_SET, event)
     elif session.db.delete_any(key):

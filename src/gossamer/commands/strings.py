@@ -22,6 +22,7 @@ from gossamer.commands.arguments import integer_argument
 from gossamer.commands.key_positions import set_keys
 from gossamer.commands.lcs import lcs
 from gossamer.commands.session import Session
+from gossamer.commands.string_conditions import COMPARISONS, holds
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes.value import KIND_STRING, KIND_STRING_EMBSTR
 from gossamer.keyspace.database import KEEP_EXPIRE, NO_EXPIRE
@@ -50,28 +51,23 @@ class StringOptions:
         self.get: bool = False
         self.keepttl: bool = False
         self.persist: bool = False
-        self.equal_to: bytes | None = None  # IFEQ
-        self.unequal_to: bytes | None = None  # IFNE
+        self.comparison: bytes = b""  # one of COMPARISONS; empty: none
+        self.operand: bytes = b""
         self.unit: bytes = b""  # EX, PX, EXAT, PXAT; empty: no expire time
         self.time: bytes = b""
 
     def is_comparison(self) -> bool:
-        """Whether the command depends on the present value (IFEQ, IFNE)."""
-        return self.equal_to is not None or self.unequal_to is not None
+        """Whether the command depends on the present value."""
+        return len(self.comparison) > 0
 
     def is_conditional(self) -> bool:
         return self.nx or self.xx or self.is_comparison()
 
-    def admits(self, value: bytes | None) -> bool:
-        """Whether IFEQ or IFNE holds for the present value."""
-        if self.equal_to is not None:
-            return value == self.equal_to
-        return value != self.unequal_to
 
-
-def parse_string_options(argv: list[bytes], start: i64, for_set: bool) -> StringOptions:
+def parse_string_options(session: Session, argv: list[bytes], start: i64, for_set: bool) -> StringOptions:
     """The options from argv[start] on; raises CommandError."""
     options = StringOptions()
+    combine: bool = session.limits.compat.set_conditions_combine or session.state.is_replaying()
     n: i64 = len(argv)
     i: i64 = start
     while i < n:
@@ -83,22 +79,22 @@ def parse_string_options(argv: list[bytes], start: i64, for_set: bool) -> String
             options.unit = word
             i += 1
             options.time = argv[i]
-        elif for_set and word == b"NX" and not options.xx and not options.is_comparison():
+        elif for_set and word == b"NX" and not options.xx and (combine or not options.is_comparison()):
             options.nx = True
-        elif for_set and word == b"XX" and not options.nx and not options.is_comparison():
+        elif for_set and word == b"XX" and not options.nx and (combine or not options.is_comparison()):
             options.xx = True
-        elif for_set and word == b"IFEQ" and not options.is_conditional() and i + 1 < n:
-            i += 1
-            options.equal_to = argv[i]
-        elif for_set and word == b"IFNE" and not options.is_conditional() and i + 1 < n:
-            i += 1
-            options.unequal_to = argv[i]
         elif for_set and word == b"GET":
             options.get = True
         elif for_set and word == b"KEEPTTL" and not options.unit:
             options.keepttl = True
         elif not for_set and word == b"PERSIST" and not options.unit:
             options.persist = True
+        elif for_set and word in COMPARISONS and not (options.nx or options.xx) and i + 1 < n:
+            if options.is_comparison() and not (combine and word == options.comparison):
+                raise CommandError(SYNTAX)
+            options.comparison = word
+            i += 1
+            options.operand = argv[i]
         else:
             raise CommandError(SYNTAX)
         i += 1
@@ -130,22 +126,25 @@ def check_length(session: Session, length: i64, more: i64) -> None:
 # -- SET and its kin -----------------------------------------------------------------------------------------
 
 
-def set_command(session: Session, argv: list[bytes]) -> None:
-    """SET key value [NX | XX | IFEQ value | IFNE value] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]
+def overwrite(session: Session, key: bytes, value: bytes, expire_ms: i64) -> None:
+    """Store a string in place of whatever the key held, and report the change."""
+    session.replacing(key, b"string")
+    session.db.set_string(key, value, expire_ms, False)
+    session.changed(key, NOTIFY_STRING, b"set")
 
-    IFEQ came with Valkey 8.1 and Redis 8.4, IFNE with Redis 8.4. Both exist under every `compat`.
-    """
+
+def set_command(session: Session, argv: list[bytes]) -> None:
+    """SET key value [NX | XX | comparison operand] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]"""
     if len(argv) == 3:
         key = argv[1]
-        session.db.set_string(key, argv[2], NO_EXPIRE, False)
-        session.changed(key, NOTIFY_STRING, b"set")
+        overwrite(session, key, argv[2], NO_EXPIRE)
         session.reply.ok()
         return
     set_with_options(session, argv)
 
 
 def set_with_options(session: Session, argv: list[bytes]) -> None:
-    options = parse_string_options(argv, 3, True)
+    options = parse_string_options(session, argv, 3, True)
     key = argv[1]
     expire_ms: i64 = KEEP_EXPIRE if options.keepttl else NO_EXPIRE
     if options.unit:
@@ -154,10 +153,9 @@ def set_with_options(session: Session, argv: list[bytes]) -> None:
     if options.get:
         reply.bulk_or_null(session.db.get_string(key))
     if options.is_conditional():
-        if options.is_comparison():
-            refused = not options.admits(session.db.get_string_write(key))
-        else:
-            refused = session.db.find_write(key) == options.nx
+        refused: bool = (options.nx or options.xx) and session.db.find_write(key) == options.nx
+        if options.is_comparison() and not refused:
+            refused = not holds(options.comparison, options.operand, session.db.get_string_write(key))
         if refused:
             if not options.get:
                 reply.null()
@@ -168,8 +166,7 @@ def set_with_options(session: Session, argv: list[bytes]) -> None:
         )
         set_until(session, key, argv[2], expire_ms, not as_it_came)
     else:
-        session.db.set_string(key, argv[2], expire_ms, False)
-        session.changed(key, NOTIFY_STRING, b"set")
+        overwrite(session, key, argv[2], expire_ms)
         if options.is_comparison():
             session.propagate(argv[:3] + ([b"KEEPTTL"] if options.keepttl else []))
         elif options.get:
@@ -179,22 +176,14 @@ def set_with_options(session: Session, argv: list[bytes]) -> None:
 
 
 def set_until(session: Session, key: bytes, value: bytes, expire_ms: i64, relative: bool) -> None:
-    """Set a string with an expire time. Where that time is over already, Valkey 8 removes the key instead.
+    """Set a string with an expire time. Where that time is over already, some releases delete the key.
 
     `relative`: AOF and replicas need another command, which states the time in Unix ms.
     """
-    db = session.db
-    if (
-        session.limits.compat.set_in_past_deletes
-        and expire_ms <= session.state.now_ms
-        and session.state.expires_now
-    ):
-        if db.delete(key):
-            session.changed(key, NOTIFY_GENERIC, b"del")
-            session.propagate_removal(key, session.limits.lazyfree_lazy_expire)
+    if session.limits.compat.set_in_past_deletes and session.is_past(expire_ms):
+        session.expire_now(key)
         return
-    db.set_string(key, value, expire_ms, False)
-    session.changed(key, NOTIFY_STRING, b"set")
+    overwrite(session, key, value, expire_ms)
     session.notify(NOTIFY_GENERIC, b"expire", key)
     if relative:
         session.propagate([b"SET", key, value, b"PXAT", format_int(expire_ms)])
@@ -206,8 +195,7 @@ def setnx(session: Session, argv: list[bytes]) -> None:
     if session.db.find_write(key):
         session.reply.integer(0)
         return
-    session.db.set_string(key, argv[2], NO_EXPIRE, False)
-    session.changed(key, NOTIFY_STRING, b"set")
+    overwrite(session, key, argv[2], NO_EXPIRE)
     session.reply.integer(1)
 
 
@@ -250,13 +238,11 @@ def msetnx(session: Session, argv: list[bytes]) -> None:
 
 
 def set_pairs(session: Session, argv: list[bytes]) -> None:
-    db = session.db
     n: i64 = len(argv)
     i: i64 = 1
     while i < n:
         key = argv[i]
-        db.set_string(key, argv[i + 1], NO_EXPIRE, False)
-        session.changed(key, NOTIFY_STRING, b"set")
+        overwrite(session, key, argv[i + 1], NO_EXPIRE)
         i += 2
 
 
@@ -290,20 +276,20 @@ def mget(session: Session, argv: list[bytes]) -> None:
 
 def getex(session: Session, argv: list[bytes]) -> None:
     """GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]"""
-    options = parse_string_options(argv, 2, False)
+    options = parse_string_options(session, argv, 2, False)
     db = session.db
     state = session.state
     key = argv[1]
+    if options.unit and session.limits.compat.getex_parses_time_first:
+        parse_expire_at(options.time, options.unit, state.now_ms, b"getex")
     value = db.get_string(key)
     if value is None:
         session.reply.null()
         return
     if options.unit:
         expire_ms: i64 = parse_expire_at(options.time, options.unit, state.now_ms, b"getex")
-        if expire_ms <= state.now_ms and state.expires_now:
-            db.delete(key)
-            session.changed(key, NOTIFY_GENERIC, b"del")
-            session.propagate_removal(key, session.limits.lazyfree_lazy_expire)
+        if session.is_past(expire_ms):
+            session.expire_now(key)
         else:
             db.set_expire(key, expire_ms)
             session.changed(key, NOTIFY_GENERIC, b"expire")
@@ -332,8 +318,7 @@ def getset(session: Session, argv: list[bytes]) -> None:
     """GETSET key value"""
     key = argv[1]
     session.reply.bulk_or_null(session.db.get_string(key))
-    session.db.set_string(key, argv[2], NO_EXPIRE, False)
-    session.changed(key, NOTIFY_STRING, b"set")
+    overwrite(session, key, argv[2], NO_EXPIRE)
     session.propagate([b"SET", key, argv[2]])
 
 

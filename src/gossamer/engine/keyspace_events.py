@@ -54,6 +54,9 @@ class KeyspaceEvents(KeyspaceListener):
     def on_event(self, event_class: i64, event: bytes, key: bytes, db_index: i64) -> None:
         self.pubsub.keyspace_event(self.state.notify_mask, event, key, db_index)
 
+    def on_field_event(self, event: bytes, key: bytes, fields: list[bytes], db_index: i64) -> None:
+        self.pubsub.subkey_event(self.state.notify_mask, event, key, fields, db_index)
+
     def on_modified(self, key: bytes, db_index: i64) -> None:
         self.note_change(key, db_index)
         if self.rooms.waiting_keys != 0:

@@ -11,7 +11,14 @@ from mypy_extensions import i64
 from gossamer.base.crc16 import key_slot
 from gossamer.base.glob import match
 from gossamer.engine.client import GATE_SUBSCRIBED, Client
-from gossamer.keyspace.events import NOTIFY_KEYEVENT, NOTIFY_KEYSPACE
+from gossamer.keyspace.events import (
+    NOTIFY_KEYEVENT,
+    NOTIFY_KEYSPACE,
+    NOTIFY_SUBKEYEVENT,
+    NOTIFY_SUBKEYSPACE,
+    NOTIFY_SUBKEYSPACE_EVENT,
+    NOTIFY_SUBKEYSPACE_ITEM,
+)
 
 
 @final
@@ -107,6 +114,19 @@ class PubSub:
             self.publish(b"__keyspace@%d__:" % db_index + key, event)
         if mask & NOTIFY_KEYEVENT:
             self.publish(b"__keyevent@%d__:" % db_index + event, key)
+
+    def subkey_event(self, mask: i64, event: bytes, key: bytes, fields: list[bytes], db_index: i64) -> None:
+        """Publish an event with the hash fields that it touched. Names carry their length, as in `4:name`."""
+        listed = b",".join([b"%d:" % len(field) + field for field in fields])
+        if mask & NOTIFY_SUBKEYSPACE:
+            self.publish(b"__subkeyspace@%d__:" % db_index + key, event + b"|" + listed)
+        if mask & NOTIFY_SUBKEYEVENT:
+            self.publish(b"__subkeyevent@%d__:" % db_index + event, b"%d:" % len(key) + key + b"|" + listed)
+        if mask & NOTIFY_SUBKEYSPACE_ITEM and b"\n" not in key:  # the channel would be ambiguous
+            for field in fields:
+                self.publish(b"__subkeyspaceitem@%d__:" % db_index + key + b"\n" + field, event)
+        if mask & NOTIFY_SUBKEYSPACE_EVENT:
+            self.publish(b"__subkeyspaceevent@%d__:" % db_index + event + b"|" + key, listed)
 
 
 def add_subscriber(

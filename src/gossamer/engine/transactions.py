@@ -98,11 +98,11 @@ _AT_ONCE: Final = "noscript loading stale fast allow_busy"
 _NEVER_QUEUED: Final = "noscript loading stale fast no_multi allow_busy"
 
 COMMANDS: Final = (
-    Command(b"multi", multi, 1, _AT_ONCE, "transaction", only="before_72"),
-    Command(b"multi", multi, 1, _NEVER_QUEUED, "transaction", only="since_72"),
+    Command(b"multi", multi, 1, _AT_ONCE, "transaction", only="redis"),
+    Command(b"multi", multi, 1, _NEVER_QUEUED, "transaction", only="valkey"),
     Command(b"exec", exec_command, 1, "noscript loading stale skip_slowlog", "transaction"),
     Command(b"discard", discard, 1, _AT_ONCE, "transaction"),
-    Command(b"watch", watch, -2, _AT_ONCE, "transaction", keys=_KEYS, only="before_72"),
-    Command(b"watch", watch, -2, _NEVER_QUEUED, "transaction", keys=_KEYS, only="since_72"),
+    Command(b"watch", watch, -2, _AT_ONCE, "transaction", keys=_KEYS, only="redis"),
+    Command(b"watch", watch, -2, _NEVER_QUEUED, "transaction", keys=_KEYS, only="valkey"),
     Command(b"unwatch", unwatch, 1, _AT_ONCE, "transaction"),
 )

@@ -48,6 +48,7 @@ class Waiting:
         if client.block_timeout_ms > 0:
             until_ms = self.turn.clock.wake_us() // 1000 + client.block_timeout_ms
         client.blocked_request = argv
+        client.commands_processed -= 1  # it counts when it ends
         self.rooms.block(client, command, again or argv, keys, until_ms)
 
     # -- service ------------------------------------------------------------------------------------------
@@ -192,6 +193,7 @@ class Waiting:
 
     def let_go(self, client: Client) -> None:
         """The client has its reply and may go on."""
+        client.commands_processed += 1
         client.mark_pending()
         self.turn.resumed.append(client)
 

@@ -36,7 +36,7 @@ from gossamer.datatypes.value import (
 )
 from gossamer.datatypes.zsets import ZSet
 from gossamer.keyspace.access import lfu_touched
-from gossamer.keyspace.entries import string_encoding
+from gossamer.keyspace.entries import embstr_max_bytes, string_encoding
 from gossamer.keyspace.events import (
     NOTIFY_KEY_MISS,
     NOTIFY_NEW,
@@ -470,7 +470,8 @@ class Database(Storage):
             return held.encoding()
         value = self.found_value()
         if isinstance(value, bytes):
-            return string_encoding(value, kind)
+            longest: i64 = embstr_max_bytes(self.state.limits.compat, key, self.found_expire() != 0)
+            return string_encoding(value, kind, longest)
         return value.encoding()
 
     # -- walking ------------------------------------------------------------------------------------------

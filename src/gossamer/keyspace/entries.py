@@ -4,6 +4,7 @@ from typing import Final
 
 from mypy_extensions import i64
 
+from gossamer.base.compat import Compat
 from gossamer.base.numbers import is_int64
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.lists import List
@@ -29,12 +30,23 @@ def packed_type_name(kind: i64) -> bytes:
     return _PACKED_TYPE_NAMES[kind - KIND_LIST_LISTPACK]
 
 
-def string_encoding(value: bytes, kind: i64) -> bytes:
+def embstr_max_bytes(compat: Compat, key: bytes, expires: bool) -> i64:
+    """The longest string reported as `embstr`. Newer releases share one allocation between key and value."""
+    if not compat.embeds_key_in_value:
+        return 44
+    size: i64 = len(key)
+    if not compat.is_valkey:
+        return 41 - size
+    return (105 if expires else 113) - size - (2 if size >= 32 else 0)
+
+
+def string_encoding(value: bytes, kind: i64, embstr_max: i64) -> bytes:
     """`int`, `embstr` or `raw`, as Redis would hold the string."""
-    n: i64 = len(value)
-    if kind == KIND_STRING_RAW or n > 44:
+    if kind == KIND_STRING_RAW:
         return b"raw"
-    return b"int" if kind != KIND_STRING_EMBSTR and is_int64(value) else b"embstr"
+    if kind != KIND_STRING_EMBSTR and is_int64(value):
+        return b"int"
+    return b"embstr" if len(value) <= embstr_max else b"raw"
 
 
 def decode_packed(kind: i64, packed: bytes, state: KeyspaceState) -> Value:

@@ -18,6 +18,14 @@ NOTIFY_STREAM: Final = 1 << 10  # t
 NOTIFY_KEY_MISS: Final = 1 << 11  # m, not part of A
 NOTIFY_MODULE: Final = 1 << 13  # d
 NOTIFY_NEW: Final = 1 << 14  # n, not part of A
+NOTIFY_OVERWRITTEN: Final = 1 << 20  # o, not part of A
+NOTIFY_TYPE_CHANGED: Final = 1 << 21  # c, not part of A
+NOTIFY_REPLACEMENTS: Final = 3 << 20  # either
+NOTIFY_SUBKEYSPACE: Final = 1 << 22  # S
+NOTIFY_SUBKEYEVENT: Final = 1 << 23  # T
+NOTIFY_SUBKEYSPACE_ITEM: Final = 1 << 24  # I
+NOTIFY_SUBKEYSPACE_EVENT: Final = 1 << 25  # V
+NOTIFY_SUBKEYS: Final = 15 << 22  # any of the four
 NOTIFY_ALL: Final = 0x27FC  # A: g$lshzxetd
 
 _LETTERS: Final = (
@@ -32,11 +40,17 @@ _LETTERS: Final = (
     (b"t", NOTIFY_STREAM),
     (b"d", NOTIFY_MODULE),
     (b"n", NOTIFY_NEW),
+    (b"o", NOTIFY_OVERWRITTEN),
+    (b"c", NOTIFY_TYPE_CHANGED),
 )
 _EXTRA_LETTERS: Final = (
     (b"K", NOTIFY_KEYSPACE),
     (b"E", NOTIFY_KEYEVENT),
     (b"m", NOTIFY_KEY_MISS),
+    (b"S", NOTIFY_SUBKEYSPACE),
+    (b"T", NOTIFY_SUBKEYEVENT),
+    (b"I", NOTIFY_SUBKEYSPACE_ITEM),
+    (b"V", NOTIFY_SUBKEYSPACE_EVENT),
 )
 
 
@@ -78,6 +92,9 @@ class KeyspaceListener:
 
     def on_event(self, event_class: i64, event: bytes, key: bytes, db_index: i64) -> None:
         """A keyspace event whose class the configuration asks for."""
+
+    def on_field_event(self, event: bytes, key: bytes, fields: list[bytes], db_index: i64) -> None:
+        """The fields that a hash event was about, for subkey notifications."""
 
     def on_modified(self, key: bytes, db_index: i64) -> None:
         """A key changed in a way that watches, caches and blocked clients care about."""

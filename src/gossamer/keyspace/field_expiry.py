@@ -81,6 +81,7 @@ class FieldExpiry:
         state.expired_fields += i64(len(fields))
         state.listener.on_fields_removed_by_server(key, fields, database.index)
         state.notify(NOTIFY_HASH, b"hexpired", key, database.index)
+        state.notify_fields(b"hexpired", key, fields, database.index)
         state.listener.on_modified(key, database.index)
 
     def expire_at(self, key: bytes, buckets: i64) -> None:

@@ -12,7 +12,7 @@ from mypy_extensions import i64
 from gossamer.base.clock import Clock, no_delay
 from gossamer.base.limits import Limits
 from gossamer.base.rng import Random64
-from gossamer.keyspace.events import KeyspaceListener
+from gossamer.keyspace.events import NOTIFY_HASH, NOTIFY_SUBKEYS, KeyspaceListener
 from gossamer.keyspace.lazyfree import LazyFree
 
 ACCESS_LRU: Final = 0
@@ -66,6 +66,10 @@ class KeyspaceState:
         """Whether this server may delete expired keys and fields now. Otherwise they are at most hidden."""
         return self.expires_now and not self.expiry_paused
 
+    def is_replaying(self) -> bool:
+        """Whether the running command was already accepted elsewhere: by the primary, or before a restart."""
+        return not (self.expires_now or self.hides_expired or self.importing)
+
     def set_time(self, now_ms: i64) -> None:
         """Move the time; the access clock follows."""
         self.now_ms = now_ms
@@ -78,3 +82,8 @@ class KeyspaceState:
         """Tell the listener of a keyspace event if its class is asked for."""
         if self.notify_mask & event_class:
             self.listener.on_event(event_class, event, key, db_index)
+
+    def notify_fields(self, event: bytes, key: bytes, fields: list[bytes], db_index: i64) -> None:
+        """Tell the listener which fields a hash event was about, if subkey notifications are on."""
+        if self.notify_mask & NOTIFY_SUBKEYS and self.notify_mask & NOTIFY_HASH:
+            self.listener.on_field_event(event, key, fields, db_index)

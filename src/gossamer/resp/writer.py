@@ -129,7 +129,9 @@ class ReplyWriter:
             self.head(62, length)
 
     def double(self, value: float) -> None:
-        text = format_double(value, self.compat)
+        self.double_text(format_double(value, self.compat))
+
+    def double_text(self, text: bytes) -> None:
         if self.protocol == 2:
             self.bulk(text)
             return

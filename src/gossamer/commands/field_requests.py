@@ -1,0 +1,196 @@
+"""The arguments of the hash commands that take `FIELDS numfields field ...`.
+
+There are three grammars. Redis 7.4 wants FIELDS at a fixed position, Redis 8.8 takes options before and after it, and
+Valkey 9 takes everything before the first FIELDS as options. A client gets the grammar and the errors of the emulated
+release. A primary or an AOF may use any of them, since both products propagate requests as clients wrote them.
+"""
+
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.errors import CommandError
+from gossamer.base.numbers import INT64_MAX, parse_int64
+from gossamer.commands.arguments import integer_argument
+from gossamer.commands.expiry import expire_option, parse_expire_options
+from gossamer.commands.session import Session
+from gossamer.resp.errors import SYNTAX, invalid_expire, quoted, wrong_arity
+
+FIELDS_MISSING: Final = b"ERR Mandatory argument FIELDS is missing or not at the right position"
+FIELDS_NOT_POSITIVE: Final = b"ERR Number of fields must be a positive integer"
+EXPIRE_FIELDS_NOT_POSITIVE: Final = b"ERR Parameter `numFields` should be greater than 0"
+FIELDS_NOT_MATCHING: Final = b"ERR The `numfields` parameter must match the number of arguments"
+VALKEY_FIELDS: Final = b"ERR numfields should be greater than 0 and match the provided number of fields"
+
+LAST_REDIS_EXPIRE_MS: Final = (1 << 46) - 1
+UNITS: Final = frozenset((b"EX", b"PX", b"EXAT", b"PXAT"))
+EXPIRE_UNITS: Final = {b"hexpire": b"EX", b"hpexpire": b"PX", b"hexpireat": b"EXAT", b"hpexpireat": b"PXAT"}
+
+
+@final
+class FieldRequest:
+    """The parsed arguments of the command `name`."""
+
+    def __init__(self, name: bytes) -> None:
+        self.name: bytes = name
+        self.is_expire: bool = name in EXPIRE_UNITS
+        self.is_set: bool = name == b"hsetex"
+        self.has_options: bool = self.is_set or name == b"hgetex"
+        self.items: list[bytes] = []  # fields; of HSETEX fields and values
+        self.conditions: i64 = 0  # NX, XX, GT and LT of HEXPIRE
+        self.field_condition: bytes = b""  # FNX or FXX
+        self.key_condition: bytes = b""  # NX or XX of HSETEX
+        self.unit: bytes = EXPIRE_UNITS.get(name, b"")  # one of UNITS, KEEPTTL or PERSIST
+        self.expire_ms: i64 = 0  # Unix time, at least 1; 0: none given
+
+    def set_time(self, argument: bytes, now_ms: i64, latest_ms: i64) -> None:
+        time: i64 = integer_argument(argument)
+        if time < 0 and latest_ms == LAST_REDIS_EXPIRE_MS:
+            raise CommandError(b"ERR invalid expire time, must be >= 0")
+        base_ms: i64 = 0 if self.unit.endswith(b"AT") else now_ms
+        factor: i64 = 1000 if self.unit.startswith(b"E") else 1
+        if time < 0 or time > (latest_ms - base_ms) // factor:
+            raise CommandError(invalid_expire(self.name))
+        time = base_ms + time * factor
+        self.expire_ms = time if time > 0 else 1
+
+    def set_option(self, argument: bytes, may_repeat: bool) -> bytes:
+        """Take an option of HGETEX or HSETEX; returns Redis's error for it, or nothing."""
+        word = argument.upper()
+        flag = b"KEEPTTL" if self.is_set else b"PERSIST"
+        if self.is_set and (word == b"FNX" or word == b"FXX"):
+            before, choices = self.field_condition, b"FXX or FNX"
+            self.field_condition = word
+        elif self.is_set and (word == b"NX" or word == b"XX"):
+            before, choices = self.key_condition, b"NX or XX"
+            self.key_condition = word
+        elif self.has_options and (word in UNITS or word == flag):
+            before, choices = self.unit, b"EX, PX, EXAT, PXAT or " + flag
+            self.unit = word
+        else:
+            return b"ERR unknown argument: " + quoted(argument)
+        if before and not (may_repeat and before == word):
+            return b"ERR Only one of " + choices + b" arguments can be specified"
+        return b""
+
+
+def parse_request(session: Session, argv: list[bytes], name: bytes) -> FieldRequest:
+    """Parse a request for the command `name`; raises CommandError."""
+    compat = session.limits.compat
+    now_ms: i64 = session.state.now_ms
+    if session.state.is_replaying():
+        try:
+            return parse_valkey(argv, name, now_ms)
+        except CommandError:
+            return parse_redis(argv, name, now_ms, True)
+    if compat.valkey_field_syntax:
+        return parse_valkey(argv, name, now_ms)
+    try:
+        return parse_redis(argv, name, now_ms, compat.field_options_any_order)
+    except CommandError:
+        if name != b"hsetex":
+            session.db.lookup_hash(argv[1], False)  # WRONGTYPE takes precedence
+        raise
+
+
+def positive_count(argument: bytes, message: bytes) -> i64:
+    is_integer, count = parse_int64(argument)
+    if not is_integer or count < 1:
+        raise CommandError(message)
+    return count
+
+
+def parse_redis(argv: list[bytes], name: bytes, now_ms: i64, any_order: bool) -> FieldRequest:
+    request = FieldRequest(name)
+    index: i64 = 2
+    if request.is_expire:
+        request.set_time(argv[2], now_ms, LAST_REDIS_EXPIRE_MS)
+        index = 3
+    if request.has_options or (request.is_expire and any_order):
+        parse_any_order(request, argv, index, now_ms)
+        return request
+    if request.is_expire:
+        request.conditions = expire_option(argv[3])
+        index = 4 if request.conditions else 3
+    if argv[index].upper() != b"FIELDS":
+        raise CommandError(FIELDS_MISSING)
+    request.items = argv[index + 2 :]
+    message = EXPIRE_FIELDS_NOT_POSITIVE if request.is_expire else FIELDS_NOT_POSITIVE
+    if positive_count(argv[index + 1], message) != len(request.items):
+        raise CommandError(FIELDS_NOT_MATCHING)
+    return request
+
+
+def parse_any_order(request: FieldRequest, argv: list[bytes], index: i64, now_ms: i64) -> None:
+    while index < len(argv):
+        word = argv[index].upper()
+        if word == b"FIELDS":
+            take_fields(request, argv, index)
+            index += 1 + i64(len(request.items))
+        elif request.is_expire and expire_option(word) != 0:
+            request.conditions |= expire_option(word)
+        else:
+            error = request.set_option(argv[index], False)
+            if error:
+                raise CommandError(error)
+            if word in UNITS:
+                index += 1
+                if index >= len(argv):
+                    raise CommandError(b"ERR missing expire time")
+                request.set_time(argv[index], now_ms, LAST_REDIS_EXPIRE_MS)
+        index += 1
+    if not request.items:
+        raise CommandError(b"ERR missing FIELDS argument")
+    if request.conditions & (request.conditions - 1):
+        raise CommandError(b"ERR Multiple condition flags specified")
+
+
+def take_fields(request: FieldRequest, argv: list[bytes], index: i64) -> None:
+    """Read the FIELDS block at `index`, which options may follow."""
+    if request.items:
+        raise CommandError(b"ERR FIELDS keyword specified multiple times")
+    left: i64 = i64(len(argv)) - index - 2
+    if request.is_expire and left < 1:
+        raise CommandError(b"ERR FIELDS requires at least numfields and one field argument")
+    if left < 0:
+        raise CommandError(wrong_arity(request.name))
+    message = EXPIRE_FIELDS_NOT_POSITIVE if request.is_expire else b"ERR invalid number of fields"
+    count: i64 = positive_count(argv[index + 1], message)
+    if count > 0x7FFFFFFF:
+        raise CommandError(message)
+    if request.is_set:
+        count *= 2
+    if count > left:
+        raise CommandError(b"ERR wrong number of arguments")
+    request.items = argv[index + 2 : index + 2 + count]
+
+
+def parse_valkey(argv: list[bytes], name: bytes, now_ms: i64) -> FieldRequest:
+    request = FieldRequest(name)
+    index: i64 = 3 if request.is_expire else 2
+    time = argv[2]
+    if request.is_expire or request.has_options:  # the others do not look at the word FIELDS
+        while argv[index].upper() != b"FIELDS":
+            index += 1
+            if index >= len(argv) - 1:
+                raise CommandError(VALKEY_FIELDS)
+    if request.is_expire:
+        request.conditions = parse_expire_options(argv, index)
+    else:
+        at: i64 = 2
+        while at < index:
+            if request.set_option(argv[at], True):
+                raise CommandError(SYNTAX)
+            if argv[at].upper() in UNITS:
+                at += 1
+                if at == index:
+                    raise CommandError(SYNTAX)
+                time = argv[at]
+            at += 1
+    request.items = argv[index + 2 :]
+    count = int(integer_argument(argv[index + 1]))
+    if count < 1 or count * (2 if request.is_set else 1) != len(request.items):
+        raise CommandError(SYNTAX if name == b"httl" else VALKEY_FIELDS)
+    if request.unit in UNITS:
+        request.set_time(time, now_ms, INT64_MAX)
+    return request
