@@ -5,7 +5,7 @@ import pytest
 from gossamer.base.clock import ManualClock
 from gossamer.base.errors import CommandError
 from gossamer.commands import expiry, hash_expiry, hashes, keys, sort
-from gossamer.commands.hash_expiry import LAST_EXPIRE_MS
+from gossamer.commands.field_requests import LAST_REDIS_EXPIRE_MS
 from gossamer.keyspace.expiry import ExpireCycle
 from support.caller import Caller
 
@@ -118,8 +118,11 @@ def test_a_replica_keeps_a_field_whose_time_is_over(caller: Caller) -> None:
         ("HEXPIRE h x FIELDS 1 a", "value is not an integer or out of range"),
         ("HEXPIRE h -1 FIELDS 1 a", "invalid expire time, must be >= 0"),
         ("HEXPIRE h 9223372036854775807 FIELDS 1 a", "invalid expire time in 'hexpire' command"),
-        (f"HPEXPIRE h {LAST_EXPIRE_MS} FIELDS 1 a", "invalid expire time in 'hpexpire' command"),
-        (f"HPEXPIREAT h {LAST_EXPIRE_MS + 1} FIELDS 1 a", "invalid expire time in 'hpexpireat' command"),
+        (f"HPEXPIRE h {LAST_REDIS_EXPIRE_MS} FIELDS 1 a", "invalid expire time in 'hpexpire' command"),
+        (
+            f"HPEXPIREAT h {LAST_REDIS_EXPIRE_MS + 1} FIELDS 1 a",
+            "invalid expire time in 'hpexpireat' command",
+        ),
         ("HEXPIRE h 1 NX XX FIELDS 1 a", "Mandatory argument FIELDS is missing or not at the right position"),
         ("HEXPIRE h 1 FIELD 1 a", "Mandatory argument FIELDS is missing or not at the right position"),
         ("HTTL h 1 a b", "Mandatory argument FIELDS is missing or not at the right position"),
@@ -150,8 +153,8 @@ def test_refusals(caller: Caller, line: str, message: str) -> None:
 
 def test_the_last_time_that_the_file_format_holds_can_be_set(caller: Caller) -> None:
     caller.line("HSET h a 1")
-    assert caller.line(f"HPEXPIREAT h {LAST_EXPIRE_MS} FIELDS 1 a") == [1]
-    assert caller.line("HPEXPIRETIME h FIELDS 1 a") == [LAST_EXPIRE_MS]
+    assert caller.line(f"HPEXPIREAT h {LAST_REDIS_EXPIRE_MS} FIELDS 1 a") == [1]
+    assert caller.line("HPEXPIRETIME h FIELDS 1 a") == [LAST_REDIS_EXPIRE_MS]
 
 
 def test_hpersist_ends_it(caller: Caller) -> None:

@@ -1,12 +1,10 @@
-"""Redis 7.4 and 8.0, which no test can compare with: what they say and take, by their documentation."""
+"""What the releases after Redis 7.2 report and accept, checked without a peer."""
 
 import pytest
 
 from gossamer.base.compat import COMPATS, REDIS_70, REDIS_72, REDIS_74, REDIS_80, VALKEY_80, Compat
 from gossamer.engine.observation.info import EngineFacts
 from support.engines import EngineClient, new_client
-
-BOTH_LINES = (REDIS_74, REDIS_80, VALKEY_80)
 
 
 def client_as(compat: Compat) -> EngineClient:
@@ -39,7 +37,7 @@ def test_what_both_lines_took_on_after_7_2_is_there_in_both_and_not_before(compa
     client = client_as(compat)
     client.call("HSET", "h", "field", "value")
     client.call("XADD", "s", "1-1", "field", "value")
-    there = compat in BOTH_LINES
+    there = compat not in (REDIS_70, REDIS_72)
     assert client.call("HSCAN", "h", 0, "NOVALUES").is_error != there
     assert client.call("XREAD", "STREAMS", "s", "+").is_error != there
     assert client.call("CLIENT", "KILL", "MAXAGE", 1000).is_error != there

@@ -67,6 +67,7 @@ class Compat:
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
         self.is_valkey: bool =                  row(".   .   .   .   .   x   x", at)
         self.valkey_wording: bool =             row(".   .   .   .   .   x   x", at)
+        self.names_commandlog: bool =           row(".   .   .   .   .   .   x", at)
 
         # Configuration and ACL.
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1

@@ -91,6 +91,7 @@ COMMANDS: Final = (
         "write denyoom",
         "string",
         (KeySpec("OW update", index=1, count_at=0, first=1, step=2),),
+        (b"request_policy:multi_shard", b"response_policy:all_succeeded"),
         newer=True,
     ),
 )

@@ -496,8 +496,8 @@ COMMANDS: Final = (
     Command(b"setex", setex, 4, "write denyoom", "string", _OVERWRITE),
     Command(b"psetex", psetex, 4, "write denyoom", "string", _OVERWRITE),
     Command(b"mset", mset, -3, "write denyoom", "string", _PAIRS_OVERWRITE, _ALL_SUCCEEDED),
-    Command(b"msetnx", msetnx, -3, "write denyoom", "string", _PAIRS_INSERT, _MINIMUM, only="redis"),
-    Command(b"msetnx", msetnx, -3, "write denyoom", "string", _PAIRS_INSERT, only="valkey"),
+    Command(b"msetnx", msetnx, -3, "write denyoom", "string", _PAIRS_INSERT, _MINIMUM, only="before_72"),
+    Command(b"msetnx", msetnx, -3, "write denyoom", "string", _PAIRS_INSERT, only="since_72"),
     Command(
         b"mget", mget, -2, "readonly fast", "string", (KeySpec("RO access", index=1, last=-1),), (_SHARDS,)
     ),

@@ -11,6 +11,7 @@ from librt.vecs import vec
 from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
+from gossamer.commands.revisions import REVISIONS
 
 Handler = Callable[[Any, list[bytes]], None]
 # Finds the positions of keys, and what is done to each, where no KeySpec can say it (key_positions.py).
@@ -87,7 +88,7 @@ class Command:
     `flags` and `categories` are blank-separated names; categories that follow from flags (@write, @read,
     @fast, @slow, @admin, @dangerous, @pubsub, @blocking) are added by implicit_categories().
     `only` names the versions that have the command in this form, by a word of base/compat.py ("" is all). A
-    `newer` command came with a later server than any of these; it exists under every `compat`.
+    `newer` command exists under every `compat`, also under releases that predate it.
     """
 
     def __init__(
@@ -110,18 +111,12 @@ class Command:
         self.in_container: bool = False
         self.function: Handler | None = function
         self.arity: i64 = arity
-        if declared is None:
-            self.flag_names: tuple[str, ...] = tuple(flags.split())
-            self.flags: i64 = 0
-            for flag in self.flag_names:
-                self.flags |= 1 << FLAG_NAMES.index(flag)
-            self.categories: tuple[str, ...] = tuple(categories.split())
-            self.all_categories: tuple[str, ...] = implicit_categories(self)
-        else:  # a copy, which every server makes of every command
-            self.flag_names = declared.flag_names
-            self.flags = declared.flags
-            self.categories = declared.categories
-            self.all_categories = declared.all_categories
+        self.flag_names: tuple[str, ...] = ()
+        self.flags: i64 = 0
+        self.all_categories: tuple[str, ...] = ()
+        self.categories: tuple[str, ...] = (
+            tuple(categories.split()) if declared is None else declared.categories
+        )
         self.keys = keys
         self.tips = tips
         self.key_finder = key_finder
@@ -142,6 +137,32 @@ class Command:
         self.histogram: vec[i64] = vec[
             i64
         ]()  # see engine/observation/statistics.py; empty until it is called
+        if declared is None:
+            self.set_flags(flags.split())
+        else:  # a copy, which every server makes of every command
+            self.flag_names = declared.flag_names
+            self.flags = declared.flags
+            self.all_categories = declared.all_categories
+
+    def set_flags(self, names: list[str]) -> None:
+        self.flag_names = tuple(names)
+        self.flags = 0
+        for flag in names:
+            self.flags |= 1 << FLAG_NAMES.index(flag)
+        self.all_categories = implicit_categories(self)
+
+    def revise(self, change: str) -> None:
+        """Apply one change of revisions.py to a server's copy."""
+        what, _, value = change.partition("=")
+        if what == "arity":
+            self.arity = int(value)
+        elif what == "tips":
+            self.tips = tuple([tip.encode() for tip in value.split(",") if tip])
+        elif what == "key":
+            self.keys = (KeySpec(value.replace(",", " "), index=self.keys[0].index), *self.keys[1:])
+        else:
+            others = [flag for flag in self.flag_names if flag != change[1:]]
+            self.set_flags([*others, change[1:]] if change.startswith("+") else others)
 
     def exists_in(self, compat: Compat) -> bool:
         return compat.has(self.only)
@@ -151,10 +172,15 @@ class Command:
         subcommands = tuple(
             [sub.copy_for(compat) for sub in self.declared_subcommands if sub.exists_in(compat)]
         )
-        return Command(
+        copy = Command(
             self.name, self.function, self.arity, "", "", self.keys, self.tips, subcommands,
             self.key_finder, self.only, self.newer, self,
         )  # fmt: skip
+        if self.full_name in REVISIONS:
+            for marks, change in REVISIONS[self.full_name]:
+                if compat.has(marks):
+                    copy.revise(change)
+        return copy
 
 
 def single_key_of(keys: tuple[KeySpec, ...]) -> i64:

@@ -459,8 +459,9 @@ class EventClasses(Directive):
 
     def parse_word(self, word: bytes, compat: Compat) -> object:
         mask = parse_event_classes(word)
+        newer = "ocaSTIV" if compat.overwrite_and_field_events else ""
         if mask is None:
-            raise ConfigError("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
+            raise ConfigError(f"Invalid event class character. Use 'Ag$lshzxeKEtmdn{newer}'.")
         return mask
 
     def spell(self, value: object) -> bytes:

@@ -168,7 +168,10 @@ def write_command(reply: ReplyWriter, entry: Command) -> None:
     reply.array(10)
     reply.bulk(entry.full_name)
     reply.integer(entry.arity)
-    write_names(reply, flags_of(entry))
+    flags = flags_of(entry)
+    if reply.compat.names_commandlog:
+        flags = tuple([flag.replace("slowlog", "commandlog") for flag in flags])
+    write_names(reply, flags)
     for number in legacy_range(entry):
         reply.integer(number)
     reply.simple_set([b"@" + name.encode() for name in entry.all_categories])
