@@ -3,6 +3,7 @@
 import pytest
 
 from gossamer.base.clock import ManualClock
+from gossamer.base.compat import REDIS_88
 from gossamer.base.errors import CommandError
 from gossamer.commands import expiry, hash_expiry, hashes, keys, sort
 from gossamer.commands.field_requests import LAST_REDIS_EXPIRE_MS
@@ -126,16 +127,16 @@ def test_a_replica_keeps_a_field_whose_time_is_over(caller: Caller) -> None:
         ("HEXPIRE h 1 NX XX FIELDS 1 a", "Mandatory argument FIELDS is missing or not at the right position"),
         ("HEXPIRE h 1 FIELD 1 a", "Mandatory argument FIELDS is missing or not at the right position"),
         ("HTTL h 1 a b", "Mandatory argument FIELDS is missing or not at the right position"),
-        ("HEXPIRE h 1 FIELDS 0 a", "Number of fields must be a positive integer"),
+        ("HEXPIRE h 1 FIELDS 0 a", "Parameter `numFields` should be greater than 0"),
         ("HPERSIST h FIELDS x a", "Number of fields must be a positive integer"),
         ("HEXPIRE h 1 FIELDS 2 a", "The `numfields` parameter must match the number of arguments"),
         ("HGETDEL h FIELDS 1 a b", "The `numfields` parameter must match the number of arguments"),
-        ("HSETEX h FIELDS 1 a", "The `numfields` parameter must match the number of arguments"),
+        ("HSETEX h FIELDS 1 a", "wrong number of arguments"),
         ("HSETEX h FNX FXX FIELDS 1 a 1", "Only one of FXX or FNX arguments can be specified"),
         ("HSETEX h EX 1 KEEPTTL FIELDS 1 a 1", "Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments"),
         ("HGETEX h PX 1 PERSIST FIELDS 1 a", "Only one of EX, PX, EXAT, PXAT or PERSIST arguments"),
         ("HGETEX h KEEPTTL FIELDS 1 a", "unknown argument: KEEPTTL"),
-        ("HSETEX h EX -1 FIELDS 1 a 1", "invalid expire time in 'hsetex' command"),
+        ("HSETEX h EX -1 FIELDS 1 a 1", "invalid expire time, must be >= 0"),
         ("HGETEX h EX FIELDS 1 a", "value is not an integer or out of range"),
         ("HEXPIRE s 1 FIELDS 1 a", "WRONGTYPE"),
         ("HSETEX s FIELDS 1 a 1", "WRONGTYPE"),
@@ -243,7 +244,7 @@ def test_hset_makes_a_field_stay_and_hincrby_does_not(caller: Caller) -> None:
     assert caller.line("HINCRBY h b 5") == 7
     assert caller.propagated is None
     assert caller.line("HINCRBYFLOAT h c 0.5") == b"3.5"
-    assert caller.propagated == [[b"HSETEX", b"h", b"KEEPTTL", b"FIELDS", b"1", b"c", b"3.5"]]
+    assert caller.propagated == [b"HSET h c 3.5".split(), b"HPEXPIREAT h 1700000010000 FIELDS 1 c".split()]
     assert caller.line("HTTL h FIELDS 4 a b c d") == [-1, 10, 10, 10]
     caller.line("HDEL h d")
     caller.line("HSET h d 4")
@@ -395,6 +396,7 @@ def test_hgetex_reads_and_sets_the_time(caller: Caller) -> None:
 
 
 def test_hsetex_sets_values_and_times(caller: Caller) -> None:
+    caller.state.limits.compat = REDIS_88
     assert caller.line("HSETEX h EX 10 FIELDS 2 a 1 b 2") == 1
     at = b"%d" % (START_MS + 10_000)
     assert caller.propagated == [[b"HSETEX", b"h", b"PXAT", at, b"FIELDS", b"2", b"a", b"1", b"b", b"2"]]
@@ -427,9 +429,9 @@ def test_hsetex_with_a_time_that_is_over_removes(caller: Caller) -> None:
     caller.line("HSET h a 1 b 2")
     assert caller.line("HSETEX h EXAT 1 FIELDS 2 a 9 x 9") == 1
     assert caller.propagated == [[b"HDEL", b"h", b"a"]]
-    assert caller.events == [(b"hexpired", b"h")]
+    assert caller.events == [(b"hset", b"h"), (b"hexpire", b"h"), (b"hexpired", b"h")]
     assert caller.line("HSETEX nokey PX 0 FIELDS 1 a 9") == 1
-    assert not caller.events and caller.propagated is None
+    assert caller.line("HLEN nokey") == 0 and caller.propagated is None
     assert caller.line("HSETEX h EX 0 FIELDS 1 b 9") == 1
     assert caller.content() == {}
 

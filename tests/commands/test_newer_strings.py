@@ -3,7 +3,7 @@
 import pytest
 
 from gossamer.base.errors import CommandError
-from gossamer.commands import expiry, newer_strings, sets, strings
+from gossamer.commands import expiry, newer_strings, sets, string_conditions, strings
 from gossamer.commands.key_positions import find_keys, set_keys
 from support.caller import Caller
 
@@ -12,7 +12,9 @@ START_MS = 1_700_000_000_000
 
 @pytest.fixture
 def caller() -> Caller:
-    return Caller((strings.COMMANDS, newer_strings.COMMANDS, expiry.COMMANDS, sets.COMMANDS))
+    return Caller(
+        (strings.COMMANDS, newer_strings.COMMANDS, string_conditions.COMMANDS, expiry.COMMANDS, sets.COMMANDS)
+    )
 
 
 def test_set_ifeq_sets_only_over_an_equal_value(caller: Caller) -> None:
@@ -52,7 +54,6 @@ def test_set_ifne_sets_over_another_value_or_none(caller: Caller) -> None:
         "GETEX k IFEQ a",
         "MSETEX 1 k a IFEQ b",
         "MSETEX 1 k a GET",
-        "MSETEX 2 k a k",
         "MSETEX 1 k a NX XX",
         "MSETEX 1 k a EX 1 KEEPTTL",
     ],
@@ -100,7 +101,8 @@ def test_msetex_sets_all_or_none(caller: Caller) -> None:
     [
         ("MSETEX x a 1", "invalid numkeys value"),
         ("MSETEX 0 a 1", "invalid numkeys value"),
-        ("MSETEX 9223372036854775807 a 1", "syntax error"),
+        ("MSETEX 9223372036854775807 a 1", "invalid numkeys value"),
+        ("MSETEX 2 k a k", "wrong number of key-value pairs"),
         ("MSETEX 1 a 1 EX 0", "invalid expire time in 'msetex' command"),
         ("MSETEX 1 a 1 PX x", "value is not an integer or out of range"),
     ],
