@@ -5,24 +5,33 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80, Compat
+from gossamer.base.compat import COMPATS, REDIS_70, REDIS_72, VALKEY_80, Compat
 from gossamer.base.errors import ConfigError
 from gossamer.config.config import Config, ConfigDoor, SetError, pairs_of
 from gossamer.config.directives import directives_of
 from gossamer.config.file import FileError, Loader, UnreadableFile, rewritten, start
 from gossamer.config.kinds import BufferLimits, Choice, Directive, Number, YesNo
-from support.servers import ServerAbsent, ServerProcess, program_of
+from support.servers import CURRENT_PEERS, ServerAbsent, ServerProcess, program_of
 from support.wire import WireClient
 
 pytestmark = pytest.mark.peers
 
 PEERS = {REDIS_70: "redis-server", VALKEY_80: "valkey-server"}
+PEERS |= {compat: CURRENT_PEERS[compat.name] for compat in COMPATS if compat.name in CURRENT_PEERS}
+# Directives of later releases that redis:7.2 has always offered.
+BEYOND_72 = {
+    "aof-rewrite-cpulist", "bgsave-cpulist", "bio-cpulist", "server-cpulist", "hide-user-data-from-log",
+    "max-new-connections-per-cycle", "max-new-tls-connections-per-cycle",
+}  # fmt: skip
+# What a peer takes here depends on how it was built or started; Gossamer takes any value of the right kind.
+ALWAYS_ACCEPTED = {"activedefrag", "rdma-bind", "rdma-port", "key-memory-histograms"}
 # What the installed servers do not have: our own, and those of COMMANDLOG.
 OURS = {
     "compat",
@@ -79,6 +88,13 @@ def config(compat: Compat) -> Config:
     return Config(compat)
 
 
+def only_ours(compat: Compat) -> set[str]:
+    names = OURS | BEYOND_72 if compat is REDIS_72 else OURS
+    if compat.valkey_91:
+        return {name for name in names if not name.startswith(("commandlog-", "cluster-databases"))}
+    return names if compat.valkey else names | {"enable-debug-assert"}
+
+
 def theirs(client: WireClient, *patterns: str) -> dict[bytes, bytes]:
     items = client.call("CONFIG", "GET", *patterns).plain()
     return dict(zip(items[::2], items[1::2], strict=True))
@@ -93,12 +109,16 @@ def our_set(config: Config, *words: bytes) -> bytes:
 
 
 def test_names_are_those_of_the_peer(client: WireClient, config: Config) -> None:
-    ours = {name.decode() for name, _ in config.get([b"*"])} - OURS
+    ours = {name.decode() for name, _ in config.get([b"*"])} - only_ours(config.compat)
     assert ours == {name.decode() for name in theirs(client, "*")}
 
 
 def test_defaults_are_those_of_the_peer(client: WireClient, config: Config) -> None:
-    ours = {name: value for name, value in config.get([b"*"]) if name.decode() not in OURS | SURROUNDINGS}
+    ours = {
+        name: value
+        for name, value in config.get([b"*"])
+        if name.decode() not in only_ours(config.compat) | SURROUNDINGS
+    }
     their = {name: value for name, value in theirs(client, "*").items() if name.decode() not in SURROUNDINGS}
     assert ours == their
 
@@ -108,7 +128,7 @@ def test_hidden_directives_are_shown_by_their_full_name(
 ) -> None:
     from gossamer.config.kinds import HIDDEN
 
-    names = [d.name for d in directives_of(compat) if d.flags & HIDDEN]
+    names = [d.name for d in directives_of(compat) if d.flags & HIDDEN and d.name not in only_ours(compat)]
     assert names
     for name in names:
         assert theirs(client, name) == dict(config.get([name.encode()]))
@@ -192,7 +212,7 @@ def test_every_directive_accepts_refuses_and_shows_what_the_peer_does(
 ) -> None:
     different = []
     for directive in directives_of(compat):
-        if directive.name in OURS | LIVE:
+        if directive.name in only_ours(compat) | LIVE | ALWAYS_ACCEPTED:
             continue
         before = theirs(client, directive.name)
         for name in filter(None, (directive.name, "" if directive.alias in OURS else directive.alias)):
@@ -207,7 +227,7 @@ def test_every_directive_accepts_refuses_and_shows_what_the_peer_does(
                     different.append((name, word, their_reply, our_reply, their_value, our_value))
         for name_bytes, value in before.items():
             client.call("CONFIG", "SET", name_bytes, value)
-    assert different == []
+    assert not different, "\n".join(map(str, {row[0]: row for row in reversed(different)}.values()))
 
 
 SPECIAL_VALUES = {
@@ -309,7 +329,7 @@ GETS = [
 def test_patterns_find_what_the_peer_finds(client: WireClient, compat: Compat, patterns: list[str]) -> None:
     found = theirs(client, *patterns)
     ours = Config(compat).get([pattern.encode() for pattern in patterns])
-    ours = [(name, value) for name, value in ours if name.decode() not in OURS]
+    ours = [(name, value) for name, value in ours if name.decode() not in only_ours(compat)]
     assert {name for name, _ in ours} == set(found)
     assert len(ours) == len(found)
 
@@ -327,7 +347,7 @@ FILES = [
     "slaveof localhost 1\ncluster-enabled yes\n", "appendfilename a/b\n", 'appendfilename ""\n', "appenddirname a/b\n",
     'appenddirname ""\n', "dbfilename a/b\n", 'dbfilename ""\n', "maxclients 0\n", "proc-title-template {x}\n",
     "maxmemory 1zb\n", "timeout 5\r\n\ttimeout\t7 \nfoo\r\n", 'save "900 1"\n', 'shutdown-on-sigint "nosave now"\n',
-    "activedefrag yes\n", "repl-backlog-size 0\n", '"timeout" "x"\n', "timeout 'x\n", "cluster-enabled no yes\n",
+    "activedefrag maybe\n", "repl-backlog-size 0\n", '"timeout" "x"\n', "timeout 'x\n", "cluster-enabled no yes\n",
     "loglevel nothing\n", "tls-auth-clients maybe\n", "maxmemory-clients 101%\n", "oom-score-adj-values 1 2\n",
     "latency-tracking-info-percentiles 50 x\n", 'timeout "5" # comment\n', "#\n  # indented\n\n", "include\n", "dir\n",
     'dir ""\n', 'cluster-config-file ""\n', 'notify-keyspace-events "Q"\n', "syslog-facility local9\n", "supervised x\n",
@@ -349,6 +369,10 @@ COMMAND_LINES = [
 LISTEN_NOWHERE = ["--port", "0", "--unixsocket", ""]
 
 
+def without_patch_level(report: str) -> str:
+    return re.sub(r"\.\d+\) \*\*\*", ") ***", report)
+
+
 def peer_complaint(program: str, arguments: list[str], directory: Path, stdin: bytes = b"") -> str:
     """What the peer says against its configuration; nothing where it is content."""
     result = subprocess.run(
@@ -361,7 +385,7 @@ def peer_complaint(program: str, arguments: list[str], directory: Path, stdin: b
     )
     said = (result.stdout + result.stderr).decode("utf-8", "replace")
     if "*** FATAL CONFIG" in said:
-        return said[said.index("\n*** FATAL") :]
+        return without_patch_level(said[said.index("\n*** FATAL") :])
     lines = [line.partition(" # ")[2] for line in said.split("\n") if "Fatal error, can't open" in line]
     return lines[0] if lines else ""
 
@@ -375,7 +399,7 @@ def our_complaint(arguments: list[str], directory: Path, compat: Compat, stdin: 
         config = start([os.fsencode(argument) for argument in arguments], RealDoor(stdin), compat)
         assert config.compat == compat
     except FileError as error:
-        return error.report()
+        return without_patch_level(error.report())
     except UnreadableFile as error:
         return str(error)
     finally:
@@ -495,7 +519,7 @@ class OneFile(ConfigDoor):
 def comparable(content: bytes) -> tuple[list[bytes], set[bytes]]:
     """The kept part, and what was added (the peer adds in the order of its hash table)."""
     lines = [line for line in content.split(b"\n") if not line.startswith((b"user ", b"port "))]
-    ours = (b"latency-tracking-info-percentiles 50 99 99.9", b"compat redis:7.0", b"compat valkey:8.0")
+    ours = (b"latency-tracking-info-percentiles 50 99 99.9", *(f"compat {each}".encode() for each in COMPATS))
     lines = [line for line in lines if line not in ours]
     mark = lines.index(b"# Generated by CONFIG REWRITE")
     kept = [line for line in lines[:mark] if line]

@@ -248,6 +248,8 @@ class Loader:
         current = config.values[directive.name]
         if directive.flags & MULTIPLE and len(words) == 1:
             words = split_words(words[0])
+        if directive.flags & MULTIPLE and any(word.startswith(b"#") for word in words):
+            raise ConfigError(BAD_DIRECTIVE)  # a comment, which `bind` would take for addresses
         value = directive.parse(words, current, config.compat)
         if directive.name == "compat" and value != current:
             raise ConfigError("compat is not to change in an included file")
