@@ -1,5 +1,6 @@
 """The files that other servers and earlier releases wrote start Gossamer, with the same settings."""
 
+import re
 import shutil
 from pathlib import Path
 
@@ -41,7 +42,7 @@ def check_settings_and_user(server):
 def shipped(kind, name):
     """The example file of a release; empty where the package has none."""
     path = Path(program_of(kind)[0]).parents[1] / "etc" / name
-    return path.read_text() if kind.startswith("redis") else ""
+    return re.sub(r"(?m)^dir .*", "dir .", path.read_text()) if kind.startswith("redis") else ""
 
 
 @pytest.mark.peers

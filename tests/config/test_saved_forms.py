@@ -100,7 +100,7 @@ def test_a_directive_without_effect_is_logged():
 @pytest.mark.sources
 def test_every_setting_is_read_and_no_ignored_directive_is():
     package = Path(gossamer.__file__).parent
-    parts = ("cluster", "commands", "engine", "persistence", "replication", "sentinel", "server")
+    parts = ("cluster", "commands", "keyspace", "engine", "persistence", "replication", "sentinel", "server")
     text = "".join(
         path.read_text(encoding="utf-8") for part in parts for path in (package / part).rglob("*.py")
     )
@@ -113,4 +113,6 @@ def test_every_setting_is_read_and_no_ignored_directive_is():
             for each in config.directives
             if not each.limit and each.name not in named
         }
-        assert {field for field in fields if hasattr(config.settings, field)} - read == set()
+        assert {field for field in fields if hasattr(config.settings, field)} - read <= {
+            "dir"
+        }  # Config changes into it

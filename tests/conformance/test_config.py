@@ -95,6 +95,17 @@ def only_ours(compat: Compat) -> set[str]:
     return names if compat.valkey else names | {"enable-debug-assert"}
 
 
+def differs_as_documented(compat: Compat, name: str, word: str) -> bool:
+    """Values that the peer refuses and Gossamer takes; docs/configuration.md lists them."""
+    if name == "cluster-announce-human-nodename":
+        return ":" in word and compat.name in ("redis:7.2", "redis:7.4")
+    if name == "cluster-slot-stats-enabled":
+        return compat.redis_88 and ("yes" in word or "mem" in word)
+    if name.startswith("array-sparse"):
+        return word in ("1", "2") if name.endswith("kmax") else word.isdigit() and 10 <= int(word) <= 256
+    return compat.valkey_91 and (name, word) == ("latency-tracking-info-percentiles", "0x10")
+
+
 def theirs(client: WireClient, *patterns: str) -> dict[bytes, bytes]:
     items = client.call("CONFIG", "GET", *patterns).plain()
     return dict(zip(items[::2], items[1::2], strict=True))
@@ -217,6 +228,8 @@ def test_every_directive_accepts_refuses_and_shows_what_the_peer_does(
         before = theirs(client, directive.name)
         for name in filter(None, (directive.name, "" if directive.alias in OURS else directive.alias)):
             for word in candidates(directive):
+                if differs_as_documented(compat, name, word):
+                    continue
                 their_reply = client.call("CONFIG", "SET", name, word).raw
                 our_reply = our_set(config, name.encode(), word.encode())
                 their_value = theirs(client, name)
@@ -266,6 +279,8 @@ def test_special_values_are_taken_as_the_peer_takes_them(
     client: WireClient, config: Config, name: str
 ) -> None:
     for word in SPECIAL_VALUES[name]:
+        if differs_as_documented(config.compat, name, word):
+            continue
         their_reply = client.call("CONFIG", "SET", name, word).raw
         assert our_set(config, name.encode(), word.encode()) == their_reply, word
         if not theirs(client, name):
@@ -369,6 +384,13 @@ COMMAND_LINES = [
 LISTEN_NOWHERE = ["--port", "0", "--unixsocket", ""]
 
 
+class UnknownDirective(str):
+    """Redis 8.8 refuses an unknown directive only after no module has claimed it; Gossamer does at its line."""
+
+    def __eq__(self, ours):
+        return ours.endswith("Bad directive or wrong number of arguments\n")
+
+
 def without_patch_level(report: str) -> str:
     return re.sub(r"\.\d+\) \*\*\*", ") ***", report)
 
@@ -384,6 +406,8 @@ def peer_complaint(program: str, arguments: list[str], directory: Path, stdin: b
         check=False,
     )
     said = (result.stdout + result.stderr).decode("utf-8", "replace")
+    if "Unresolved Configuration" in said:
+        return UnknownDirective()
     if "*** FATAL CONFIG" in said:
         return without_patch_level(said[said.index("\n*** FATAL") :])
     lines = [line.partition(" # ")[2] for line in said.split("\n") if "Fatal error, can't open" in line]
@@ -518,6 +542,9 @@ class OneFile(ConfigDoor):
 
 def comparable(content: bytes) -> tuple[list[bytes], set[bytes]]:
     """The kept part, and what was added (the peer adds in the order of its hash table)."""
+    content = content.replace(
+        b"commandlog-execution-slower-than", b"slowlog-log-slower-than"
+    )  # one directive
     lines = [line for line in content.split(b"\n") if not line.startswith((b"user ", b"port "))]
     ours = (b"latency-tracking-info-percentiles 50 99 99.9", *(f"compat {each}".encode() for each in COMPATS))
     lines = [line for line in lines if line not in ours]

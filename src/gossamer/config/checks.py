@@ -40,7 +40,7 @@ def check_node_name(word: bytes, compat: Compat) -> None:
     """cluster-announce-human-nodename: nothing that the format of nodes.conf gives a meaning."""
     for code in word:
         if code in b"!#$%&()*+;<>?@[]^{|}~" or (
-            compat.checks_announced_names and (code <= 32 or code in b"\"',=\\\x7f")
+            compat.checks_announced_names and (code <= 32 or code in b"\"',:=\\\x7f")
         ):
             raise ConfigError("Announced human node name contained invalid character")
 
