@@ -37,6 +37,8 @@ WANTED := $(STAMPS)/wanted-$(shell echo '$(GOSSAMER_COMPILE) $(GOSSAMER_CFLAGS) 
 
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 export PYTHONUTF8 := 1
+# The tests start thousands of processes; without cached bytecode each would compile the package again.
+unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help setup up down test check format fuzz payloads conformance campaign crash replication hostile sentinels clusters kill chaos states failovers bench scaling slopes clean distclean partitions screenshots
 
@@ -96,6 +98,19 @@ check: $(STAMPS)/build-tools $(STAMPS)/test-tools ## lint, formatting, strict ty
 format: $(STAMPS)/test-tools ## let ruff format everything and mend what it can
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
+
+.PHONY: docs peers installs
+docs: $(STAMPS)/test-tools ## build the manual as a searchable site in build/site
+	$(BIN)/mkdocs build --strict
+
+peers: $(STAMPS)/venv ## install the Redis and Valkey releases and the S3 server that tests compare with; needs micromamba
+	@tools/install-peers
+	@$(BIN)/python tools/requirements.py peers > $(STAMPS)/requirements-peers.txt
+	@$(BIN)/python -m pip install --quiet --requirement $(STAMPS)/requirements-peers.txt
+
+installs: setup ## install the wheel and the last commit outside the checkout; run a server, a backup and a fixture from each
+	@tools/try-install $(BIN)/python "$$(echo $(CURDIR)/build/wheel/*.whl)[ops,testing]"
+	@GOSSAMER_COMPILE=0 tools/try-install $(BIN)/python "gossamer[ops,testing] @ git+file://$(CURDIR)"
 
 fuzz: setup $(STAMPS)/test-tools ## a million damaged and split inputs for the request parser; INPUTS=... ARGS="--seed 1"
 	@PYTHONPATH=tests $(BIN)/python -m fuzz.parser_fuzz --inputs $(INPUTS) $(ARGS)

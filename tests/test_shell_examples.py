@@ -1,0 +1,61 @@
+"""The manual's shell examples work: the `bash` blocks of a page run top to bottom in an empty directory.
+
+Each page has a network and process namespace with nothing but loopback, so it can use the usual ports and leaves no
+process behind. A server listens on 6379, except for the tutorial. Blocks marked `sh` need more, and do not run.
+"""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from support import namespaces
+from support.servers import PACKAGE_ROOT
+
+ROOT = Path(__file__).resolve().parents[1]
+BLOCK = re.compile(r"^```bash\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+PAGES = [
+    page for page in (ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md")))
+    if BLOCK.search(page.read_text(encoding="utf-8"))
+]  # fmt: skip
+PREAMBLE = """set -e
+trap 'echo "failed: $BASH_COMMAND"' ERR
+ip link set lo up
+"""
+SERVER = """gossamer serve --dir "$HOME" --repl-diskless-sync-delay 0 --pidfile "$HOME/pid" --daemonize yes
+until gossamer cli -e ping >/dev/null 2>&1; do sleep 0.1; done
+"""
+
+
+def run_examples(script, directory):
+    unshare = namespaces.unshare_command()
+    if unshare is None:
+        pytest.skip("network namespaces are not available here")
+    for name in ("bin", "home", "work"):
+        (directory / name).mkdir()
+    for name, words in (("gossamer", "-m gossamer"), ("python", ""), ("pytest", "-m pytest")):
+        (directory / "bin" / name).write_text(f'#!/bin/sh\nexec {sys.executable} {words} "$@"\n')
+        (directory / "bin" / name).chmod(0o755)
+    environment = {
+        "PATH": f"{directory / 'bin'}:{os.environ['PATH']}", "HOME": str(directory / "home"),
+        "PYTHONPATH": str(PACKAGE_ROOT), "LANG": "C.UTF-8",
+    }  # fmt: skip
+    return subprocess.run(
+        [*unshare, "bash", "-c", PREAMBLE + script + "\ntrue"], cwd=directory / "work", env=environment, timeout=400,
+        stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace",
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+def test_every_command_of_a_page_succeeds(page, tmp_path):
+    script = "".join(BLOCK.findall(page.read_text(encoding="utf-8")))
+    done = run_examples(script if page.stem == "tutorial" else SERVER + script, tmp_path)
+    assert done.returncode == 0, done.stdout[-5000:]
+
+
+def test_a_failing_command_is_noticed(tmp_path):
+    done = run_examples("gossamer no-such-tool\necho later\n", tmp_path)
+    assert done.returncode and "failed: gossamer no-such-tool" in done.stdout and "\nlater" not in done.stdout
