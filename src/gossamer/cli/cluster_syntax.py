@@ -19,7 +19,7 @@ from gossamer.cli.session import options_of
 from gossamer.cli.subcommand import Subcommand
 from gossamer.ops.cluster.session import Stop
 from gossamer.ops.common.console import complain
-from gossamer.ops.common.targets import Address, access_from_environment, without_passwords
+from gossamer.ops.common.targets import Address, access_from_environment, with_seed_name, without_passwords
 
 WRONG_NUMBER: Final = "[ERR] Wrong number of arguments for specified --cluster sub command"
 AFTER_CALL: Final = ("--only-", "--dry-run", "--simulate")  # still options at the end of a called command
@@ -118,7 +118,9 @@ class Line:
         options.weights, options.zones = dict(options.weights), dict(options.zones)
         options.yes = options.yes or os.environ.get("REDISCLI_CLUSTER_YES") == "1"
         if "password" in arguments:
-            options.access = access_from_environment(access_of(arguments))
+            options.access = with_seed_name(
+                access_from_environment(access_of(arguments)), options.dns.partition(":")[0]
+            )
         self.default_access = options.access
 
     def place(self, text: str) -> list[Address]:
@@ -126,7 +128,7 @@ class Line:
         if "://" not in text and not text.startswith("@") and text.rpartition("@")[2].isdigit():
             text = text.rpartition("@")[0] or text
         target = target_of(self.arguments, text, writes=self.writes)
-        if self.default_access == self.options.access or target.access != self.default_access:
+        if self.options.access == self.default_access or target.access != self.default_access:
             self.options.access = replace(
                 target.access, read_only=target.read_only or self.options.access.read_only
             )

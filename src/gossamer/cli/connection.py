@@ -27,6 +27,7 @@ TLS_OPTIONS: Final = (
     text_option("--cert", "FILE", "client certificate"),
     text_option("--key --tls-key", "FILE", "private key of the client certificate", "tls_key"),
     text_option("--sni", "NAME", "server name to send, and to require in certificates"),
+    flag("--verify-hostname", help="check host names even with a private CA", not_with="--insecure"),
     flag("--insecure", help="skip certificate verification"),
     text_option("--tls-ciphers", "LIST", "ciphers for TLS 1.2"),
     text_option("--tls-ciphersuites", "LIST", "cipher suites for TLS 1.3"),
@@ -61,6 +62,7 @@ def access_of(arguments: Arguments) -> Access:
         arguments.cacertdir,
         arguments.tls_ciphers,
         arguments.tls_ciphersuites,
+        arguments.verify_hostname,
     )
     return Access(
         arguments.user,
@@ -86,6 +88,8 @@ def target_of(
         if not arguments.dry_run:
             raise UsageError(f"{target} is read-only in the targets file")
         arguments.warn(f"{target} is read-only in the targets file: only a dry run is possible")
+    if arguments.via and target.seeds[0].path:
+        raise UsageError("--via cannot be used with a Unix socket")
     if target.database and not uses_database:
         arguments.warn(f"the database number of {target} has no effect: this applies to whole servers")
     return target

@@ -252,4 +252,4 @@ def test_all_nodes_are_reached_through_another_machine(
         assert run_tool(["cluster", "check", "@orders"])[0] == 0
         assert run_tool(["stat", "--lines", at, "1", "1", "--via", way])[0] == 0
         status, _, errors = run_tool(["config", "get", "@nobody", "hz"])
-        assert status == 1 and "by way of ssh: " in errors
+        assert status == 1 and "ssh tunnel: " in errors

@@ -17,7 +17,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
-from gossamer.ops.admin.system_nodes import OpenSystem, Server, find_system, forgiving, open_system
+from gossamer.ops.admin.system_nodes import OpenSystem, Server, find_system, open_system
 from gossamer.ops.cluster.rolling import best_replica, hand_over
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.view import wait_for
@@ -216,14 +216,9 @@ def sentinel_of(session: Session, target: Target, primary: Server) -> Target | N
     return replace(target, seeds=(Address(host, int(port)),), sentinel_name=name)
 
 
-def ask_sentinel(session: Session, target: Target) -> Connection:
-    """Connect to a Sentinel. Sentinels often have no password, even if their servers have one."""
-    return forgiving(session.connect)(target.seeds[0], target.access)
-
-
 def by_sentinels(session: Session, target: Target, wish: Wish) -> int:
     name = target.sentinel_name
-    with ask_sentinel(session, target) as sentinel:
+    with session.connect(target.seeds[0], target.access) as sentinel:
         before = primary_by(sentinel, name)
         if wish.to == before:
             session.say(f"[OK] {before} is the primary.")

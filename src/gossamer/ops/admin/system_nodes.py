@@ -12,8 +12,7 @@ from types import TracebackType
 from gossamer.ops.cluster.session import Stop
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, info_fields, text_of
 from gossamer.ops.common.discovery import Connect, Node, SeveralPrimaries, System, discover
-from gossamer.ops.common.targets import Access, Address, Target
-from gossamer.ops.monitor.monitor import NO_PASSWORD_SET
+from gossamer.ops.common.targets import Address, Target
 
 
 @dataclass
@@ -67,24 +66,10 @@ class OpenSystem:
             raise Stop("\n".join(lines))
 
 
-def forgiving(connect: Connect) -> Connect:
-    """Log in only if the server has a password: Sentinels often have none, even if their servers have one."""
-
-    def connect_to(address: Address, access: Access) -> Connection:
-        try:
-            return connect(address, access)
-        except Refused as error:
-            if access.user or not any(text in error.error.message for text in NO_PASSWORD_SET):
-                raise
-        return connect(address, access.without_login())
-
-    return connect_to
-
-
 def find_system(target: Target, connect: Connect = Connection) -> System:
     """Like `discover`, but raises Stop if the user has to name one of several primaries."""
     try:
-        return discover(target, forgiving(connect))
+        return discover(target, connect)
     except SeveralPrimaries as error:
         raise Stop(f"[ERR] {error}") from None
 

@@ -8,6 +8,7 @@ and on a read-only target, no request that may change the server is sent (`guard
 
 from __future__ import annotations
 
+import re
 import select
 import socket
 from collections.abc import Iterable, Sequence
@@ -17,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 from gossamer.base.errors import ProtocolError
 from gossamer.ops.common.guard import ReadOnlyError, check_change, is_dry_run
 from gossamer.ops.common.read_commands import first_write
-from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.common.targets import Access, Address, Tls
 from gossamer.resp.reply_reader import NOTHING, ErrorReply, PushReply, ReplyReader
 from gossamer.resp.requests import request_bytes
 
@@ -83,29 +84,50 @@ class Connection:
             raise
 
     def connect(self, timeout_s: float) -> socket.socket:
-        address = self.address
+        tls = self.access.tls
         try:
-            if address.path:
-                sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-                sock.settimeout(timeout_s)
-                sock.connect(address.path)
-            elif self.access.via:
-                from gossamer.ops.common.tunnel import Tunnel
-
-                self.tunnel = Tunnel(self.access.via, address)
-                sock = self.tunnel.socket
-                sock.settimeout(max(timeout_s, TUNNEL_TIMEOUT_S))
-            else:
-                sock = socket.create_connection((address.host, address.port), timeout_s)
-                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            if self.access.tls is not None:
-                from gossamer.ops.common.tls import tls_context
-
-                name = self.access.tls.server_name or address.host
-                sock = tls_context(self.access.tls).wrap_socket(sock, server_hostname=name)
-            return sock
+            return self.open_socket(timeout_s) if tls is None else self.open_tls(tls, timeout_s)
         except (OSError, UnicodeError) as error:
-            raise Unreachable(address, reason_of(error)) from None
+            raise Unreachable(self.address, reason_of(error)) from None
+
+    def open_socket(self, timeout_s: float) -> socket.socket:
+        address = self.address
+        if self.access.via and not address.path:
+            from gossamer.ops.common.tunnel import Tunnel
+
+            self.tunnel = Tunnel(self.access.via, address)
+            sock = self.tunnel.socket
+            sock.settimeout(max(timeout_s, TUNNEL_TIMEOUT_S))
+        elif address.path:
+            sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+            sock.settimeout(timeout_s)
+            sock.connect(address.path)
+        else:
+            sock = socket.create_connection((address.host, address.port), timeout_s)
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return sock
+
+    def open_tls(self, tls: Tls, timeout_s: float) -> socket.socket:
+        """Connect with the first name that the server's certificate is valid for."""
+        from gossamer.ops.common.tls import NAME_MISMATCHES, server_names, tls_context
+
+        context = tls_context(tls)
+        names = server_names(self.address, tls)
+        for name in names:
+            try:
+                sock = context.wrap_socket(self.open_socket(timeout_s), server_hostname=name)
+            except OSError as error:
+                if self.tunnel is not None:
+                    self.tunnel.close()
+                if getattr(error, "verify_code", 0) not in NAME_MISMATCHES:
+                    raise
+            else:
+                if context.check_hostname:
+                    tls.accepted_names[self.address] = name
+                return sock
+        raise OSError(
+            f"TLS: certificate verify failed: it is not valid for {' or '.join(names)}; --sni sets the name"
+        )
 
     def wait_for_tunnel(self, timeout_s: float) -> None:
         """Wait for any first answer if there is a tunnel: ssh does not report when it is ready."""
@@ -116,11 +138,26 @@ class Connection:
         self.socket.settimeout(timeout_s)
 
     def log_in(self) -> None:
+        """Any address may turn out to be a Sentinel, which can have another password than its servers, or none."""
         access = self.access
-        if access.user:
-            self.call("AUTH", access.user, access.password)
-        elif access.password:
-            self.call("AUTH", access.password)
+        try:
+            self.authenticate(access.user, access.password)
+            if access.sentinel_password and not access.password:
+                self.call("INFO", "server")  # shows whether a login is required
+        except Refused:
+            if not self.log_in_to_sentinel():
+                raise
+
+    def authenticate(self, user: str, password: str) -> None:
+        if user or password:
+            self.call("AUTH", *([user] if user else []), password)
+
+    def log_in_to_sentinel(self) -> bool:
+        try:
+            self.authenticate(self.access.sentinel_user, self.access.sentinel_password)
+            return mode_in(info_fields(text_of(self.call("INFO", "server")))) == "sentinel"
+        except (Refused, Unreachable):
+            return False
 
     # -- asking -------------------------------------------------------------------------------------------
 
@@ -283,6 +320,16 @@ def pairs(reply: Reply) -> dict[str, Reply]:
     """A dictionary from a flat list of names and values, or from a map of RESP3."""
     items = reply if isinstance(reply, list) else []
     return {text_of(items[i]): items[i + 1] for i in range(0, len(items) - 1, 2)}
+
+
+def mode_in(fields: dict[str, str]) -> str:
+    """`standalone`, `cluster` or `sentinel`, from the fields of INFO."""
+    return fields.get("redis_mode") or fields.get("server_mode", "standalone")
+
+
+def databases_in(fields: dict[str, str]) -> list[int]:
+    """The databases that hold keys, from the fields of INFO."""
+    return sorted(int(name[2:]) for name in fields if re.fullmatch("db[0-9]{1,9}", name))
 
 
 def key_count(fields: dict[str, str]) -> int:

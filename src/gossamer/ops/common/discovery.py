@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final
 
-from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, pairs, text_of
+from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, mode_in, pairs, text_of
 from gossamer.ops.common.targets import PORT_MAX, Access, Address, Target
 
 SLOTS: Final = 16384
@@ -96,8 +96,7 @@ def discover(target: Target, connect: Connect = Connection) -> System:
 
 def system_behind(connection: Connection, target: Target, connect: Connect) -> System:
     """The system of the server behind an open connection."""
-    server = info_fields(text_of(connection.call("INFO", "server")))
-    mode = server.get("redis_mode") or server.get("server_mode", "standalone")
+    mode = mode_in(info_fields(text_of(connection.call("INFO", "server"))))
     if mode == "cluster":
         return read_cluster(connection)
     if mode == "sentinel":
@@ -136,7 +135,7 @@ def parse_node(line: str, asked: Address) -> Node:
     place, _, bus = place.partition("@")
     host, _, port = place.rpartition(":")
     node = Node(
-        Address(host or asked.host, int(port or 0)),
+        Address(host or asked.host, int(port or 0), hostname=names.partition(",")[0]),
         "replica" if "slave" in flags.split(",") or "replica" in flags.split(",") else "primary",
         node_id,
         "" if primary == "-" else primary,
@@ -234,13 +233,16 @@ def primary_in(fields: dict[str, str]) -> Address | None:
 
 
 def replicas_in(fields: dict[str, str]) -> list[tuple[Address, bool]]:
-    """The replicas in the INFO of a server, and whether each is online."""
+    """The replicas in the INFO of a server, and whether each is online.
+
+    Clients that read the replication stream without listening on a port, such as `backup follow`, are left out.
+    """
     found = []
     for name, value in fields.items():
         if name.startswith("slave") and name[5:].isdigit():
             parts = dict(part.split("=", 1) for part in value.split(",") if "=" in part)
             address = address_in(parts.get("ip"), parts.get("port"))
-            if address is not None:
+            if address is not None and address.port:
                 found.append((address, parts.get("state") == "online"))
     return found
 
@@ -279,6 +281,7 @@ def read_sentinel(connection: Connection, name: str) -> System:
         sentinel_node(connection, pairs(entry), "replica")
         for entry in as_list(connection.call("SENTINEL", "SLAVES", name))
     ]
+    replicas = [replica for replica in replicas if replica.address.port]
     for replica in replicas:
         replica.primary = str(primary.address)
     others = [

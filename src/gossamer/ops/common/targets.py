@@ -1,23 +1,15 @@
-"""The targets of the tools: addresses, how to log in, and names for both.
+"""The targets of the tools: addresses, logins, and the targets file that names them.
 
-Owns the syntax of targets and the file of names. Must not know what a tool does there. Makes no connections.
+Owns the only parser of targets. Must not know what a tool does there. Makes no connections.
 
     10.0.0.1            10.0.0.1:7000         :7000           [::1]:7000        /run/redis.sock
-    ada:secret@host     secret@host           host:7000/secret (as in redis-stat)
+    ada:secret@host     secret@host           host:7000/2     host:7000/secret (as in redis-stat)
     redis://ada:secret@host:7000/2            rediss://... for TLS    valkey://  valkeys://  unix:///run/redis.sock
-    sentinel://host:26379/mymaster            a primary as its Sentinels know it
-    @orders                                   an entry of the file of names
+    sentinel://host:26379,other/mymaster/2    a primary as its Sentinels know it; sentinels://... for TLS
+    @orders                                   an entry of the targets file (TOML; see ENTRY_TYPES)
 
-The file of names is TOML, in $GOSSAMER_TARGETS or ~/.config/gossamer/targets.toml:
-
-    [orders]
-    seeds = ["10.0.0.1:6379", "10.0.0.2:6379"]
-    user = "operator"
-    password-command = "pass show redis/orders"    # or: password = "..."
-    tls = true                                     # with ca-file, cert-file, key-file if they are needed
-    sentinel = "mymaster"                          # the seeds are Sentinels, and this is the primary's name
-    read-only = true                               # the shell and the monitor change nothing there
-    via = "ssh://ada@jump"                         # the route to all nodes; $GOSSAMER_VIA for all systems
+Each setting comes from the first of these that has it: the target's own text, the command line options, the
+targets file, the environment.
 """
 
 from __future__ import annotations
@@ -26,27 +18,64 @@ import os
 import re
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 from urllib.parse import unquote, urlsplit
+
+from gossamer.base.text_files import plain_text
+from gossamer.ops.common.console import complain
 
 DEFAULT_PORT: Final = 6379
 SENTINEL_PORT: Final = 26379
 PORT_MAX: Final = 65535
 PASSWORD_VARIABLE: Final = "REDISCLI_AUTH"
+SENTINEL_PASSWORD_VARIABLE: Final = "GOSSAMER_SENTINEL_AUTH"
 VIA_VARIABLE: Final = "GOSSAMER_VIA"
 PASSWORD_COMMAND_TIMEOUT_S: Final = 60
-SCHEMES: Final = {"redis": False, "valkey": False, "rediss": True, "valkeys": True, "sentinel": False}
-NAMED_KEYS: Final = frozenset(
-    ("seeds", "user", "password", "password-command", "tls", "ca-file", "cert-file", "key-file")
-    + ("sentinel", "read-only", "via")
-)
+TLS_SCHEMES: Final = ("rediss", "valkeys", "sentinels")
+SCHEMES: Final = ("redis", "valkey", "sentinel", "unix", *TLS_SCHEMES)
+# Query parameters of a URL (redis-py's names) and keys of the targets file -> fields of Access or Tls.
+LOGIN_PARAMETERS: Final = {
+    "username": "user",
+    "password": "password",
+    "sentinel_username": "sentinel_user",
+    "sentinel_password": "sentinel_password",
+}
+TLS_PARAMETERS: Final = {
+    "ssl_ca_certs": "ca_file",
+    "ssl_certfile": "cert_file",
+    "ssl_keyfile": "key_file",
+    "sni": "server_name",
+}
+TLS_KEYS: Final = {
+    "ca-file": "ca_file",
+    "cert-file": "cert_file",
+    "key-file": "key_file",
+    "sni": "server_name",
+}
+ENTRY_TYPES: Final[dict[str, type]] = {
+    "seeds": list,
+    "db": int,
+    **dict.fromkeys(("tls", "verify-hostname", "read-only"), bool),
+    **dict.fromkeys(("user", "password", "password-command", "password-file", "via", *TLS_KEYS), str),
+    **dict.fromkeys(("sentinel", "sentinel-user", "sentinel-password"), str),
+    **dict.fromkeys(("sentinel-password-command", "sentinel-password-file"), str),
+}
+TYPE_NAMES: Final = {
+    list: "a list of addresses",
+    int: "a number",
+    bool: "true or false, without quotes",
+    str: "a string in quotes",
+}
 
 
 def without_passwords(text: str) -> str:
     """Hide the passwords in a text, so that it can be logged: `redis://ada:***@host`."""
+    text = re.sub(r"([?&]\w*password=)[^\s&]+", r"\1***", text)
     text = re.sub(r"(://[^/\s:@]*):\S*@", r"\1:***@", text)
-    text = re.sub(r"((?:redis|valkey|sentinel)s?://)[^\s:@/]+@", r"\1***@", text)
-    return re.sub(r"(^|\s)([^\s:@/]+):(?!//)[^\s@]+@(?=\S)", r"\1\2:***@", text)
+    text = re.sub(r"((?:redis|valkey|sentinel)s?://)(?![^/\s:@]*:\*\*\*@)\S+@", r"\1***@", text)
+    text = re.sub(r"(^|\s)([^\s:@/]*):(?!//)\S+@(?=\S)", r"\1\2:***@", text)
+    text = re.sub(r"(^|\s)[^\s:/][^\s:]*@(?=[\w.-]*:\d)", r"\1***@", text)
+    return re.sub(r"((?:^|\s)[\w.-]*:\d+/)(?!\d{1,2}\b)\S*[^\s:]", r"\1***", text)
 
 
 class PlaceError(Exception):
@@ -67,6 +96,7 @@ class Address:
     host: str
     port: int = DEFAULT_PORT
     path: str = ""
+    hostname: str = field(default="", compare=False, repr=False)  # the name that a cluster node announces
 
     def __str__(self) -> str:
         if self.path:
@@ -86,6 +116,9 @@ class Tls:
     ca_directory: str = ""
     ciphers: str = ""  # for TLS 1.2 and older, with OpenSSL's names
     cipher_suites: str = ""  # for TLS 1.3
+    verifies_hostname: bool = False  # even with a private CA
+    seed_name: str = field(default="", compare=False)  # the host that the user named
+    accepted_names: dict[Address, str] = field(default_factory=dict, compare=False, repr=False)  # a cache
 
 
 @dataclass(frozen=True)
@@ -103,7 +136,7 @@ class Access:
 
     def without_login(self) -> Access:
         """The same access, without user and password."""
-        return replace(self, user="", password="")
+        return replace(self, user="", password="", sentinel_user="", sentinel_password="")
 
 
 @dataclass(frozen=True)
@@ -114,7 +147,7 @@ class Target:
     access: Access = Access()
     database: int = 0
     sentinel_name: str = ""  # the seeds are Sentinels, and this is the primary's name
-    name: str = ""  # its entry in the file of names
+    name: str = ""  # its entry in the targets file
     names_database: bool = False  # tells redis://host/0 from redis://host
 
     @property
@@ -126,12 +159,21 @@ class Target:
 
 
 def parse_target(text: str, access: Access | None = None) -> Target:
-    """Parse a target. Everything about the access that the text omits is taken from `access`."""
+    """Parse a target. `access` is what the command line options say. Raises TargetError."""
     target = target_of_text(text, access or Access())
-    return replace(target, access=access_from_environment(target.access))
+    return replace(
+        target, access=with_seed_name(access_from_environment(target.access), target.seeds[0].host)
+    )
+
+
+def with_seed_name(access: Access, host: str) -> Access:
+    return access if access.tls is None else replace(access, tls=replace(access.tls, seed_name=host))
 
 
 def target_of_text(text: str, given: Access) -> Target:
+    """`parse_target` without the environment."""
+    if not text:  # an unset shell variable must not select the local server
+        raise TargetError("the target is empty")
     if text.startswith("@"):
         return named_target(text[1:], names_file(), given)
     if "://" in text:
@@ -139,10 +181,22 @@ def target_of_text(text: str, given: Access) -> Target:
     if text.startswith("/"):
         return Target((Address("", 0, text),), given)
     login, _, place = text.rpartition("@")
-    place, slash, password = place.partition("/")
-    if slash:
-        given = replace(given, password=password)
-    return Target((parse_address(place),), with_login(given, login))
+    place, _, tail = place.partition("/")
+    target = Target((parse_address(place),), with_login(given, login))
+    if login or re.fullmatch("[0-9]{0,2}", tail):
+        return with_database(target, tail)
+    return replace(target, access=replace(given, password=tail))
+
+
+def with_database(target: Target, text: str) -> Target:
+    """The target with a database number; unchanged for an empty text."""
+    if not text:
+        return target
+    if not re.fullmatch("[0-9]{1,9}", text):
+        raise TargetError(f"{target}: the database {text} is not a number")
+    if target.names_database and target.database != int(text):
+        raise TargetError(f"{target}: two databases are given, {target.database} and {text}")
+    return replace(target, database=int(text), names_database=True)
 
 
 def with_login(access: Access, login: str) -> Access:
@@ -175,65 +229,92 @@ def parse_port(port: str, text: str) -> int:
 
 
 def target_of_url(text: str, access: Access) -> Target:
-    """Parse a target in the form of a URL, as client libraries accept it."""
+    """Parse a URL, as client libraries accept it."""
+    shown = re.sub(r"\s", "%20", text)  # so that a password with spaces is hidden whole
     try:
         url = urlsplit(text)
-        port = url.port
-    except ValueError:  # do not show its text: it may contain a part of the password
-        raise TargetError(f"not a URL: {text} (in a password / is %2F, and @ is %40)") from None
-    if url.scheme == "unix":
-        return Target((Address("", 0, unquote(url.path)),), access)
-    if url.scheme not in SCHEMES:
-        raise TargetError(f"{text}: the scheme {url.scheme} is not known; use redis:// or rediss://")
-    if url.username is not None or url.password is not None:
-        password = url.password if url.password is not None else url.username
-        user = url.username if url.password is not None else None
-        access = replace(access, user=unquote(user or ""), password=unquote(password or ""))
-    if SCHEMES[url.scheme] and access.tls is None:
-        access = replace(access, tls=Tls())
-    part = unquote(url.path.strip("/"))
-    if url.scheme == "sentinel":
-        return Target(
-            (Address(url.hostname or "127.0.0.1", port or SENTINEL_PORT),), access, 0, part or "mymaster"
+        if url.fragment or (url.scheme != "unix" and "@" in url.path + url.query):
+            raise ValueError
+        is_sentinel = url.scheme.startswith("sentinel")
+        port = SENTINEL_PORT if is_sentinel else DEFAULT_PORT
+        seeds = tuple(
+            parse_address(host.removesuffix(":"), port) for host in url.netloc.rpartition("@")[2].split(",")
         )
-    if part and not (part.isascii() and part.isdigit() and len(part) < 10):
-        raise TargetError(f"{text}: the database {part} is not a number")
-    return Target(
-        (Address(url.hostname or "127.0.0.1", port or DEFAULT_PORT),),
-        access,
-        int(part or 0),
-        names_database=bool(part),
-    )
+    except (ValueError, TargetError):  # their text may contain a part of the password
+        raise TargetError(
+            f"not a URL: {shown} (in a password, write / as %2F, ? as %3F, # as %23, @ as %40)"
+        ) from None
+    if url.scheme not in SCHEMES:
+        raise TargetError(f"{shown}: unknown scheme {url.scheme}; use redis://, rediss:// or sentinel://")
+    user, password = ("", url.username) if url.password is None else (url.username, url.password)
+    access = replace(access, user=decoded(user) or access.user, password=decoded(password) or access.password)
+    if url.scheme in TLS_SCHEMES and access.tls is None:
+        access = replace(access, tls=Tls())
+    if url.scheme == "unix":
+        target = Target((Address("", 0, decoded(url.path)),), access)
+    elif is_sentinel:
+        name, database = url.path.strip("/"), ""
+        if found := re.fullmatch("(.+)/([0-9]+)", name):
+            name, database = found.groups()
+        target = with_database(Target(seeds, access, sentinel_name=decoded(name) or "mymaster"), database)
+    else:
+        target = with_database(Target(seeds, access), url.path.strip("/"))
+    for parameter in filter(None, url.query.split("&")):
+        name, _, value = parameter.partition("=")
+        target = with_parameter(target, name, decoded(value))
+    return target
+
+
+def decoded(part: str | None) -> str:
+    return unquote(part or "", errors="surrogateescape")
+
+
+def with_parameter(target: Target, name: str, value: Any) -> Target:
+    """Apply a query parameter. URLs copied from applications also have some for pools and timeouts."""
+    access = target.access
+    if name in ("db", "database"):
+        return with_database(target, value)
+    if name in LOGIN_PARAMETERS:
+        access = replace(access, **{LOGIN_PARAMETERS[name]: value})
+    elif name in TLS_PARAMETERS:
+        access = replace(access, tls=replace(access.tls or Tls(), **{TLS_PARAMETERS[name]: value}))
+    else:
+        complain(f"warning: {target}: the URL parameter {name} has no effect")
+    return replace(target, access=access)
 
 
 # -- names --------------------------------------------------------------------------------------------------
 
 
 def names_file() -> Path:
-    """The path of the file of names."""
+    """The path of the targets file."""
     given = os.environ.get("GOSSAMER_TARGETS")
     if given:
         return Path(given)
     return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "gossamer" / "targets.toml"
 
 
-def read_names(path: Path) -> dict[str, dict[str, object]]:
-    """The entries of the file of names; none if there is no file. Raises TargetError."""
+def read_names(path: Path) -> dict[str, dict[str, Any]]:
+    """The entries of the targets file; none if there is no file. Raises TargetError."""
     import tomllib  # imported only when needed, like subprocess: a shell must start quickly
 
     try:
-        with path.open("rb") as file:
-            entries = tomllib.load(file)
+        entries = tomllib.loads(plain_text(path.read_bytes()).decode())
     except FileNotFoundError:
         return {}
-    except (OSError, tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+    except UnicodeDecodeError as error:
+        line = error.object[: error.start].count(b"\n") + 1
+        raise TargetError(f"{path}: line {line} is not valid UTF-8; save the file as UTF-8") from None
+    except (OSError, tomllib.TOMLDecodeError) as error:
         raise TargetError(f"{path}: {error}") from None
     for name, entry in entries.items():
         if not isinstance(entry, dict):
-            raise TargetError(f"{path}: {name} stands outside of a [name]")
-        unknown = sorted(set(entry) - NAMED_KEYS)
+            raise TargetError(f"{path}: {name} is outside of a [name] section")
+        unknown = sorted(set(entry) - set(ENTRY_TYPES))
         if unknown:
-            raise TargetError(f"{path}: [{name}] has {unknown[0]}, which is not known")
+            raise TargetError(
+                f"{path}: [{name}] has {unknown[0]}, which is not known; the keys are {', '.join(ENTRY_TYPES)}"
+            )
     return entries
 
 
@@ -243,42 +324,76 @@ def named_target(name: str, path: Path, access: Access) -> Target:
     if name not in entries:
         known = f"; known are {', '.join(sorted(entries))}" if entries else ""
         raise TargetError(f"no target {name} in {path}{known}")
-    entry = entries[name]
-
-    def text(key: str) -> str:
-        value = entry.get(key, "")
-        if not isinstance(value, str):
-            raise TargetError(f"{path}: {key} of [{name}] is not a text")
-        return value
-
-    seeds = entry.get("seeds")
-    if not isinstance(seeds, list) or not seeds or not all(isinstance(seed, str) for seed in seeds):
-        raise TargetError(f"{path}: [{name}] needs seeds, a list of addresses")
-    sentinel = text("sentinel")
-    tls = access.tls
-    if tls is None and entry.get("tls"):
-        tls = Tls(text("ca-file"), text("cert-file"), text("key-file"))
-    password = access.password or text("password")
-    if not password and text("password-command"):
-        password = output_of(text("password-command"), f"{path}: [{name}]")
-    return Target(
-        tuple(parse_address(seed, SENTINEL_PORT if sentinel else DEFAULT_PORT) for seed in seeds),
-        replace(
-            access,
-            user=access.user or text("user"),
-            password=password,
-            tls=tls,
-            via=access.via or text("via"),
-            read_only=access.read_only or entry.get("read-only") is True,
-        ),
-        0,
-        sentinel,
-        name,
+    entry, where = entries[name], f"{path}: [{name}]"
+    check_entry(entry, where)
+    sentinel = entry.get("sentinel", "")
+    access = replace(
+        access,
+        user=access.user or entry.get("user", ""),
+        password=access.password or secret_of(entry, "password", where),
+        sentinel_user=access.sentinel_user or entry.get("sentinel-user", ""),
+        sentinel_password=access.sentinel_password or secret_of(entry, "sentinel-password", where),
+        tls=tls_of(entry, access.tls, where),
+        via=access.via or entry.get("via", ""),
+        read_only=access.read_only or entry.get("read-only", False),
     )
+    port = SENTINEL_PORT if sentinel else DEFAULT_PORT
+    seeds = tuple(
+        Address("", 0, seed) if seed[0] == "/" else parse_address(seed, port) for seed in entry["seeds"]
+    )
+    return with_database(Target(seeds, access, sentinel_name=sentinel, name=name), str(entry.get("db", "")))
+
+
+def check_entry(entry: dict[str, Any], where: str) -> None:
+    """Refuse values of the wrong type: `read-only = "true"` must not mean writable."""
+    for key, value in entry.items():
+        if type(value) is not ENTRY_TYPES[key]:
+            problem = f"{where}: {key} must be {TYPE_NAMES[ENTRY_TYPES[key]]}"
+            if key != "tls" or value not in ("true", "yes", 1, 0):  # these have always meant what they say
+                raise TargetError(problem)
+            complain(f"warning: {problem}")
+    seeds = entry.get("seeds")
+    if not seeds or not all(seed and isinstance(seed, str) and "://" not in seed for seed in seeds):
+        raise TargetError(f'{where} needs seeds, a list such as ["10.0.0.1:6379"]')
+
+
+def tls_of(entry: dict[str, Any], given: Tls | None, where: str) -> Tls | None:
+    keys = [key for key in (*TLS_KEYS, "verify-hostname") if entry.get(key)]
+    if given is None and not entry.get("tls"):
+        if keys:
+            complain(f"warning: {where}: {keys[0]} has no effect without tls = true")
+        return None
+    tls = given or Tls()
+    values: dict[str, Any] = {
+        name: getattr(tls, name) or os.path.expanduser(entry.get(key, "")) for key, name in TLS_KEYS.items()
+    }
+    return replace(tls, verifies_hostname=tls.verifies_hostname or "verify-hostname" in keys, **values)
+
+
+def secret_of(entry: dict[str, str], key: str, where: str) -> str:
+    """The password from KEY, KEY-file or KEY-command."""
+    sources = [name for name in (key, f"{key}-file", f"{key}-command") if entry.get(name)]
+    if len(sources) > 1:
+        complain(f"warning: {where}: {sources[1]} has no effect with {sources[0]}")
+    if not sources or sources[0] == key:
+        return entry.get(key, "")
+    value = entry[sources[0]]
+    return read_password(value) if sources[0].endswith("-file") else output_of(value, where)
 
 
 def read_password(path: str) -> str:
-    return Path(path).read_text(encoding="utf-8-sig").rstrip("\r\n")
+    """The password in a file of one line. Raises TargetError."""
+    try:
+        password = password_in(Path(os.path.expanduser(path)).read_bytes())
+    except OSError as error:
+        raise TargetError(f"cannot read the password file {path}: {error.strerror}") from None
+    if not password or "\n" in password:
+        raise TargetError(f"the password file {path} must hold exactly one line")
+    return password
+
+
+def password_in(content: bytes) -> str:
+    return plain_text(content).decode("utf-8", "surrogateescape").strip("\r\n")
 
 
 def output_of(command: str, where: str) -> str:
@@ -291,7 +406,7 @@ def output_of(command: str, where: str) -> str:
         )
     except (OSError, subprocess.SubprocessError) as error:
         raise TargetError(f"{where}: the password command failed: {error}") from None
-    return done.stdout.decode("utf-8", "surrogateescape").rstrip("\r\n")
+    return password_in(done.stdout)
 
 
 def access_from_environment(access: Access) -> Access:
@@ -299,5 +414,6 @@ def access_from_environment(access: Access) -> Access:
     return replace(
         access,
         password=access.password or os.environ.get(PASSWORD_VARIABLE, ""),
+        sentinel_password=access.sentinel_password or os.environ.get(SENTINEL_PASSWORD_VARIABLE, ""),
         via=access.via or os.environ.get(VIA_VARIABLE, ""),
     )

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
+import functools
+import ipaddress
 import os
 import sys
 from typing import TYPE_CHECKING, Final
 
-from gossamer.ops.common.targets import Tls
+from gossamer.ops.common.targets import Address, Tls
 
 if TYPE_CHECKING:
     import ssl  # imported only by the first connection that needs it
 
+NAME_MISMATCHES: Final = (62, 64)  # OpenSSL's verification codes for a host name and an IP address
+PUBLIC_BUNDLE_MIN: Final = 50  # CAs; the usual bundles have over a hundred
 # When OpenSSL is loaded, it reads the defaults for new contexts from a file like this.
 DEFAULTS: Final = """\
 openssl_conf = all
@@ -36,20 +41,63 @@ def tls_context(tls: Tls) -> ssl.SSLContext:
     if not tls.verifies:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
-    elif (tls.ca_file or tls.ca_directory) and not tls.server_name:
-        context.check_hostname = False  # nodes are known by address: the CA alone proves their certificates
+    elif tls.ca_file or tls.ca_directory:
+        # Python 3.13 turns strict checks on, which the CAs of some managed services do not pass.
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        # A private CA signs only its owner's servers, so as in redis-cli its signature is enough.
+        context.check_hostname = (
+            bool(tls.server_name) or tls.verifies_hostname or has_public_ca(tls.ca_file, tls.ca_directory)
+        )
+    if tls.key_file and not tls.cert_file:
+        raise OSError("a TLS key was given without its client certificate (--cert)")
     if tls.cert_file:
         context.load_cert_chain(tls.cert_file, tls.key_file or None)
     if tls.ciphers:
         try:
             context.set_ciphers(tls.ciphers)
         except ssl.SSLError:
-            raise OSError(f"the ciphers are not known: {tls.ciphers}") from None
+            raise OSError(f"unknown ciphers: {tls.ciphers}") from None
     if tls.cipher_suites:
         known = {cipher["name"] for cipher in context.get_ciphers() if cipher["protocol"] == "TLSv1.3"}
         if known != set(tls.cipher_suites.split(":")):
-            raise OSError(f"the cipher suites are not known: {tls.cipher_suites}")
+            raise OSError(f"unknown cipher suites: {tls.cipher_suites}")
     return context
+
+
+@functools.cache
+def has_public_ca(ca_file: str, ca_directory: str) -> bool:
+    """Whether one of these CAs signs certificates for anyone: the system trusts it, or it is part of a bundle."""
+    import ssl
+
+    given = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    for path in [ca_file, *(entry.path for entry in (os.scandir(ca_directory) if ca_directory else ()))]:
+        with contextlib.suppress(OSError):  # a directory may hold other files too
+            given.load_verify_locations(path)
+    authorities = set(given.get_ca_certs(True))
+    return len(authorities) >= PUBLIC_BUNDLE_MIN or not authorities.isdisjoint(
+        ssl.create_default_context().get_ca_certs(True)
+    )
+
+
+def server_names(address: Address, tls: Tls) -> list[str]:
+    """The names that a server's certificate may have, the most likely first.
+
+    Nodes report each other by IP address, while certificates usually hold the announced name or the seed's.
+    """
+    if tls.server_name:
+        return [tls.server_name]
+    names = [tls.accepted_names.get(address), address.hostname]
+    if is_ip(address.host) and not is_ip(tls.seed_name):
+        names.append(tls.seed_name)
+    return list(dict.fromkeys(filter(None, [*names, address.host or "localhost"])))
+
+
+def is_ip(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
 
 
 def load_with_suites(suites: str) -> None:

@@ -38,7 +38,7 @@ class Tunnel:
 
     def __init__(self, via: str, address: Address) -> None:
         if via.startswith("-") or ("://" in via and not via.startswith("ssh://")):
-            raise OSError(errno.EINVAL, f"not a way: {via}; write ssh://user@machine")
+            raise OSError(errno.EINVAL, f"not a jump host: {via}; write ssh://user@host")
         self.words = ""
         self.socket, theirs = socket.socketpair()
         command = shlex.split(os.environ.get("GOSSAMER_SSH") or "ssh")
@@ -70,4 +70,4 @@ class Tunnel:
             self.process.terminate()
             _, errors = self.process.communicate()
         lines = errors.decode("utf-8", "replace").strip().splitlines()
-        self.words = f"by way of ssh: {lines[-1]}" if lines else ""
+        self.words = f"ssh tunnel: {lines[-1]}" if lines else ""
