@@ -150,7 +150,7 @@ def test_an_encrypted_file_can_neither_be_changed_cut_moved_nor_read_with_anothe
     store.put("b", whole)
     store.put("a", whole)
     for name, key in (("b", KEY), ("a", bytes(32))):
-        with pytest.raises(StoreError, match="the key is another one"):
+        with pytest.raises(StoreError, match="wrong key"):
             read(store, name, key)
 
 
@@ -159,7 +159,7 @@ def test_damage_without_encryption_is_found_by_the_sum(tmp_path: Path) -> None:
     sha256 = stored(store, "a", None)
     data = store.get("a")
     store.put("a", data[:-4])
-    with pytest.raises(StoreError, match="ends too early|check sum"):
+    with pytest.raises(StoreError, match="ends too early|checksum"):
         read(store, "a", None, sha256)
     store.put("a", data + b"\x00")
     with pytest.raises(StoreError):
@@ -169,7 +169,8 @@ def test_damage_without_encryption_is_found_by_the_sum(tmp_path: Path) -> None:
 def test_a_key_is_32_bytes_in_any_spelling(tmp_path: Path) -> None:
     import base64
 
-    for data in (KEY, KEY.hex().encode() + b"\n", base64.b64encode(KEY)):
+    saved_by_editors = [f"{KEY.hex()}\r\n".encode(encoding) for encoding in ("utf-8-sig", "utf-16")]
+    for data in (*saved_by_editors, KEY, KEY.hex().encode() + b"\n", base64.b64encode(KEY)):
         (tmp_path / "key").write_bytes(data)
         assert read_key(str(tmp_path / "key")) == KEY
     (tmp_path / "key").write_bytes(b"secret")

@@ -22,12 +22,12 @@ INCOMPLETE: Final = ".incomplete"
 class WholeFile:
     """Write to it, then `finish()`; `abandon()` leaves nothing. OSError names the file if opening fails."""
 
-    def __init__(self, path: str | Path) -> None:
+    def __init__(self, path: str | Path, mode: int = 0o666) -> None:
         check_change(f"write {path}")
         self.path = os.path.realpath(path)
         self.is_special = os.path.exists(self.path) and not os.path.isfile(self.path)
         self.part = self.path if self.is_special else self.path + INCOMPLETE
-        self.file: BinaryIO = open(self.path, "wb") if self.is_special else open_alone(self.part)
+        self.file: BinaryIO = open(self.path, "wb") if self.is_special else open_alone(self.part, mode)
 
     def write(self, data: bytes) -> None:
         self.file.write(data)
@@ -69,10 +69,10 @@ class WholeFile:
             self.abandon()
 
 
-def open_alone(path: str) -> BinaryIO:
+def open_alone(path: str, mode: int) -> BinaryIO:
     """Open an empty file, and lock it against other runs."""
     while True:
-        file = open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o666), "wb")
+        file = open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, mode), "wb")
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             if os.path.samestat(os.fstat(file.fileno()), os.stat(path)):

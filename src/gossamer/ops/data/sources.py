@@ -24,20 +24,19 @@ import re
 import stat
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect, Node, Shard, discover
 from gossamer.ops.common.targets import Access, PlaceError, Target, TargetError, parse_target
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
-from gossamer.ops.stores.object_store import ExtraMissing, is_object_url, open_store
+from gossamer.ops.stores.object_store import ExtraMissing, ObjectReader, is_object_url, is_signed, open_store
 
 ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[\w.-]*):\d{1,5}")
 FOLDER_PATTERNS: Final = ("*.rdb", "*.rdb.gz", "*.rdb.zst")
 MAGIC_GZIP: Final = b"\x1f\x8b"
 MAGIC_ZSTD: Final = b"\x28\xb5\x2f\xfd"
 CHUNK_BYTES: Final = 1 << 18
-OBJECT_CHUNK_BYTES: Final = 1 << 22
 
 
 class SourceError(PlaceError):
@@ -229,30 +228,12 @@ def file_source(path: str) -> Source:
 # -- object stores ------------------------------------------------------------------------------------------
 
 
-class ObjectReader:
-    """Reads an object from its chunks as they arrive."""
-
-    def __init__(self, chunks: Iterator[Any]) -> None:
-        self.chunks = chunks
-        self.buffer = memoryview(b"")
-
-    def read(self, size: int, /) -> bytes:
-        while not self.buffer:
-            chunk = next(self.chunks, None)
-            if chunk is None:
-                return b""
-            self.buffer = memoryview(chunk)
-        data = bytes(self.buffer[:size])
-        self.buffer = self.buffer[size:]
-        return data
-
-    def close(self) -> None:
-        self.buffer = memoryview(b"")
-
-
 def objects(url: str) -> Iterator[Source]:
     """The object at an address, or all objects that match its last part."""
     store, path = open_store(url)
+    if is_signed(url):  # valid for one GET request, so there is no asking for its size
+        yield Source(url.partition("?")[0], -1, lambda: ObjectReader(store, path))
+        return
     root = url[: len(url) - len(path)] if path else url.rstrip("/") + "/"
     folder, _, pattern = path.rpartition("/")
     paths = {path: -1}
@@ -271,7 +252,7 @@ def objects(url: str) -> Iterator[Source]:
             size = store.head(each)["size"]
 
         def opener(path: str = each) -> Readable:
-            return ObjectReader(iter(store.get(path).stream(min_chunk_size=OBJECT_CHUNK_BYTES)))
+            return ObjectReader(store, path)
 
         yield Source(root + each, size, opener)
 

@@ -19,6 +19,7 @@ import os
 from pathlib import Path
 from typing import Any, Final
 
+from gossamer.base.text_files import plain_text
 from gossamer.ops.data.sources import Readable
 from gossamer.ops.stores.object_store import ExtraMissing
 from gossamer.ops.stores.stores import StoreError, Upload
@@ -42,7 +43,7 @@ def read_key(path: str) -> bytes:
         return data
     for decode in (binascii.unhexlify, base64.b64decode):
         try:
-            key = decode(data.strip())
+            key = decode(plain_text(data).strip())
         except ValueError:
             continue
         if len(key) == KEY_BYTES:
@@ -71,7 +72,7 @@ def zstd() -> Any:
     try:
         import zstandard
     except ImportError:
-        raise StoreError(str(ExtraMissing("packing by zstd"))) from None
+        raise StoreError(str(ExtraMissing("zstd compression"))) from None
     return zstandard
 
 
@@ -141,7 +142,7 @@ class StoredBytes:
         data = self.raw.read(size)
         self.sum.update(data)
         if not data and self.sha256 and self.sum.hexdigest() != self.sha256:
-            raise StoreError(f"{self.name}: damaged: its check sum is not the one of the manifest")
+            raise StoreError(f"{self.name}: damaged: its checksum differs from the manifest's")
         return data
 
 
@@ -190,7 +191,7 @@ class SealedReader:
         try:
             data: bytes = self.aead.decrypt(nonce(self.pieces, self.is_over), sealed, self.name.encode())
         except InvalidTag:
-            raise StoreError(f"{self.name}: the key is another one, or the file is damaged") from None
+            raise StoreError(f"{self.name}: wrong key, or the file is damaged") from None
         self.pieces += 1
         return data
 

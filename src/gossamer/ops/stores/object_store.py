@@ -1,30 +1,46 @@
 """Files in an object store: S3 and compatible stores, Google Cloud Storage, Azure, and plain HTTP.
 
-Owns the syntax of such addresses, and which settings apply. Must not know what the files hold.
+Owns the syntax of such addresses, the settings, and long transfers. Must not know what the files hold.
 
     s3://bucket/folder/file    gs://bucket/file    az://account/container/file    https://host/file
 
-User names and secrets come from the same places as for the providers' own tools: AWS_ACCESS_KEY_ID,
-AWS_SECRET_ACCESS_KEY, AWS_REGION, GOOGLE_SERVICE_ACCOUNT, AZURE_STORAGE_ACCOUNT_KEY ... For S3 of another
-provider, AWS_ENDPOINT_URL is its address; AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true puts the bucket into the host
-name.
+Credentials come from the providers' environment variables and instance roles, and from ~/.aws if boto3 is
+installed. A transfer may take any time as long as it makes progress.
 """
 
 from __future__ import annotations
 
+import importlib.util
 import os
+import queue
+import re
+import threading
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import timedelta
 from typing import Any, Final
 from urllib.parse import urlsplit
 
 SCHEMES: Final = frozenset(("s3", "s3a", "gs", "az", "azure", "abfs", "abfss", "http", "https"))
-SCHEMES_WITH_ACCOUNT: Final = frozenset(("az", "azure", "abfs", "abfss"))
+AZURE_SCHEMES: Final = frozenset(("az", "azure", "abfs", "abfss"))
+PART_BYTES: Final = 32 << 20  # one part of an upload: object stores accept at most 10,000 parts
+PARTS_AT_ONCE: Final = 2
+CHUNK_BYTES: Final = 1 << 18
+RESUMES: Final = 3  # in a row, without a byte in between
+# The library's read timeout includes the time for sending a request, so large uploads cannot have one.
+TIMEOUTS: Final = {"timeout": "30d", "read_timeout": "60s"}
+UPLOAD_TIMEOUTS: Final = {"timeout": "1h"}
+CLIENT_OPTIONS: Final = (
+    "allow_http", "timeout", "read_timeout", "connect_timeout", "proxy_url", "proxy_excludes",
+    "proxy_ca_certificate",
+)  # fmt: skip
 
 
 class ExtraMissing(Exception):
     """A necessary library is not installed; the text says how to install it."""
 
     def __init__(self, what: str) -> None:
-        super().__init__(f"{what} needs more than the server does: pip install 'gossamer[ops]'")
+        super().__init__(f"{what} needs the ops extra: run pip install '.[ops]' in a clone of Gossamer")
 
 
 def is_object_url(text: str) -> bool:
@@ -32,26 +48,156 @@ def is_object_url(text: str) -> bool:
     return "://" in text and text.partition("://")[0] in SCHEMES
 
 
-def open_store(url: str) -> tuple[Any, str]:
+def is_signed(url: str) -> bool:
+    return url.startswith("http") and bool(urlsplit(url).query)
+
+
+def open_store(url: str, uploads: bool = False) -> tuple[Any, str]:
     """The store of an address, and the path inside it. Raises ExtraMissing, ValueError."""
     try:
-        from obstore.store import from_url
+        import obstore.store
     except ImportError:
         raise ExtraMissing(url.partition("://")[0] + "://") from None
+    library: Any = obstore.store
     parts = urlsplit(url)
-    path = parts.path.strip("/")
-    root = f"{parts.scheme}://{parts.netloc}"
-    if parts.scheme in SCHEMES_WITH_ACCOUNT:
-        container, _, path = path.partition("/")
-        root += "/" + container
     if not parts.netloc:
         raise ValueError(f"{url}: no bucket")
-    endpoint = os.environ.get("AWS_ENDPOINT_URL") or os.environ.get("AWS_ENDPOINT") or ""
-    is_plain = endpoint.startswith("http://") or parts.scheme == "http"
+    path = parts.path.strip("/")
+    root = f"{parts.scheme}://{parts.netloc}"
     if parts.scheme in ("s3", "s3a"):
-        from obstore.store import S3Store
+        settings = s3_settings()
+        options = client_options("AWS", settings["config"].get("endpoint", ""), uploads)
+        return library.S3Store.from_url(root, client_options=options, **settings), path
+    if parts.scheme == "gs":
+        return library.from_url(root, client_options=client_options("GOOGLE", "", uploads)), path
+    if parts.scheme in AZURE_SCHEMES:
+        options = client_options("AZURE", variable("AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"), uploads)
+        if "@" in parts.netloc or variable("AZURE_STORAGE_ACCOUNT_NAME") not in ("", parts.netloc):
+            return library.from_url(root, client_options=options), path  # it begins with the container
+        container, _, path = path.partition("/")
+        if not container:
+            raise ValueError("expected az://ACCOUNT/CONTAINER/PATH")
+        return library.AzureStore(container, account_name=parts.netloc, client_options=options), path
+    options = client_options("HTTP", url, uploads)
+    if is_signed(url):
+        return library.HTTPStore.from_url(url, client_options=options), ""
+    return library.from_url(root, client_options=options), path
 
-        store: Any = S3Store
-        settings = {"endpoint": endpoint} if endpoint else {}
-        return store.from_url(root, config=settings, client_options={"allow_http": is_plain}), path
-    return from_url(root, client_options={"allow_http": is_plain}), path
+
+def variable(*names: str) -> str:
+    return next((os.environ[name] for name in names if os.environ.get(name)), "")
+
+
+def client_options(prefix: str, endpoint: str, uploads: bool) -> dict[str, str | bool]:
+    """Our defaults, overridden by AWS_TIMEOUT and the like, which the library ignores once it gets options."""
+    given = {name: value for name in CLIENT_OPTIONS if (value := variable(f"{prefix}_{name.upper()}"))}
+    return {
+        "allow_http": endpoint.startswith("http://"),
+        **(UPLOAD_TIMEOUTS if uploads else TIMEOUTS),
+        **given,
+    }
+
+
+def s3_settings() -> dict[str, Any]:
+    """Endpoint, region and credentials. The environment comes before the profile, as in the AWS CLI."""
+    config = {
+        "endpoint": variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"),
+        "region": variable("AWS_REGION", "AWS_DEFAULT_REGION"),
+    }
+    settings: dict[str, Any] = {}
+    if (session := aws_session()) is not None:
+        from obstore.auth.boto3 import Boto3CredentialProvider
+
+        config["region"] = config["region"] or session.get_config_variable("region")
+        config["endpoint"] = config["endpoint"] or session.get_scoped_config().get("endpoint_url")
+        if session.get_credentials() is None:
+            raise ValueError("no AWS credentials were found")
+        # boto3 renews temporary credentials ten minutes before they expire, at the latest
+        settings["credential_provider"] = Boto3CredentialProvider(session, ttl=timedelta(minutes=9))
+    return {**settings, "config": {name: value for name, value in config.items() if value}}
+
+
+def aws_session() -> Any:
+    """A session for the profiles in ~/.aws, which the library does not read; None if they are not needed."""
+    is_named = variable("AWS_PROFILE", "AWS_SHARED_CREDENTIALS_FILE", "AWS_CONFIG_FILE")
+    has_profiles = is_named or os.path.isdir(os.path.expanduser("~/.aws"))
+    if not has_profiles or variable("AWS_ACCESS_KEY_ID", "AWS_SKIP_SIGNATURE"):
+        return None
+    if importlib.util.find_spec("boto3") is None:
+        if is_named:
+            raise ValueError("AWS profiles need boto3: pip install boto3")
+        return None
+    return importlib.import_module("botocore.session").get_session()
+
+
+class ObjectReader:
+    """Reads an object. A broken download continues where it was, provided that the object is the same."""
+
+    def __init__(self, store: Any, path: str) -> None:
+        self.store = store
+        self.path = path
+        self.received = 0
+        self.buffer = memoryview(b"")
+        self.meta: dict[str, Any] = {}
+        self.chunks = self.request({})
+
+    def request(self, options: dict[str, object]) -> Iterator[Any]:
+        try:
+            result = self.store.get(self.path, options=options)
+        except Exception as error:  # its text may hold the signature of a signed URL
+            raise type(error)(re.sub(r"\?\S+", "", str(error))) from None
+        self.meta = self.meta or result.meta
+        return iter(result.stream(min_chunk_size=CHUNK_BYTES))
+
+    def next_chunk(self) -> Any:
+        from obstore.exceptions import BaseError
+
+        for _ in range(RESUMES if self.meta["e_tag"] else 0):
+            with suppress(BaseError):
+                return next(self.chunks, b"")
+            self.chunks = self.request({"range": {"offset": self.received}, "if_match": self.meta["e_tag"]})
+        return next(self.chunks, b"")
+
+    def read(self, size: int, /) -> bytes:
+        if not self.buffer and self.received < self.meta["size"]:
+            self.buffer = memoryview(self.next_chunk())
+            self.received += len(self.buffer)
+        data = bytes(self.buffer[:size])
+        self.buffer = self.buffer[size:]
+        return data
+
+    def close(self) -> None:
+        self.buffer = memoryview(b"")
+        self.chunks = iter(())
+
+
+class MultipartUpload:
+    """Feeds the library's `put` in a thread: unlike its writer, `put` aborts an upload that fails."""
+
+    def __init__(self, store: Any, path: str) -> None:
+        self.parts: queue.Queue[bytes | None] = queue.Queue(1)  # b"" completes the upload, None aborts it
+        self.problem: BaseException | None = None
+        self.thread = threading.Thread(target=self.run, args=(store, path), daemon=True)
+        self.thread.start()
+
+    def run(self, store: Any, path: str) -> None:
+        try:
+            store.put(path, self.content(), chunk_size=PART_BYTES, max_concurrency=PARTS_AT_ONCE)
+        except BaseException as error:  # raised again in the writing thread
+            self.problem = error
+
+    def content(self) -> Iterator[bytes]:
+        while part := self.parts.get():
+            yield part
+        if part is None:
+            raise InterruptedError("the upload was abandoned")
+
+    def send(self, part: bytes | None) -> None:
+        while self.thread.is_alive():
+            with suppress(queue.Full):
+                self.parts.put(part, timeout=0.2)
+                break
+        if not part:
+            self.thread.join()
+        if self.problem is not None and part is not None:
+            raise self.problem

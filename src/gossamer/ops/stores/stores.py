@@ -1,7 +1,7 @@
 """Stores for backups: a folder, an object store, or another machine by SFTP, all with the same interface.
 
 Owns names and atomicity: a file is complete or absent, even if a process is killed. Must not know what the
-files hold. Names are relative, with `/` between their parts.
+files hold. Names are relative, with `/` between their parts. New files and folders are private to their owner.
 
     /var/backups/redis            a folder
     s3://bucket/redis             and gs://, az://: see ops/stores/object_store.py
@@ -12,7 +12,10 @@ files hold. Names are relative, with `/` between their parts.
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator
+from contextlib import suppress
+from functools import cached_property
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Protocol
@@ -20,12 +23,19 @@ from urllib.parse import unquote, urlsplit
 
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.targets import PlaceError
-from gossamer.ops.common.whole_file import INCOMPLETE, WholeFile
-from gossamer.ops.data.sources import OBJECT_CHUNK_BYTES, ObjectReader, Readable
-from gossamer.ops.stores.object_store import ExtraMissing, is_object_url, open_store
+from gossamer.ops.common.whole_file import INCOMPLETE, WholeFile, sync_directory
+from gossamer.ops.data.sources import Readable
+from gossamer.ops.stores.object_store import (
+    PART_BYTES,
+    ExtraMissing,
+    MultipartUpload,
+    ObjectReader,
+    is_object_url,
+    open_store,
+)
 from gossamer.ops.stores.sftp import ABSENT, RMDIR, SftpClient, SftpFailure
 
-PART_BYTES: Final = 32 << 20  # one part of an upload: object stores accept at most 10,000 parts
+SMALL_BYTES: Final = 1 << 18  # an upload that even a slow link completes within the read timeout
 CLAIMED: Final = "begun"
 
 
@@ -38,6 +48,8 @@ class Absent(StoreError):
 
 
 def is_absent(error: Exception) -> bool:
+    if any(code in str(error) for code in ("NoSuchBucket", "ContainerNotFound")):
+        return False  # a mistyped address must not look like an empty store
     return isinstance(error, FileNotFoundError) or (isinstance(error, SftpFailure) and error.code == ABSENT)
 
 
@@ -120,7 +132,8 @@ class GuardedReader:
         raise AssertionError
 
     def close(self) -> None:
-        self.raw.close()
+        with Failures(self.place):
+            self.raw.close()
 
 
 class Store:
@@ -192,34 +205,56 @@ class Store:
 # -- a folder -----------------------------------------------------------------------------------------------
 
 
+def make_folder(path: Path) -> bool:
+    """Create a folder and its parents, durably. Returns False if it exists."""
+    if not path.parent.exists():
+        make_folder(path.parent)
+    try:
+        path.mkdir(0o700)
+    except FileExistsError:
+        return False
+    sync_directory(str(path))
+    return True
+
+
 class Folder:
     def __init__(self, root: str) -> None:
         self.root = Path(root)
 
     def begin(self, name: str) -> Upload:
         path = self.root / name
-        path.parent.mkdir(parents=True, exist_ok=True)
-        return WholeFile(path)
+        make_folder(path.parent)
+        return WholeFile(path, 0o600)
 
     def open(self, name: str) -> Readable:
         return open(self.root / name, "rb", buffering=0)
 
     def claim(self, folder: str) -> bool:
-        self.root.mkdir(parents=True, exist_ok=True)
+        return make_folder(self.root / folder)
+
+    def entries(self, folder: str) -> list[os.DirEntry[str]]:
+        """Only a folder that does not exist yet counts as empty; a link to an unmounted disk does not."""
+        path = self.root / folder
         try:
-            (self.root / folder).mkdir()
-        except FileExistsError:
-            return False
-        return True
+            return list(os.scandir(path))
+        except FileNotFoundError:
+            for each in (path, *path.parents):
+                if each.is_symlink() and not each.exists():
+                    raise ValueError(f"{each} is a broken symbolic link") from None
+            return []
 
     def folders(self) -> list[str]:
-        return [entry.name for entry in os.scandir(self.root) if entry.is_dir()] if self.root.exists() else []
+        return [entry.name for entry in self.entries("") if entry.is_dir()]
 
     def files(self, folder: str) -> dict[str, int]:
         found: dict[str, int] = {}
-        for path in (self.root / folder).rglob("*"):
-            if not path.name.endswith(INCOMPLETE) and path.is_file():
-                found[path.relative_to(self.root).as_posix()] = path.stat().st_size
+        for entry in self.entries(folder):
+            name = f"{folder}/{entry.name}" if folder else entry.name
+            if entry.is_dir(follow_symlinks=False):
+                found.update({} if entry.name == "lost+found" else self.files(name))
+            elif not name.endswith(INCOMPLETE):
+                with suppress(FileNotFoundError):  # a running archiver has just removed it
+                    found[name] = entry.stat().st_size
         return found
 
     def delete(self, names: list[str]) -> None:
@@ -242,45 +277,49 @@ class Folder:
 class ObjectUpload:
     """An upload in parts. The object exists only after the last part."""
 
-    def __init__(self, store: Any, path: str) -> None:
-        self.store = store
+    def __init__(self, objects: Objects, path: str) -> None:
+        self.objects = objects
         self.path = path
         self.pending = bytearray()
-        self.writer: Any = None
+        self.parts: MultipartUpload | None = None
 
     def write(self, data: bytes) -> None:
         self.pending += data
         if len(self.pending) >= PART_BYTES:
-            if self.writer is None:
-                import obstore
-
-                self.writer = obstore.open_writer(self.store, self.path, buffer_size=PART_BYTES)
-            self.writer.write(bytes(self.pending))
+            self.parts = self.parts or MultipartUpload(self.objects.uploader, self.path)
+            self.parts.send(bytes(self.pending))
             self.pending.clear()
 
     def finish(self) -> None:
-        if self.writer is None:
-            self.store.put(self.path, bytes(self.pending))
-        else:
-            self.writer.write(bytes(self.pending))
-            self.writer.close()
+        if self.parts is None:
+            store = self.objects.store if len(self.pending) <= SMALL_BYTES else self.objects.uploader
+            store.put(self.path, bytes(self.pending), use_multipart=False)
+            return
+        if self.pending:
+            self.parts.send(bytes(self.pending))
+        self.parts.send(b"")
 
     def abandon(self) -> None:
-        self.writer = None  # a writer that is not closed creates no object
         self.pending.clear()
+        if self.parts is not None:
+            self.parts.send(None)
 
 
 class Objects:
     def __init__(self, url: str) -> None:
+        self.url = url
         self.store, root = open_store(url)
         self.root = root + "/" if root else ""
 
+    @cached_property
+    def uploader(self) -> Any:
+        return open_store(self.url, uploads=True)[0]
+
     def begin(self, name: str) -> Upload:
-        return ObjectUpload(self.store, self.root + name)
+        return ObjectUpload(self, self.root + name)
 
     def open(self, name: str) -> Readable:
-        got = self.store.get(self.root + name)
-        return ObjectReader(iter(got.stream(min_chunk_size=OBJECT_CHUNK_BYTES)))
+        return ObjectReader(self.store, self.root + name)
 
     def claim(self, folder: str) -> bool:
         """Create an object that stands for the folder.
@@ -294,7 +333,11 @@ class Objects:
             self.store.put(path, b"", mode="create")
         except AlreadyExistsError:
             return False
-        except (BaseError, NotImplementedError):
+        except (BaseError, NotImplementedError) as error:
+            if not re.search(r"not ?(yet )?(implemented|supported)|unsupported", repr(error), re.IGNORECASE):
+                raise
+            if self.files(folder):
+                return False
             self.store.put(path, b"")
         return True
 
@@ -387,10 +430,14 @@ class Sftp:
 
 def open_place(text: str) -> Store:
     """Open the store that a text names. Raises StoreError."""
+    if not text:
+        raise StoreError("the name of the store is empty")
     with Failures(text):
         if text.startswith("sftp://"):
             return Store(text.rstrip("/"), Sftp(text))
         if is_object_url(text):
+            if "?" in text:
+                raise StoreError(f"{text.partition('?')[0]}: the address of a store cannot have a query")
             return Store(text.rstrip("/"), Objects(text))
         if "://" in text and not text.startswith("file://"):
             raise ValueError(f"no store is known by {text.partition('://')[0]}://")
