@@ -26,7 +26,6 @@ trap 'echo "failed: $BASH_COMMAND"' ERR
 ip link set lo up
 """
 SERVER = """gossamer serve --dir "$HOME" --repl-diskless-sync-delay 0 --pidfile "$HOME/pid" --daemonize yes
-until gossamer cli -e ping >/dev/null 2>&1; do sleep 0.1; done
 """
 
 

@@ -84,6 +84,11 @@ def test_a_comment_after_a_user_is_named_without_the_password():
     assert b"app" not in acl.users
 
 
+def test_a_word_that_is_no_rule_is_named_by_its_position():
+    errors = users_of(b"user app on secret +get\n")[1]
+    assert b"Word 4 is not a rule" in errors and b"secret" not in errors
+
+
 def test_users_behind_a_zero_byte_are_not_dropped_silently():
     assert users_of(b"user app on\n\0user default off\n")[1]
 

@@ -2,6 +2,7 @@
 
 import os
 import signal
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -182,3 +183,12 @@ def test_a_start_looks_whether_the_system_overcommits_memory():
     with ServerProcess("gossamer") as server:
         warned = "Memory overcommit is off" in server.log.read_text()
     assert warned == (setting.exists() and setting.read_text() != "1\n")
+
+
+def test_a_daemon_that_cannot_listen_is_reported_by_its_command(tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        options = ["--port", str(taken.getsockname()[1]), "--dir", str(tmp_path), "--daemonize", "yes"]
+        done = subprocess.run(
+            [sys.executable, "-m", "gossamer", "serve", *options], capture_output=True, timeout=60
+        )
+    assert done.returncode == 1 and b"did not start" in done.stderr

@@ -49,7 +49,9 @@ def line_hints(line: bytes, compat: Compat) -> list[str]:
     name = words[0].decode("utf-8", "replace").lower()
     matching = [directive for directive in DIRECTIVES if name and name in (directive.name, directive.alias)]
     if name in STATEMENTS:
-        return hints or ([] if name in ("sentinel", "user") else [f"Usage: {name} {STATEMENTS[name]}"])
+        usage = STATEMENTS[name]
+        fits = len(words) > 1 if "[" in usage else len(words) == 1 + len(usage.split())
+        return hints if hints or fits else [f"Usage: {name} {usage}"]
     if not matching:
         known = [each for directive in DIRECTIVES for each in (directive.name, directive.alias) if each]
         return [unknown_name(name, [*known, *STATEMENTS]), *hints]

@@ -27,6 +27,7 @@ from gossamer.server.process.process import (
     DEFAULT_PID_FILE,
     Launch,
     daemonize,
+    release_parent,
     supervisor_of,
     tell_supervisor,
 )
@@ -146,6 +147,8 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
     log.notice("Server initialized")
 
     def load_and_serve() -> None:
+        if config.settings.daemonize and not supervisor:
+            release_parent()
         server.load(lambda: tell_of_readiness(log, supervisor, server))
         collect_never()
         server.run()

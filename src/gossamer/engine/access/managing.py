@@ -11,7 +11,7 @@ from gossamer.base.errors import ConfigError
 from gossamer.base.text_files import plain_text
 from gossamer.config.config import Config
 from gossamer.config.file import FileError
-from gossamer.engine.access.rules import has_blanks
+from gossamer.engine.access.rules import SYNTAX, has_blanks
 from gossamer.engine.access.users import DEFAULT_USER, OpenParenthesis, User, WordRefused, check_declaration
 from gossamer.engine.client import Client
 from gossamer.engine.engine import Engine
@@ -171,15 +171,26 @@ def load_file(engine: Engine, path: bytes) -> bytes:
     if not errors:
         replace_users(engine, users)
         return b""
-    from gossamer.config.hints import spelling_hints
-
     for number, line in enumerate(plain_text(content).split(b"\n"), 1):
         if any(path + b":%d%s" % (number, end) in errors for end in (b":", b" ")):
-            for hint in spelling_hints(line) + (
-                ["Separate the rules with spaces, not tabs."] if b"\t" in line.strip() else []
-            ):
+            for hint in user_hints(engine, line):
                 errors += f"\nHint: line {number}: {hint}".encode()
     return errors
+
+
+def user_hints(engine: Engine, line: bytes) -> list[str]:
+    """What is probably wrong with a line of an ACL file. A word is named by its position: it may be a password."""
+    from gossamer.config.hints import spelling_hints
+
+    hints = spelling_hints(line)
+    if b"\t" in line.strip():
+        hints.append("Separate the rules with spaces, not tabs.")
+    for position, word in enumerate(line.split()[2:], 3):
+        if not hints and check_declaration(engine.acl.catalogue, [word.strip(b"()")]) == SYNTAX:
+            hints.append(
+                f"Word {position} is not a rule. A password starts with '>', a key pattern with '~'."
+            )
+    return hints
 
 
 def save_file(engine: Engine, path: bytes) -> bool:

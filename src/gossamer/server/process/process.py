@@ -4,6 +4,7 @@ Owns: what a process does to itself, and what it tells its supervisor.
 Must not know: what the server does with a request to stop.
 """
 
+import contextlib
 import os
 import signal
 import socket
@@ -38,13 +39,35 @@ class Launch:
 
 
 def daemonize() -> None:
-    """Go on in a child of its own session, without terminal; the parent ends."""
+    """Go on in a child of its own session. The parent relays its standard error, and ends at release_parent()."""
     sys.stdout.flush()
+    reading, writing = os.pipe()
     if os.fork() != 0:
-        os._exit(0)
+        os.close(writing)
+        while output := os.read(reading, 4096):
+            if output.endswith(b"\0"):
+                os._exit(0)
+            os.write(2, output)
+        os.write(2, b"gossamer: the server did not start; see its logfile, or start it without daemonize\n")
+        os._exit(1)
     os.setsid()
+    os.close(reading)
+    os.dup2(writing, 2)
+    if writing > 2:
+        os.close(writing)
+    silence((0, 1))
+
+
+def release_parent() -> None:
+    """A daemonized server listens: the command that started it may return."""
+    with contextlib.suppress(OSError):  # the parent was interrupted
+        os.write(2, b"\0")
+    silence((2,))
+
+
+def silence(descriptors: tuple[int, ...]) -> None:
     null = os.open(os.devnull, os.O_RDWR)
-    for descriptor in (0, 1, 2):
+    for descriptor in descriptors:
         os.dup2(null, descriptor)
     if null > 2:
         os.close(null)
