@@ -226,14 +226,14 @@ def server_with(
     return server
 
 
-BAD_FILE = """# no comments
+BAD_FILE = """; not a comment
 user default on nopass ~* &* +@all
 
 user bob on +nosuch +get foo bar +nosuch2
 user bob on
 nothing
 user
-   user\tcarol on
+   users\tcarol on
    user   carol    on
 user "dave on" on
 user erin on "~x y" (+get ~z) +@nosuch
@@ -332,7 +332,7 @@ def test_acl_save_and_load_keep_the_users(compat: str) -> None:
             with server.client() as client:
                 error = client.call("ACL", "LOAD").raw
                 assert client.call("ACL", "LIST").plain() == listed
-            saved.append(error)
+            saved.append(error.partition(b" Hint: ")[0].rstrip())
     assert saved[:2] == saved[2:]
 
 
