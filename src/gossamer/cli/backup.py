@@ -5,14 +5,15 @@ from __future__ import annotations
 import argparse
 from typing import Final
 
-from gossamer.cli.connection import DISCOVERY, TARGET_HELP, access_of
-from gossamer.cli.options import PROGRESS, Arguments, Option, flag
+from gossamer.cli.connection import DISCOVERY, TARGET_HELP, target_of
+from gossamer.cli.options import PROGRESS, Arguments, Option, UsageError, flag
 from gossamer.cli.runner import stop_event
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import duration_s
 
 SNAPSHOT_COMMANDS: Final = f"{DISCOVERY} psync replconf"
 SCAN_COMMANDS: Final = "scan dump pttl select time readonly function|list"
+RETENTION_STATUS: Final = "0 success; 1 error; 2 usage error; 3 retention skipped: the key count collapsed"
 CHECK_STATUS: Final = "0 success; 1 error; 2 usage error; 3 a check failed"
 
 
@@ -23,6 +24,12 @@ def keep_rules(text: str) -> dict[str, int]:
         return parse_keep(text)
     except ValueError as error:
         raise argparse.ArgumentTypeError(str(error)) from None
+
+
+def interval_s(text: str) -> float:
+    if (seconds := duration_s(text)) <= 0:
+        raise argparse.ArgumentTypeError("must be greater than zero")
+    return seconds
 
 
 def key_of(arguments: Arguments) -> bytes | None:
@@ -41,23 +48,25 @@ def take(arguments: Arguments) -> int:
     from gossamer.ops.backup import jobs
     from gossamer.ops.backup.create import Options
 
-    options = Options(key_of(arguments), arguments.keep, arguments.scan)
-    return jobs.take(arguments.source, arguments.store, access_of(arguments), options)
+    options = Options(
+        key_of(arguments), arguments.keep, arguments.scan, arguments.system, arguments.allow_shrink
+    )
+    return jobs.take(target_of(arguments, arguments.source), arguments.store, options)
 
 
 def check(arguments: Arguments) -> int:
     from gossamer.ops.backup import jobs
 
-    return jobs.check(arguments.source, arguments.store, access_of(arguments), key_of(arguments))
+    return jobs.check(target_of(arguments, arguments.source), arguments.store, key_of(arguments))
 
 
 def follow(arguments: Arguments) -> int:
     from gossamer.ops.backup import jobs
     from gossamer.ops.backup.create import Options
 
-    options = Options(key_of(arguments), arguments.keep)
+    options = Options(key_of(arguments), arguments.keep, False, arguments.system, arguments.allow_shrink)
     return jobs.follow_until(
-        stop_event(), arguments.source, arguments.store, access_of(arguments), options, arguments.every,
+        stop_event(), target_of(arguments, arguments.source), arguments.store, options, arguments.every,
         arguments.backup_every,
     )  # fmt: skip
 
@@ -66,7 +75,17 @@ def list_backups(arguments: Arguments) -> int:
     from gossamer.ops.backup import jobs
 
     form = "json" if arguments.json else "metrics" if arguments.metrics else "text"
-    return jobs.list_all(arguments.store, key_of(arguments), arguments.max_age, form)
+    return jobs.list_all(arguments.store, key_of(arguments), arguments.max_age, form, arguments.system)
+
+
+def prune(arguments: Arguments) -> int:
+    from gossamer.ops.backup import jobs
+    from gossamer.ops.backup.create import Options
+
+    if not arguments.keep:
+        raise UsageError("--keep is required")
+    options = Options(key_of(arguments), arguments.keep, False, arguments.system, arguments.allow_shrink)
+    return jobs.prune(arguments.store, options)
 
 
 def verify(arguments: Arguments) -> int:
@@ -90,6 +109,14 @@ KEEP: Final = Option(
     metavar="RULES",
     help="retention policy: daily=7,weekly=4,monthly=12; also last, hourly, yearly",
 )
+SYSTEM: Final = Option(
+    "--system", default="", metavar="NAME", help="the name that groups one system's backups in the store"
+)
+RETENTION: Final = (
+    KEEP,
+    SYSTEM,
+    flag("--allow-shrink", help="apply retention even though over half of the keys have disappeared"),
+)
 
 SUBCOMMANDS: Final = (
     Subcommand(
@@ -99,13 +126,14 @@ SUBCOMMANDS: Final = (
         [
             SOURCE,
             STORE,
-            KEEP,
+            *RETENTION,
             KEY_FILE,
             flag("--scan", help="use SCAN and DUMP; not a point-in-time snapshot", needs=SCAN_COMMANDS),
         ],
         Writes.FILES,
         ["gossamer backup 10.0.0.1:6379 /var/backups/redis --keep daily=7,weekly=4"],
         needs=SNAPSHOT_COMMANDS,
+        exit_status=RETENTION_STATUS,
         failures=failures,
     ),
     Subcommand(
@@ -128,18 +156,18 @@ SUBCOMMANDS: Final = (
             STORE,
             Option(
                 "--every",
-                type=duration_s,
+                type=interval_s,
                 metavar="DURATION",
                 help="how often writes are stored (default: 1s; 10s in an object store)",
             ),
             Option(
                 "--backup-every",
-                type=duration_s,
+                type=interval_s,
                 default=86400.0,
                 metavar="DURATION",
                 help="how often a full backup is made (default: 1d)",
             ),
-            KEEP,
+            *RETENTION,
             KEY_FILE,
         ],
         Writes.FILES,
@@ -158,11 +186,22 @@ SUBCOMMANDS: Final = (
             ),
             flag("--json", help="print JSON"),
             flag("--metrics", help="print Prometheus metrics", not_with="--json"),
+            SYSTEM,
             KEY_FILE,
         ],
         Writes.NOTHING,
         ["gossamer backup list /var/backups/redis --max-age 26h"],
         exit_status=CHECK_STATUS,
+        failures=failures,
+    ),
+    Subcommand(
+        "backup prune",
+        "check the newest backup, then remove those that the retention policy does not keep",
+        prune,
+        [STORE, *RETENTION, KEY_FILE],
+        Writes.FILES,
+        ["gossamer backup prune /var/backups/redis --keep daily=7,weekly=4 --dry-run"],
+        exit_status=RETENTION_STATUS,
         failures=failures,
     ),
     Subcommand(

@@ -224,14 +224,13 @@ def test_segments_join_without_losing_a_byte_or_a_moment(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clock = [1000.0]
-    monkeypatch.setattr("gossamer.ops.backup.archive.time.time", lambda: clock[0])
     monkeypatch.setattr("gossamer.ops.backup.archive.time.monotonic", lambda: clock[0])
     store = open_place(str(tmp_path))
     writer = SegmentWriter(store, "b/stream/0", 500, KEY)
     sent: list[tuple[int, bytes]] = []
     for number in range(100):
         data = b"%d," % number
-        writer.add(data)
+        writer.add(data, int(clock[0] * 1000))
         sent.append((int(clock[0] * 1000), data))
         if number % 3 == 0:
             writer.flush()

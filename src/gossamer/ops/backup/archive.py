@@ -63,6 +63,7 @@ class SegmentWriter:
         self.ending = ".zst.sealed" if key is not None else ".zst"
         self.offset = offset  # the end of what was added
         self.now_ms = 0
+        self.checkpoints: list[str] = []
         self.frames: list[tuple[int, bytes]] = []
         self.pending_bytes = 0
         self.recent: list[tuple[int, bytes]] = []  # stored in short segments since `recent_start`
@@ -71,24 +72,23 @@ class SegmentWriter:
         self.recent_bytes = 0
         self.joined_s = time.monotonic()
 
-    def add(self, data: bytes) -> None:
-        """Add bytes that have just arrived."""
-        self.now_ms = max(self.now_ms, int(time.time() * 1000))  # keeps the order if the clock is set back
+    def add(self, data: bytes, at_ms: int) -> None:
+        self.now_ms = max(self.now_ms, at_ms)
         self.frames.append((self.now_ms, data))
         self.offset += len(data)
         self.pending_bytes += len(data)
 
-    def begin_late(self, from_ms: int) -> str:
-        """Note that the next bytes may be as old as `from_ms`. Returns the name of the note."""
-        name = f"{self.folder}/late-{from_ms}-{UNENDING_MS}"
-        self.store.put(name, b"")
-        return name
+    def note_late(self, from_ms: int, to_ms: int) -> None:
+        self.store.put(f"{self.folder}/late-{from_ms}-{to_ms}", b"")
 
-    def end_late(self, note: str, to_ms: int) -> None:
-        """Note that writes after `to_ms` arrive without delay again. -1: nothing was late after all."""
-        if to_ms >= 0:
-            self.store.put(note.replace(str(UNENDING_MS), str(to_ms)), b"")
-        self.store.delete([note])
+    def checkpoint(self, at_ms: int, offset: int) -> None:
+        """Store a checkpoint. The previous one stays, so that a listing at the same time sees at least one."""
+        name = f"{self.folder}/checkpoint-{at_ms}-{offset}"
+        if name not in self.checkpoints:
+            self.store.put(name, b"")
+            self.checkpoints.append(name)
+        self.store.delete(self.checkpoints[:-2])
+        del self.checkpoints[:-2]
 
     def flush(self) -> None:
         """Store all bytes that are still pending."""
@@ -160,7 +160,7 @@ class Window:
         found = []
         begin_ms = self.first_ms
         for from_ms, to_ms in sorted(self.late):
-            if from_ms > begin_ms:
+            if from_ms > begin_ms or from_ms == begin_ms > self.first_ms:
                 found.append((begin_ms, min(from_ms, self.last_ms)))
             begin_ms = max(begin_ms, to_ms)
         found.append((begin_ms, self.last_ms))

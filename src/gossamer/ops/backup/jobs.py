@@ -13,17 +13,26 @@ from datetime import UTC, datetime
 from typing import Final
 
 from gossamer.base.errors import CorruptError
-from gossamer.ops.backup.create import BackupError, Options, check_path, take_backup
+from gossamer.ops.backup.create import (
+    BackupError,
+    Options,
+    candidates,
+    check_path,
+    shards_to_save,
+    take_backup,
+)
 from gossamer.ops.backup.follow import FollowOptions, follow
 from gossamer.ops.backup.listing import list_backups
-from gossamer.ops.backup.records import Manifest, backups_in, write_manifest
+from gossamer.ops.backup.records import Manifest, ShardRecord, backups_in, read_catalog, write_manifest
 from gossamer.ops.backup.restore_target import RestoreError
 from gossamer.ops.backup.retention import Collapsed, apply_retention, read_back, removable
 from gossamer.ops.backup.scratch import ScratchError
-from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.backup.systems import identify
+from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, key_count, text_of
 from gossamer.ops.common.console import complain, say
-from gossamer.ops.common.discovery import SeveralPrimaries
-from gossamer.ops.common.targets import Access, TargetError, parse_target
+from gossamer.ops.common.discovery import SeveralPrimaries, discover
+from gossamer.ops.common.guard import is_dry_run
+from gossamer.ops.common.targets import Target, TargetError
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.data.sources import SourceError
 from gossamer.ops.files.rdb_reading import ToolError
@@ -38,19 +47,39 @@ FAILURES: Final = (
 )  # fmt: skip
 
 
-def take(source: str, store: str, access: Access, options: Options) -> int:
+def take(source: Target, store: str, options: Options) -> int:
     try:
-        take_backup(parse_target(source, access), open_place(store), options, say)
+        if is_dry_run():
+            return show_plan(source, open_place(store), options)
+        take_backup(source, open_place(store), options, say)
     except Collapsed as error:
         complain(str(error))
         return UNHEALTHY
     return 0
 
 
-def check(source: str, store: str, access: Access, key: bytes | None) -> int:
+def show_plan(source: Target, store: Store, options: Options, follows: bool = False) -> int:
+    """Print what a backup would save and remove, judged by the servers' present key counts."""
+    system = discover(source, Connection)
+    manifest = Manifest("", str(source), system.kind, "", int(time.time() * 1000), follows=follows)
+    for shard in shards_to_save(system):
+        node = candidates(shard)[0]
+        with Connection(node.address, source.access) as connection:
+            fields = info_fields(text_of(connection.call("INFO", "keyspace")))
+        keys = {name[2:]: key_count({name: text}) for name, text in fields.items()}
+        slots = [list(each) for each in shard.primary.slots]
+        manifest.shards.append(ShardRecord("", str(node.address), node.role, slots, 0, keys))
+    manifest.system, manifest.is_baseline = options.system, options.allows_shrink
+    identify(manifest, read_catalog(store).backups, source, system, Connection)
+    say(f"Dry run: would back up {manifest.key_count():,} keys of {manifest.system}")
+    show_retention(store, manifest, options.keep)
+    return 0
+
+
+def check(source: Target, store: str, key: bytes | None) -> int:
     """Try every step, and print a line for each."""
     status = 0
-    for works, line in check_path(parse_target(source, access), open_place(store), Options(key)):
+    for works, line in check_path(source, open_place(store), Options(key)):
         say(f"{'ok' if works else 'NO'}  {line}")
         status = status if works else UNHEALTHY
     return status
@@ -64,17 +93,18 @@ def tell(line: str) -> None:
 
 def follow_until(
     stop: threading.Event,
-    source: str,
+    source: Target,
     store: str,
-    access: Access,
     options: Options,
     every_s: float | None,
     backup_every_s: float,
 ) -> int:
+    if is_dry_run():
+        return show_plan(source, open_place(store), options, follows=True)
     if every_s is None:
         every_s = OBJECTS_EVERY_S if is_object_url(store) else 1.0
     follow_options = FollowOptions(options, every_s, backup_every_s)
-    follow(parse_target(source, access), lambda: open_place(store), follow_options, stop, tell)
+    follow(source, lambda: open_place(store), follow_options, stop, tell)
     return 0
 
 
@@ -82,7 +112,7 @@ def list_all(place: str, key: bytes | None, max_age_s: float | None, form: str, 
     return 0 if list_backups(open_place(place), key, system, max_age_s, form) else UNHEALTHY
 
 
-def prune(place: str, options: Options, is_dry_run: bool) -> int:
+def prune(place: str, options: Options) -> int:
     """Apply retention without making a backup."""
     store, now = open_place(place), datetime.now(UTC)
     backups = [each for each in backups_in(store, options.key, options.system) if each.begun() <= now]
@@ -90,7 +120,7 @@ def prune(place: str, options: Options, is_dry_run: bool) -> int:
         raise StoreError(f"{place}: no backup")
     newest = replace(backups[-1], is_baseline=backups[-1].is_baseline or options.allows_shrink)
     try:
-        if is_dry_run:
+        if is_dry_run():
             show_retention(store, newest, options.keep)
             return 0
         read_back(store, newest, options.key)

@@ -19,7 +19,7 @@ from typing import Final
 from gossamer.base.crc16 import key_slot
 from gossamer.base.limits import Limits
 from gossamer.ops.backup.create import shards_to_save
-from gossamer.ops.backup.follow import ShardNodes
+from gossamer.ops.backup.primaries import ShardNodes
 from gossamer.ops.backup.restore import MARKER, Chooser, Options, Part, pour
 from gossamer.ops.backup.restore_target import LiveSink, RestoreError
 from gossamer.ops.common.client import Connection, Word, info_fields, text_of

@@ -124,7 +124,7 @@ def kept_archives(store: Store, backups: Sequence[Manifest], rules: Rules, now: 
     archives = [backup for backup in backups if backup.follows]
     names = set()
     for backup in archives:
-        window = window_of(store, backup)
+        window = None if backup is backups[-1] else window_of(store, backup)
         end = datetime.fromtimestamp(window.last_ms / 1000, UTC) if window else backup.begun()
         is_active = backup is archives[-1] and now - end < ABANDONED_AFTER
         if is_active or any(PERIODS[period](end) >= first for period, first in oldest.items()):
@@ -134,7 +134,7 @@ def kept_archives(store: Store, backups: Sequence[Manifest], rules: Rules, now: 
 
 def expired(store: Store, backups: Sequence[Manifest], rules: Rules, now: datetime) -> list[str]:
     """The backups of one system that the rules do not keep. A damaged backup displaces no intact one."""
-    intact = [backup for backup in backups if not snapshot_damage(store, backup)]
+    intact = [backup for backup in backups if backup is backups[-1] or not snapshot_damage(store, backup)]
     names = kept(backups, rules) | kept(intact, rules) | kept_archives(store, backups, rules, now)
     return [backup.name for backup in backups if backup.name not in names]
 

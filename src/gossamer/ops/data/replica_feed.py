@@ -10,6 +10,9 @@ the data is used.
 Invariant: the bytes returned by `read` end at `offset`; no byte is returned twice, and none is missing. While
 `is_live()`, they arrive without delay. After a snapshot or a lost connection, they are late until we have
 caught up with the server.
+
+The server takes an acknowledged offset as a promise (WAIT). A consumer that keeps data in memory for a while
+sets `stored_offset`, and nothing beyond it is acknowledged.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ class Gap(Exception):
         enough = f"repl-backlog-size of {missed_bytes} bytes would have been enough"
         super().__init__(
             f"{node}: the stream has a gap: "
-            + (enough if missed_bytes > 0 else "another history goes on there")
+            + (enough if missed_bytes > 0 else "its replication history is a different one")
         )
         self.missed_bytes = missed_bytes
 
@@ -61,6 +64,9 @@ class ReplicaFeed:
         self.snapshot: ReplicaSnapshot | None = None
         self.is_begun = False  # the server has started the stream
         self.goal = -1  # the offset at which we have caught up; -1 while unknown
+        self.stored_offset: int | None = None
+        self.acknowledged = -1
+        self.is_silent = False  # neither acknowledge nor reconnect: both count for min-replicas-to-write
 
     def begin(self) -> ReplicaSnapshot:
         """The snapshot from the first node that gives one. If none does, raises the error of the last one."""
@@ -90,6 +96,9 @@ class ReplicaFeed:
             self.heard_s = time.monotonic()
             self.is_begun = False
             self.goal = -1
+        if self.is_silent and self.connection is None:
+            time.sleep(timeout_s)
+            return b""
         data, self.rest = self.rest, b""
         try:
             if self.connection is None:
@@ -112,6 +121,15 @@ class ReplicaFeed:
             time.sleep(min(timeout_s, PAUSE_S))
         return data
 
+    def pause(self, duration_s: float) -> None:
+        """Keep the connection alive without reading. What is read afterwards is late."""
+        self.goal = -1
+        try:
+            self.acknowledge()
+        except Unreachable:
+            self.drop()
+        time.sleep(duration_s)
+
     def is_live(self) -> bool:
         """Whether we have caught up with what the server had when we connected."""
         return self.connection is not None and 0 <= self.goal <= self.offset
@@ -126,7 +144,7 @@ class ReplicaFeed:
         try:
             with self.connect(self.node.address, self.access) as connection:
                 fields = info_fields(text_of(connection.call("INFO", "replication")))
-                if not self.is_begun and is_online(fields, self.offset):
+                if not self.is_begun and is_online(fields, self.acknowledged):
                     self.is_begun = True
                     self.acknowledge(True)
                     fields = info_fields(text_of(connection.call("INFO", "replication")))
@@ -139,8 +157,11 @@ class ReplicaFeed:
         """Send our offset, as replicas do each second: a server disconnects a silent replica."""
         now_s = time.monotonic()
         pause_s = 0.0 if at_once else ACKNOWLEDGE_S if self.is_live() else EAGER_S
-        if self.connection is not None and now_s - self.acknowledged_s >= pause_s:
-            self.connection.send(["REPLCONF", "ACK", self.offset])
+        offset = self.offset if self.stored_offset is None else self.stored_offset
+        is_due = now_s - self.acknowledged_s >= pause_s or self.stored_offset not in (None, self.acknowledged)
+        if self.connection is not None and is_due and not self.is_silent:
+            self.connection.send(["REPLCONF", "ACK", offset])
+            self.acknowledged = offset
             self.acknowledged_s = now_s
 
     def resume(self) -> None:
@@ -167,7 +188,11 @@ class ReplicaFeed:
                 gap = Gap(str(node.address), int(words[2]) - self.offset)
         if gap is not None:
             raise gap
-        raise Unreachable(self.node.address, "no node goes on") if self.node else SnapshotRefused("no node")
+        raise (
+            Unreachable(self.node.address, "no node continues the stream")
+            if self.node
+            else SnapshotRefused("no node")
+        )
 
     def drop(self) -> None:
         if self.connection is not None:

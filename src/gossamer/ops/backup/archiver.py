@@ -1,0 +1,335 @@
+"""Writes one archive: the snapshots, then the stream of every shard, with checkpoints.
+
+One thread per shard receives and notes arrival times. One more thread confirms moments and stores:
+
+    confirm   note the time T, ask every primary for its offset, wait until the streams have reached them
+    store     write the segments and the late periods, then a checkpoint for T, then acknowledge
+
+Invariants: a moment is offered only if every primary that held keys then was followed. An offset is
+acknowledged to the server only once a stored checkpoint covers it.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor, wait
+from typing import Final
+
+from gossamer.ops.backup.archive import SEGMENT_BYTES, SegmentWriter, moment_text, stream_folder
+from gossamer.ops.backup.create import Backup, BackupError, Say, server_name, shard_line, store_snapshot
+from gossamer.ops.backup.key_moves import KeyMoves
+from gossamer.ops.backup.primaries import Positions, Primaries, ShardNodes
+from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.data.replica_feed import ReplicaFeed
+from gossamer.ops.stores.stores import Store, StoreError
+
+TURN_S: Final = 0.1
+CONFIRM_S: Final = 1.0
+LATE_MS: Final = 1000  # the precision of a restore; writes that take longer to arrive are late
+PATIENCE_S: Final = 10.0  # for a stream to catch up, or to continue after a failover
+MIGRATION_PATIENCE_MS: Final = 3_600_000  # for an atomic migration whose end never shows in the stream
+STALLED_S: Final = 3.0  # without storing anything, the archiver stops passing for a healthy replica
+HELD_BYTES: Final = 4 * SEGMENT_BYTES  # kept here while the store fails; the server keeps the rest
+PING: Final = b"*1\r\n$4\r\nping\r\n"
+
+
+class Receiver:
+    """Receives one shard, in its own thread."""
+
+    def __init__(self, archive: Archiver, index: int, store: Store) -> None:
+        backup = archive.backup
+        self.archive = archive
+        self.index = index
+        self.record = backup.record_of(index)
+        nodes = ShardNodes(backup.target, backup.shards[index], backup.connect)
+        self.feed = ReplicaFeed(nodes, backup.target.access, backup.connect)
+        self.feed.stored_offset = 0
+        try:
+            self.take_snapshot(store)
+        except BaseException:
+            self.feed.close()
+            raise
+        folder = stream_folder(backup.manifest.name, index)
+        self.writer = SegmentWriter(store, folder, self.record.offset, backup.options.key)
+        self.frames: deque[tuple[int, bytes]] = deque()  # not handed to the writer yet
+        self.offset = self.record.offset  # the end of `frames`
+        self.confirmed_offset = self.offset
+        self.is_counted = False  # for min-replicas-to-write
+
+    def take_snapshot(self, store: Store) -> None:
+        backup, feed, record = self.archive.backup, self.feed, self.record
+        snapshot = feed.begin()
+        record.taken_ms = self.archive.now_ms()
+        record.replication_id, record.offset = feed.replication_id, feed.offset
+        assert feed.node is not None
+        record.node, record.role = str(feed.node.address), feed.node.role
+        with backup.connect(feed.node.address, backup.target.access) as connection:
+            backup.manifest.server = server_name(connection)
+        store_snapshot(snapshot, store, backup.manifest.name, backup.options.key, record)
+
+    def held_bytes(self) -> int:
+        return self.offset - self.writer.offset + self.writer.pending_bytes
+
+    def run(self) -> None:
+        archive, feed = self.archive, self.feed
+        try:
+            while not archive.stopped.is_set():
+                feed.is_silent = self.is_counted and time.monotonic() - archive.stored_s > STALLED_S
+                was_live = feed.is_live()
+                if self.held_bytes() >= HELD_BYTES:
+                    feed.pause(TURN_S)
+                elif data := feed.read(TURN_S):
+                    archive.receive(self, data, was_live)
+        finally:
+            feed.close()
+
+
+class Archiver:
+    """One backup, and the stream of writes after it."""
+
+    def __init__(self, backup: Backup, open_store: Callable[[], Store], every_s: float, say: Say) -> None:
+        self.backup = backup
+        self.open_store = open_store
+        self.every_s = every_s
+        self.say = say
+        self.primaries = Primaries(backup.target, backup.system, backup.connect)
+        self.receivers: list[Receiver] = []
+        self.threads: list[threading.Thread] = []
+        self.uploads = ThreadPoolExecutor(len(backup.shards))
+        self.stopping, self.stopped = threading.Event(), threading.Event()
+        self.is_live = threading.Event()  # the first moment can be restored
+        self.problem: Exception | None = None  # why a new backup is needed
+        self.delay = ""  # why moments are not being confirmed
+        self.warned_ms = 0
+        self.is_source_down = False
+        self.store_error = ""
+        self.begun_s = self.stored_s = self.matched_s = time.monotonic()
+        self.confirmed_ms = 0  # 0 until the manifest is stored
+        self.is_confirmed = False  # at least one moment
+        self.checkpoint_ms = 0
+        self.late: list[tuple[int, int]] = []  # not stored yet
+        self.late_until_ms = 0
+        self.arrived = threading.Condition()  # guards the following, and the receivers' frames
+        self.moves = KeyMoves(len(backup.shards))
+        self.clock_ms = 0
+        self.write_ms = 0  # the arrival of the last write
+        self.late_write_ms = 0
+
+    def now_ms(self) -> int:
+        """The time, which keeps the order of arrivals even if the clock is set back."""
+        with self.arrived:
+            self.clock_ms = max(self.clock_ms, int(time.time() * 1000))
+            return self.clock_ms
+
+    def start(self, work: Callable[[], None]) -> None:
+        def run() -> None:
+            try:
+                work()
+            except Exception as error:  # kept for the watching thread: no caller would see it here
+                self.problem = error
+
+        self.threads.append(threading.Thread(target=run))
+        self.threads[-1].start()
+
+    def begin(self, stop: threading.Event) -> bool:
+        """Store the snapshots, the manifest and the first checkpoint. Returns False if told to stop before."""
+        manifest = self.backup.manifest
+        self.start(self.run)
+        for index in range(len(self.backup.shards)):
+            if stop.is_set():
+                return False
+            receiver = Receiver(self, index, self.open_store())
+            self.receivers = [*self.receivers, receiver]
+            self.start(receiver.run)
+            manifest.shards.append(receiver.record)
+            self.say(shard_line(index, len(self.backup.shards), receiver.record))
+        manifest.follows = manifest.has_checkpoints = True
+        self.backup.finish()
+        self.matched_s = time.monotonic()
+        self.confirmed_ms = max(shard.taken_ms for shard in manifest.shards)
+        while not self.is_live.wait(TURN_S) and not stop.is_set() and self.problem is None:
+            pass
+        return True
+
+    def stop(self) -> str:
+        """Store the rest of the stream and end the threads. Returns what is not archived, if anything."""
+        asked_ms = self.now_ms()
+        self.stopping.set()
+        for thread in self.threads:
+            thread.join()
+        if self.is_live.is_set() and self.checkpoint_ms >= max(asked_ms, self.late_until_ms):
+            return ""
+        is_stored = self.is_live.is_set() and self.checkpoint_ms >= self.write_ms
+        if is_stored and self.is_source_down:
+            return ""
+        reason = self.store_error or self.delay or self.problem or "the stream is late"
+        if not self.is_live.is_set():
+            return f"no writes were archived: {reason}"
+        return f"writes after {moment_text(self.checkpoint_ms)} are not archived: {reason}"
+
+    def receive(self, receiver: Receiver, data: bytes, is_punctual: bool) -> None:
+        with self.arrived:
+            at_ms = self.now_ms()
+            if len(self.backup.shards) > 1:
+                self.moves.feed(receiver.index, data, at_ms)
+            receiver.frames.append((at_ms, data))
+            receiver.offset += len(data)
+            if len(data) != len(PING) or data.lower() != PING:
+                self.write_ms = at_ms
+                self.late_write_ms = self.late_write_ms if is_punctual else at_ms
+            self.arrived.notify()
+
+    # -- the confirming and storing thread ------------------------------------------------------------------
+
+    def run(self) -> None:
+        due_s = 0.0
+        try:
+            while not self.stopping.wait(self.pause_s()):
+                self.confirm()
+                is_first = self.confirmed_ms > 0 and not self.is_live.is_set() and not self.delay
+                is_urgent = any(r.is_counted or r.held_bytes() >= SEGMENT_BYTES for r in self.receivers)
+                if is_first or is_urgent or time.monotonic() >= due_s:
+                    due_s = time.monotonic() + self.every_s
+                    self.store()
+            if self.confirmed_ms:
+                self.confirm_the_end()
+                self.store()
+        finally:
+            self.stopped.set()
+            self.primaries.close()
+            self.uploads.shutdown()
+
+    def pause_s(self) -> float:
+        is_starting = not self.is_live.is_set() and not self.delay and not self.store_error
+        return min(self.every_s, TURN_S if is_starting else CONFIRM_S)
+
+    def confirm_the_end(self) -> None:
+        """The first confirmation lets the last writes arrive; a later one covers their arrival."""
+        deadline_s = time.monotonic() + STALLED_S
+        goal_ms = 0
+        while time.monotonic() < deadline_s:
+            self.confirm()
+            if self.is_source_down or (goal_ms and self.confirmed_ms >= goal_ms):
+                return
+            if not goal_ms and not self.delay:
+                goal_ms, deadline_s = self.now_ms(), time.monotonic() + STALLED_S
+            time.sleep(TURN_S if self.delay else TURN_S / 10)
+
+    def confirm(self) -> None:
+        """Try to confirm the present moment. Either way, hand what has arrived to the writers."""
+        asked_ms = self.now_ms() - 1
+        if not self.confirmed_ms:
+            self.hand_over(asked_ms)
+            return
+        was_delayed = bool(self.delay) or not (self.is_confirmed or self.late_until_ms)
+        try:
+            self.catch_up(asked_ms)
+            self.delay = ""
+        except (Unreachable, Refused, BackupError) as error:
+            if asked_ms - self.confirmed_ms > PATIENCE_S * 1000 and self.warned_ms != self.confirmed_ms:
+                self.warned_ms = self.confirmed_ms
+                self.say(
+                    f"warning: the archive has not advanced since {moment_text(self.confirmed_ms)}: {error}"
+                )
+            self.delay = str(error)
+        with self.arrived:
+            if not self.delay:
+                is_late = self.now_ms() - asked_ms > LATE_MS or self.moves.migration_ms > self.confirmed_ms
+                self.advance(asked_ms, self.write_ms if is_late or was_delayed else self.late_write_ms)
+            elif self.is_source_down and self.backup.system.kind != "cluster":
+                self.advance(self.write_ms, self.late_write_ms)  # one stream is consistent wherever it ends
+            else:
+                self.hand_over(asked_ms)
+
+    def catch_up(self, asked_ms: int) -> None:
+        """Wait until everything that the primaries have written so far has arrived."""
+        try:
+            self.is_source_down = False
+            positions = self.primaries.positions()
+        except Unreachable:
+            self.is_source_down, self.matched_s = True, time.monotonic()
+            raise
+        goals = self.match(positions)
+        with self.arrived:
+            patience_s = PATIENCE_S if self.problem is None else CONFIRM_S
+            if not self.arrived.wait_for(lambda: all(r.offset >= goal for r, goal in goals), patience_s):
+                raise BackupError("the stream lags behind its primary")
+            moves = self.moves
+            is_settled = not moves.migrations and moves.migration_ms <= asked_ms and positions.slots_agree
+            if (moves.migrations or moves.migration_ms > self.confirmed_ms) and not is_settled:
+                error = BackupError("an atomic slot migration is running")
+                if asked_ms - moves.migration_ms > MIGRATION_PATIENCE_MS:
+                    self.problem = error
+                raise error
+
+    def match(self, positions: Positions) -> list[tuple[Receiver, int]]:
+        """Each receiver with the offset of its primary. Raises BackupError if keys are not being followed."""
+        followed = {receiver.feed.replication_id: receiver for receiver in self.receivers}
+        different = followed.keys() ^ positions.offsets.keys()
+        is_resized = len(followed) != len(positions.offsets)
+        error = BackupError("the cluster's shards have changed" if is_resized else "a primary was replaced")
+        if not different:
+            self.matched_s = time.monotonic()
+        elif time.monotonic() - self.matched_s > (CONFIRM_S if is_resized else PATIENCE_S):
+            self.problem = self.problem or error
+        if different - positions.empty:
+            raise error
+        for stream, receiver in followed.items():
+            if stream in positions.counting and not receiver.is_counted:
+                self.say(
+                    f"warning: the primary of shard {receiver.index + 1} counts this archiver for "
+                    "min-replicas-to-write; writes are stored every second, and it stops counting if that fails"
+                )
+            receiver.is_counted = stream in positions.counting
+        return [(receiver, positions.offsets[stream]) for stream, receiver in followed.items()]
+
+    def advance(self, to_ms: int, late_ms: int) -> None:
+        """Confirm the moments up to `to_ms`, except those before `late_ms`."""
+        from_ms = max(self.confirmed_ms, self.late_until_ms)
+        if late_ms > from_ms:
+            self.late_until_ms = self.moves.span_around(late_ms)[1]
+            self.late.append((from_ms, self.late_until_ms))
+        first_ms, last_ms = self.moves.span_around(to_ms)
+        self.confirmed_ms = max(self.confirmed_ms, to_ms if first_ms == last_ms else first_ms - 1)
+        self.hand_over(self.confirmed_ms)
+        if self.confirmed_ms >= self.late_until_ms:
+            for receiver in self.receivers:
+                receiver.confirmed_offset = receiver.writer.offset
+        self.is_confirmed = self.is_confirmed or self.confirmed_ms >= min(self.late, default=(0, 0))[1]
+
+    def hand_over(self, until_ms: int) -> None:
+        with self.arrived:
+            for receiver in self.receivers:
+                while receiver.frames and receiver.frames[0][0] <= until_ms:
+                    at_ms, data = receiver.frames.popleft()
+                    receiver.writer.add(data, self.moves.span_around(at_ms)[1])
+            self.late += [(a - 1, b) for a, b in self.moves.forget(until_ms) if b - a > LATE_MS]
+
+    def store(self) -> None:
+        """Store what the writers hold, and then the checkpoint. What fails is kept for the next time."""
+        try:
+            self.in_parallel(lambda receiver: receiver.writer.flush())
+            if self.is_confirmed and self.confirmed_ms > self.checkpoint_ms:
+                while self.late:
+                    self.receivers[0].writer.note_late(*self.late[-1])
+                    self.late.pop()
+                self.in_parallel(lambda r: r.writer.checkpoint(self.confirmed_ms, r.confirmed_offset))
+                self.checkpoint_ms = self.confirmed_ms
+                for receiver in self.receivers:
+                    receiver.feed.stored_offset = receiver.confirmed_offset
+                self.is_live.set()
+        except StoreError as error:
+            if not self.store_error and not self.stopping.is_set():
+                self.say(f"{error}; retrying")
+            self.store_error = str(error)
+            return
+        if self.store_error:
+            self.say("the store works again")
+        self.store_error, self.stored_s = "", time.monotonic()
+
+    def in_parallel(self, step: Callable[[Receiver], None]) -> None:
+        for future in wait([self.uploads.submit(step, receiver) for receiver in self.receivers]).done:
+            future.result()

@@ -1,0 +1,81 @@
+"""Finds the moments at which the streams of a cluster show a migrating key in no shard, or in two.
+
+MIGRATE appears as RESTORE-ASKING in one stream and DEL in another, and the two arrive in either order. Whatever
+arrives in between is dated to the later one, so that no restore can end there. An atomic slot migration has no
+such pairs; it is tracked as a whole, by the CLUSTER SYNCSLOTS commands around it.
+"""
+
+from __future__ import annotations
+
+import bisect
+from typing import Final
+
+from gossamer.base.limits import Limits
+from gossamer.resp.parser import RequestParser
+
+ANY_SIZE_BYTES: Final = 1 << 60  # the server has accepted it already
+
+
+class KeyMoves:
+    def __init__(self, shards: int) -> None:
+        limits = Limits()
+        limits.proto_max_bulk_len_bytes = ANY_SIZE_BYTES
+        self.parsers = [RequestParser(limits) for _ in range(shards)]
+        self.databases = [b"0"] * shards
+        self.halves: dict[tuple[bytes, bytes], tuple[bool, int, int]] = {}  # is the DEL, shard, arrival
+        self.spans: list[tuple[int, int]] = []  # sorted and disjoint
+        self.migrations: set[tuple[int, bytes]] = set()  # the atomic ones that are running
+        self.migration_ms = 0  # the last sign of one
+
+    def feed(self, shard: int, data: bytes, at_ms: int) -> None:
+        """Take bytes of one stream. `at_ms` never decreases from call to call."""
+        parser = self.parsers[shard]
+        parser.feed(data)
+        while (argv := parser.next()) is not None:
+            name = argv[0].upper()
+            if name == b"SELECT":
+                self.databases[shard] = argv[1]
+            elif name in (b"DEL", b"UNLINK"):
+                for key in argv[1:]:
+                    self.take_half(key, True, shard, at_ms)
+            elif name == b"RESTORE-ASKING":
+                self.take_half(argv[1], False, shard, at_ms)
+            elif name in (b"CLUSTER", b"TRIMSLOTS"):
+                self.migration_ms = at_ms
+                self.take_migration(shard, [word.upper() for word in argv[2:]])
+            elif self.halves and len(argv) > 1:
+                written = (self.databases[shard], argv[1])
+                if self.halves.get(written, ())[:2] == (True, shard):
+                    del self.halves[written]  # a client had deleted it
+
+    def take_half(self, key: bytes, is_deletion: bool, shard: int, at_ms: int) -> None:
+        other = self.halves.pop((self.databases[shard], key), None)
+        if other is None or other[0] == is_deletion or other[1] == shard:
+            self.halves[self.databases[shard], key] = (is_deletion, shard, at_ms)
+        elif (first_ms := other[2]) < at_ms:
+            while self.spans and self.spans[-1][1] >= first_ms:
+                first_ms = min(first_ms, self.spans.pop()[0])
+            self.spans.append((first_ms, at_ms))
+
+    def take_migration(self, shard: int, words: list[bytes]) -> None:
+        if b"NAME" in words[:-1]:  # Valkey: ESTABLISH ... NAME id ..., FINISH ... NAME id
+            name, is_over = words[words.index(b"NAME") + 1], words[0] == b"FINISH"
+        elif words[1:-1] == [b"ASM-TASK"]:  # Redis: CONF ASM-TASK id:source:target:operation:state:slots
+            name, *rest = words[2].split(b":")
+            is_over = not rest or bool({b"COMPLETED", b"FAILED", b"CANCELED"}.intersection(rest))
+        else:
+            return
+        (self.migrations.discard if is_over else self.migrations.add)((shard, name))
+
+    def span_around(self, at_ms: int) -> tuple[int, int]:
+        """The span that holds a moment; the moment itself if no key was between two shards then."""
+        index = bisect.bisect_right(self.spans, at_ms, key=lambda span: span[1])
+        is_inside = index < len(self.spans) and self.spans[index][0] <= at_ms
+        return self.spans[index] if is_inside else (at_ms, at_ms)
+
+    def forget(self, until_ms: int) -> list[tuple[int, int]]:
+        """Drop everything up to a moment. Returns the spans that were dropped."""
+        self.halves = {key: half for key, half in self.halves.items() if half[2] > until_ms}
+        dropped = [span for span in self.spans if span[1] <= until_ms]
+        del self.spans[: len(dropped)]
+        return dropped

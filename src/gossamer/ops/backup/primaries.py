@@ -1,0 +1,155 @@
+"""Asks the current primaries of a system how far their replication streams have got.
+
+The archiver uses the answers to prove that it has every write up to a moment. A stream is identified by its
+replication ID, so failovers and new addresses need no special case.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from gossamer.ops.backup.create import BackupError, candidates, shards_to_save
+from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.discovery import (
+    Connect,
+    Node,
+    Shard,
+    System,
+    discover,
+    read_cluster,
+    replication_fields,
+)
+from gossamer.ops.common.targets import Address, Target
+
+REDISCOVER_S: Final = 10.0
+
+
+class ShardNodes:
+    """Finds the current nodes of one shard, also after failovers."""
+
+    def __init__(self, target: Target, shard: Shard, connect: Connect) -> None:
+        self.target = target
+        self.connect = connect
+        self.nodes = candidates(shard)
+        self.known = {node.address for node in shard.nodes()}
+        self.is_first = True
+
+    def __call__(self) -> Sequence[Node]:
+        if self.is_first:
+            self.is_first = False
+            return self.nodes
+        seeds = list(self.target.seeds)
+        if not self.target.sentinel_name:
+            seeds += sorted(self.known - set(seeds))
+        for seed in seeds:
+            try:
+                system = discover(replace(self.target, seeds=(seed,)), self.connect)
+            except (Unreachable, Refused):
+                continue
+            for shard in system.shards:
+                if self.known & {node.address for node in shard.nodes()}:
+                    self.known |= {node.address for node in shard.nodes()}
+                    self.nodes = candidates(shard)
+                    return self.nodes
+        return self.nodes
+
+
+@dataclass
+class Positions:
+    offsets: dict[str, int] = field(default_factory=dict)  # by replication ID
+    empty: set[str] = field(default_factory=set)  # the IDs of primaries that neither own nor import a slot
+    counting: set[str] = field(default_factory=set)  # those that count a tool for min-replicas-to-write
+    slots_agree: bool = True
+
+
+class Primaries:
+    """Keeps one connection to each primary."""
+
+    def __init__(self, target: Target, system: System, connect: Connect) -> None:
+        self.given = target
+        self.system = system
+        self.connect = connect
+        self.connections: dict[Address, Connection] = {}
+        self.rediscover_s = time.monotonic() + REDISCOVER_S
+
+    def target(self) -> Target:
+        """The target with every known node as a further seed: the given ones may be gone."""
+        known = self.system.sentinels or [node.address for node in self.system.nodes()]
+        return replace(self.given, seeds=tuple(dict.fromkeys([*self.given.seeds, *known])))
+
+    def positions(self) -> Positions:
+        """Raises Unreachable, Refused and BackupError."""
+        if time.monotonic() < self.rediscover_s:
+            try:
+                return self.ask_all()
+            except (Unreachable, Refused, BackupError):
+                pass  # the topology may have changed
+        self.close()
+        self.system = self.rediscover()
+        self.rediscover_s = time.monotonic() + REDISCOVER_S
+        return self.ask_all()
+
+    def rediscover(self) -> System:
+        target = self.target()
+        system = discover(target, self.connect)
+        if system.kind != "cluster" or any(shard.primary.slots for shard in system.shards):
+            return system
+        self.given = replace(target, seeds=(*target.seeds[1:], target.seeds[0]))  # it has left the cluster
+        raise BackupError(f"{target.seeds[0]} is no longer part of the cluster")
+
+    def ask_all(self) -> Positions:
+        positions = Positions()
+        asked: dict[str, str] = {}
+        views = []
+        for shard in shards_to_save(self.system):
+            connection, fields = self.ask(shard)
+            stream = asked[shard.primary.node_id] = fields["master_replid"]
+            positions.offsets[stream] = int(fields["master_repl_offset"])
+            if "min_slaves_good_slaves" in fields and any(",port=0," in text for text in fields.values()):
+                positions.counting.add(stream)
+            if self.system.kind == "cluster":
+                views.append(read_cluster(connection))
+        if views:
+            holders = {node_id for view in views for node_id in key_holders(view)}
+            self.system = max(views, key=lambda view: len(view.shards))
+            if holders - asked.keys():
+                raise BackupError("the nodes disagree on which primaries there are")
+            positions.empty = {stream for node_id, stream in asked.items() if node_id not in holders}
+            positions.slots_agree = all(slot_map(view) == slot_map(views[0]) for view in views)
+        return positions
+
+    def ask(self, shard: Shard) -> tuple[Connection, dict[str, str]]:
+        """INFO of the primary or, if only its replicas can be reached from here, of one that is in sync."""
+        problem: Exception | None = None
+        for node in sorted(shard.nodes(), key=lambda node: node.address not in self.connections):
+            try:
+                if node.address not in self.connections:
+                    self.connections[node.address] = self.connect(node.address, self.given.access)
+                fields = replication_fields(self.connections[node.address])
+            except Unreachable as error:
+                if self.connections.pop(node.address, None) is not None:
+                    raise
+                problem = problem or error
+                continue
+            is_in_sync = node.role == "replica" and fields.get("master_link_status") == "up"
+            if "master_replid" in fields and (is_in_sync or fields.get("role") == "master"):
+                return self.connections[node.address], fields
+        raise problem or Unreachable(shard.primary.address, "it has no primary")
+
+    def close(self) -> None:
+        while self.connections:
+            self.connections.popitem()[1].close()
+
+
+def key_holders(view: System) -> set[str]:
+    """The nodes that own slots, or that keys are being migrated to."""
+    primaries = [shard.primary for shard in view.shards]
+    targets = {node_id for node in primaries for node_id in node.migrating.values()}
+    return {node.node_id for node in primaries if node.slots or node.importing or node.node_id in targets}
+
+
+def slot_map(view: System) -> dict[str, list[tuple[int, int]]]:
+    return {shard.primary.node_id: shard.primary.slots for shard in view.shards if shard.primary.slots}
