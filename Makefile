@@ -202,6 +202,14 @@ screenshots: setup $(STAMPS)/test-tools ## take the pictures of the monitor in d
 conversions: setup $(STAMPS)/test-tools ## take 1,000 random data sets from each real server to all others by `gossamer rdb convert`; ARGS="--sets 50"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.conversions $(ARGS)
 
+.PHONY: toolbox
+toolbox: setup $(STAMPS)/test-tools ## 500 rounds of backups, restores, copies and reshards on real servers; ARGS="--seeds 0-49 --results FILE"
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.toolbox.run $(ARGS)
+
+.PHONY: transfers
+transfers: setup $(STAMPS)/test-tools ## a backup and a restore of five minutes each, through a throttled local S3 server
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.slow_transfers $(ARGS)
+
 .PHONY: shells
 shells: setup $(STAMPS)/test-tools ## 600 requests in nine forms through gossamer cli, redis-cli and valkey-cli; ARGS="--program redis-cli"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.shells $(ARGS)

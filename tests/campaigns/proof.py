@@ -35,6 +35,8 @@ CAMPAIGNS: Final = {
     "conformance": "random commands beside the real servers",
     "campaign": "the same at length, and every cut of an append only file",
     "conversions": "snapshots from every server to every other",
+    "toolbox": "backups, restores, copies and reshards under restrictions and events",
+    "transfers": "a backup and a restore over a slow link",
     "shells": "command lines beside redis-cli",
     "chaos": "trees of servers under load, cuts and kills",
     "partitions": "real networks that are cut",

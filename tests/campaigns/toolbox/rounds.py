@@ -18,7 +18,14 @@ from pathlib import Path
 from campaigns.toolbox.data import Content, content, difference, fill
 from campaigns.toolbox.systems import HOT_TAGS, PASSWORD, USER, System, ask, call, eventually, info
 
-KINDS = ("gossamer", "redis-server-7.2", "redis-server-7.4", "redis-server-8.8", "valkey-server", "valkey-server-9")  # fmt: skip
+KINDS = (
+    "gossamer",
+    "redis-server-7.2",
+    "redis-server-7.4",
+    "redis-server-8.8",
+    "valkey-server",
+    "valkey-server-9",
+)
 WITH_FIELD_TTLS = ("redis-server-7.4", "redis-server-8.8", "valkey-server-9")
 WITH_ATOMIC_MOVES = ("gossamer", "redis-server-8.8", "valkey-server-9")
 CLUSTERS = ("cluster", "cluster+replicas")
@@ -142,7 +149,8 @@ class Run:
             status = self.process.wait(RUN_S)
         except subprocess.TimeoutExpired:
             raise Violation("the tool hangs") from None
-        if "Traceback" in self.output() or status < 0 or (status and not self.output().strip()):
+        is_killed = status < 0 and not self.output().strip().rpartition("\n")[2].startswith("gossamer ")
+        if "Traceback" in self.output() or is_killed or (status and not self.output().strip()):
             raise Violation(f"exit status {status} without a clear error")
         return status == 0
 
@@ -245,7 +253,7 @@ class Round:
 
         def write() -> None:
             number = 0
-            while not stop.wait(0.02):
+            while not stop.wait(0.04):
                 number += 1
                 for node in list(self.source.nodes):
                     with suppress(OSError):

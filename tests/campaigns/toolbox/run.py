@@ -47,7 +47,7 @@ def play(plan: Plan, tools: str = str(PACKAGE_ROOT)) -> dict[str, Any]:
             outcome, detail = "error", traceback.format_exc(-3)
         if outcome not in PASSED:
             for run in round_.runs:
-                detail += f"\n$ gossamer {' '.join(run.words)} -> {run.process.poll()}\n{run.output()[-900:].strip()}"
+                detail += f"\n$ gossamer {' '.join(run.words)} -> {run.process.poll()}\n{run.output()[-600:].strip()}"
     return {"seed": plan.seed, "outcome": outcome, "detail": detail, "disturbed": round_.was_disturbed}
 
 

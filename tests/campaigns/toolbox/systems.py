@@ -43,7 +43,19 @@ def info(node: ServerProcess, section: str) -> dict[str, str]:
 
 
 def eventually(condition: Any, what: str) -> None:
-    wait_until(condition, WAIT_S, what, 0.05)
+    wait_until(condition, WAIT_S, what, 0.1)
+
+
+class Cluster(ClusterOfProcesses):
+    """Polls less often: a cluster takes two seconds to come up, and many rounds wait side by side."""
+
+    def agrees(self) -> bool:
+        time.sleep(0.2)
+        return super().agrees()
+
+    def known(self, index: int) -> int:
+        time.sleep(0.04)
+        return super().known(index)
 
 
 class System:
@@ -78,9 +90,7 @@ class System:
         self.options += ["--cluster-node-timeout", "15000", "--cluster-allow-replica-migration", "no"]
         self.options += ["--cluster-databases", "4"] if len(self.databases) > 1 else []
         self.options += ["--cluster-announce-hostname", self.host] if self.certificates else []
-        cluster = ClusterOfProcesses(
-            [self.kind], shards, replicas, self.options, certificates=self.certificates
-        )
+        cluster = Cluster([self.kind], shards, replicas, self.options, certificates=self.certificates)
         self.nodes = list(self.stack.enter_context(cluster).nodes)
         self.tool_ports = dict(
             zip(self.nodes, cluster.tls_ports or [n.port for n in self.nodes], strict=True)
