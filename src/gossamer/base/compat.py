@@ -109,6 +109,11 @@ class Compat:
         self.zscan_noscores: bool =             row(".   .   .   .   .   x   x", at)
         self.sort_patterns_in_cluster: bool =   row(".   .   x   x   x   x   x", at)
         self.zrange_offset_from_end: bool =     row(".   .   .   .   .   x   x", at)
+        self.restore_zero_checksum: bool =      row(".   .   .   .   x   .   .", at)
+        self.sort_refuses_empty_score: bool =   row(".   .   .   .   x   .   x", at)
+        self.geo_shortest_coordinates: bool =   row(".   .   .   x   x   .   .", at)
+        self.geo_polygons: bool =               row(".   .   .   .   .   .   x", at)
+        self.aggregate_count: bool =            row(".   .   .   .   x   .   .", at)
 
         # Streams.
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
@@ -121,6 +126,10 @@ class Compat:
         self.client_info_watch: bool =          row(".   .   x   x   x   x   x", at)
         self.client_info_totals: bool =         row(".   .   .   .   x   x   x", at)
         self.client_kill_maxage: bool =         row(".   .   x   x   x   x   x", at)
+        self.hello_availability_zone: bool =    row(".   .   .   .   .   .   x", at)
+        self.client_info_pipeline: bool =       row(".   .   .   .   x   .   .", at)
+        self.client_info_capa: bool =           row(".   .   .   .   .   .   x", at)
+        self.client_filters: bool =             row(".   .   .   .   .   .   x", at)
         self.frees_aborted_transaction: bool =  row(".   .   .   .   .   x   x", at)
         self.refuses_idle_unsubscribe: bool =   row(".   .   .   .   .   x   .", at)
 
@@ -133,6 +142,9 @@ class Compat:
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
         self.memory_stats_hashtables: bool =    row(".   .   x   x   x   x   x", at)
         self.availability_zone: bool =          row(".   .   .   .   .   x   x", at)
+        self.counts_volatile_items: bool =      row(".   .   .   .   .   .   x", at)
+        self.commandstats_slowlog: bool =       row(".   .   .   .   x   .   .", at)
+        self.latency_totals: bool =             row(".   .   .   .   .   .   x", at)
         self.debug_extra_arguments: bool =      row(".   .   .   .   .   x   x", at)
         self.debug_push_after_reply: bool =     row(".   .   .   .   .   x   x", at)
         self.debug_object_lfu: bool =           row(".   .   .   .   .   x   x", at)

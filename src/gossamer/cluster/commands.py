@@ -16,7 +16,6 @@ from gossamer.base.numbers import is_int64, to_int64
 from gossamer.cluster import epochs, failure, manual_failover, membership, replies, resetting, roles
 from gossamer.cluster.cluster_scan import clusterscan
 from gossamer.cluster.core import Core
-from gossamer.cluster.help_text import help_lines
 from gossamer.cluster.migration.commands import (
     cancelslotmigrations,
     getslotmigrations,
@@ -44,6 +43,7 @@ from gossamer.commands.arguments import integer_argument
 from gossamer.commands.table import Handler
 from gossamer.engine.client import GATE_ASKING
 from gossamer.engine.engine import Caller
+from gossamer.engine.observation.command_commands import container_help
 from gossamer.resp.errors import SYNTAX, wrong_shape
 
 PORT_MAX: Final = 65535
@@ -65,7 +65,7 @@ def sees_plain_ports(client: Caller) -> bool:
 
 def help_text(client: Caller, argv: list[bytes]) -> None:
     core_of(client)
-    client.reply.simple_array(help_lines(client.limits.compat))
+    container_help(client, argv)
 
 
 def nodes(client: Caller, argv: list[bytes]) -> None:

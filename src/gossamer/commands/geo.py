@@ -10,7 +10,7 @@ from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
 from gossamer.base.errors import CommandError
-from gossamer.base.numbers import NotANumber, format_int, parse_double
+from gossamer.base.numbers import NotANumber, format_double, format_int, parse_double, parse_int64
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.key_positions import georadius_keys, georadiusbymember_keys
 from gossamer.commands.session import Session
@@ -56,6 +56,16 @@ def parse_place(longitude: bytes, latitude: bytes) -> tuple[float, float]:
     return x, y
 
 
+def parse_vertices(arguments: list[bytes]) -> list[tuple[float, float]]:
+    """A count and that many places; raises CommandError."""
+    is_integer, count = parse_int64(arguments[0])
+    if not is_integer or not -0x80000000 <= count <= 0x7FFFFFFF:
+        raise CommandError(b"ERR invalid number of vertices")
+    if count < 3 or 2 * count >= len(arguments):
+        raise CommandError(b"ERR GEOSEARCH BYPOLYGON must have at least 3 vertices")
+    return [parse_place(arguments[2 * i + 1], arguments[2 * i + 2]) for i in range(count)]
+
+
 def parse_unit(argument: bytes) -> float:
     """The metres of a unit; raises CommandError."""
     unit = argument.lower()
@@ -88,23 +98,18 @@ def distance_text(value: float, compat: Compat) -> bytes:
     return b"%d.%04d" % (whole // 10000, whole % 10000)
 
 
-def coordinate_text(value: float) -> bytes:
-    """Seventeen decimals without trailing zeros."""
+def coordinate_text(value: float, compat: Compat) -> bytes:
+    """The shortest digits, or seventeen decimals without trailing zeros."""
+    if compat.geo_shortest_coordinates:
+        return format_double(value, compat)
     text = b"%.17f" % value
     return text.rstrip(b"0").rstrip(b".")
 
 
 def reply_place(reply: ReplyWriter, bits: i64) -> None:
     reply.array(2)
-    reply_coordinate(reply, coordinate_text(longitude_of(bits)))
-    reply_coordinate(reply, coordinate_text(latitude_of(bits)))
-
-
-def reply_coordinate(reply: ReplyWriter, text: bytes) -> None:
-    if reply.protocol == 2:
-        reply.bulk(text)
-        return
-    reply.raw(b"," + text + b"\r\n")
+    reply.double_text(coordinate_text(longitude_of(bits), reply.compat))
+    reply.double_text(coordinate_text(latitude_of(bits), reply.compat))
 
 
 # -- members --------------------------------------------------------------------------------------------------
@@ -266,7 +271,8 @@ _SEARCH: Final = 2  # GEOSEARCH, GEOSEARCHSTORE
 class Search:
     """The arguments of a search. Its source is looked up before they are parsed, as in the real servers."""
 
-    def __init__(self, kind: i64, may_store: bool, zset: ZSet | None) -> None:
+    def __init__(self, session: Session, kind: i64, may_store: bool, zset: ZSet | None) -> None:
+        self.has_polygons: bool = session.limits.compat.geo_polygons or session.state.is_replaying()
         self.kind: i64 = kind
         self.may_store: bool = may_store
         self.zset: ZSet | None = zset
@@ -352,6 +358,17 @@ class Search:
     def parse_search_option(self, argv: list[bytes], at: i64, word: bytes, following: i64) -> i64:
         """An option that only GEOSEARCH and GEOSEARCHSTORE have; answer how many arguments it takes."""
         shape_at_hand: bool = self.has_shape
+        if word == b"STOREDIST" and self.store_key is not None:
+            self.stores_distance = True
+            return 1
+        if word == b"BYPOLYGON" and following >= 2 and self.has_polygons:
+            if not self.shape.vertices and (self.has_place or shape_at_hand):
+                return 0
+            self.shape.set_polygon(parse_vertices(argv[at + 1 :]))
+            self.has_place = self.has_shape = True
+            return 2 + 2 * len(self.shape.vertices)
+        if self.shape.vertices:
+            return 0
         if word == b"FROMMEMBER" and following >= 1 and (not self.has_place or self.from_member):
             self.set_member(argv[at + 1])
             self.has_place = True
@@ -369,9 +386,6 @@ class Search:
             self.set_box(argv[at + 1], argv[at + 2], argv[at + 3])
             self.has_shape = True
             return 4
-        if word == b"STOREDIST" and self.store_key is not None:
-            self.stores_distance = True
-            return 1
         return 0
 
     def check(self, name: bytes) -> None:
@@ -382,7 +396,8 @@ class Search:
         if not self.has_place:
             raise CommandError(b"ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for " + name)
         if not self.has_shape:
-            raise CommandError(b"ERR exactly one of BYRADIUS and BYBOX can be specified for " + name)
+            shapes = b"BYRADIUS, BYBOX and BYPOLYGON" if self.has_polygons else b"BYRADIUS and BYBOX"
+            raise CommandError(b"ERR exactly one of " + shapes + b" can be specified for " + name)
         if self.any and self.count == 0:
             raise CommandError(_ANY_WITHOUT_COUNT)
 
@@ -398,7 +413,7 @@ def georadius_ro(session: Session, argv: list[bytes]) -> None:
 
 
 def radius_around_place(session: Session, argv: list[bytes], may_store: bool) -> None:
-    search = Search(_RADIUS, may_store, session.db.lookup_zset(argv[1], False))
+    search = Search(session, _RADIUS, may_store, session.db.lookup_zset(argv[1], False))
     search.set_place(argv[2], argv[3])
     search.set_radius(argv[4], argv[5])
     run_radius(session, argv, search, 6)
@@ -416,7 +431,7 @@ def georadiusbymember_ro(session: Session, argv: list[bytes]) -> None:
 
 def radius_around_member(session: Session, argv: list[bytes], may_store: bool) -> None:
     zset = session.db.lookup_zset(argv[1], False)
-    search = Search(_RADIUS_MEMBER, may_store, zset)
+    search = Search(session, _RADIUS_MEMBER, may_store, zset)
     if zset is not None:
         search.set_member(argv[2])
         search.set_radius(argv[3], argv[4])
@@ -433,7 +448,7 @@ def run_radius(session: Session, argv: list[bytes], search: Search, first: i64) 
 
 def geosearch(session: Session, argv: list[bytes]) -> None:
     """GEOSEARCH key FROMMEMBER member | FROMLONLAT x y BYRADIUS radius unit | BYBOX width height unit ..."""
-    search = Search(_SEARCH, False, session.db.lookup_zset(argv[1], False))
+    search = Search(session, _SEARCH, False, session.db.lookup_zset(argv[1], False))
     search.parse(argv, 2)
     search.check(argv[0])
     answer_search(session, search, b"")
@@ -441,7 +456,7 @@ def geosearch(session: Session, argv: list[bytes]) -> None:
 
 def geosearchstore(session: Session, argv: list[bytes]) -> None:
     """GEOSEARCHSTORE destination source FROMMEMBER ... BYRADIUS ... [STOREDIST]"""
-    search = Search(_SEARCH, True, session.db.lookup_zset(argv[2], False))
+    search = Search(session, _SEARCH, True, session.db.lookup_zset(argv[2], False))
     search.store_key = argv[1]
     search.parse(argv, 3)
     search.check(argv[0])

@@ -13,6 +13,7 @@ from typing import Final, final
 from librt.vecs import vec
 from mypy_extensions import i64
 
+from gossamer.base.compat import Compat
 from gossamer.base.crc16 import key_slot
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import INT64_MAX, NotANumber, format_int, parse_double, parse_int64
@@ -141,12 +142,12 @@ def lookup_by_pattern(db: Database, pattern: bytes, element: bytes) -> bytes | N
     return value if isinstance(value, bytes) else None
 
 
-def parse_weight(text: bytes) -> float:
-    """A number as C's strtod reads it to its end; an empty text is 0. Raises CommandError."""
+def parse_weight(text: bytes, compat: Compat) -> float:
+    """A number as C's strtod reads it to its end; an empty text used to be 0. Raises CommandError."""
     nul: i64 = text.find(b"\0")
     if nul >= 0:
         text = text[:nul]
-    if len(text) == 0:
+    if len(text) == 0 and not compat.sort_refuses_empty_score:
         return 0.0
     try:
         return parse_double(text.lstrip(_BLANKS))
@@ -172,7 +173,7 @@ def sorted_elements(db: Database, elements: list[bytes], request: SortRequest) -
     weighted: list[tuple[float, bytes]] = []
     for element in elements:
         weight = element if by is None else lookup_by_pattern(db, by, element)
-        weighted.append((0.0 if weight is None else parse_weight(weight), element))
+        weighted.append((0.0 if weight is None else parse_weight(weight, session.limits.compat), element))
     weighted.sort(reverse=request.descending)
     return [element for _, element in weighted]
 

@@ -23,6 +23,7 @@ DIFFERENCE: Final = 2
 SUM: Final = 0
 MINIMUM: Final = 1
 MAXIMUM: Final = 2
+COUNT: Final = 3  # a sum in which every score counts as 1
 
 
 @final
@@ -95,7 +96,7 @@ class Combination:
                 self.parse_weights(argv, i + 1)
                 i += keys + 1
             elif word == b"AGGREGATE" and may_weigh and left > 1:
-                self.aggregate = parse_aggregate(argv[i + 1])
+                self.aggregate = parse_aggregate(session, argv[i + 1])
                 i += 2
             elif word == b"WITHSCORES" and not stores and not counts:
                 self.with_scores = True
@@ -149,6 +150,8 @@ class Combination:
             names: list[bytes] = []
             values: list[float] = []
             source.collect(names, values)
+            if self.aggregate == COUNT:
+                values = [1.0] * len(names)
             weight: float = source.weight
             if weight == 1.0 and not result:
                 result = dict(zip(names, values, strict=True))
@@ -187,12 +190,14 @@ class Combination:
         i: i64 = 0
         while i < len(names):
             name = names[i]
-            value = number(sources[0].weight * values[i])
+            value = number(sources[0].weight * (1.0 if self.aggregate == COUNT else values[i]))
             j: i64 = 1
             while j < len(sources):
                 other = sources[j].score(name)
                 if other != other:
                     break
+                if self.aggregate == COUNT:
+                    other = 1.0
                 value = aggregated(self.aggregate, value, other * sources[j].weight)
                 j += 1
             if j == len(sources):
@@ -228,14 +233,14 @@ def number(value: float) -> float:
 
 
 def aggregated(how: i64, old: float, value: float) -> float:
-    if how == SUM:
+    if how == SUM or how == COUNT:
         return number(old + value)
     if how == MINIMUM:
         return value if value < old else old
     return value if value > old else old
 
 
-def parse_aggregate(argument: bytes) -> i64:
+def parse_aggregate(session: Session, argument: bytes) -> i64:
     word = argument.upper()
     if word == b"SUM":
         return SUM
@@ -243,6 +248,8 @@ def parse_aggregate(argument: bytes) -> i64:
         return MINIMUM
     if word == b"MAX":
         return MAXIMUM
+    if word == b"COUNT" and (session.limits.compat.aggregate_count or session.state.is_replaying()):
+        return COUNT
     raise CommandError(SYNTAX)
 
 

@@ -74,6 +74,7 @@ class Settings:
         self.dbfilename: bytes = b""
         self.dir: bytes = b""
         self.extended_redis_compatibility: bool = False
+        self.import_mode: bool = False
         self.hz: int = 0
         self.latency_monitor_threshold: int = 0
         self.latency_tracking: bool = False
@@ -118,6 +119,8 @@ class Settings:
         self.safe_start_guard: bool = False
         self.set_proc_title: bool = False
         self.shutdown_timeout: int = 0
+        self.slowlog_entry_max_argc: int = 32
+        self.slowlog_entry_max_string_len: int = 128
         self.slowlog_log_slower_than: int = 0
         self.slowlog_max_len: int = 0
         self.stop_writes_on_bgsave_error: bool = False

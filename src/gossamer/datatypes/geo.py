@@ -191,7 +191,7 @@ def arc(root: float) -> float:
 
 @final
 class Shape:
-    """A circle or a box around a place; lengths are in the unit that `unit_m` tells in metres.
+    """A circle, a box or a polygon around a place; lengths are in the unit that `unit_m` tells in metres.
 
     Call prepare() when the shape is described. contains() takes a place, holds() the score of a place.
     """
@@ -200,6 +200,7 @@ class Shape:
         self.longitude: float = 0.0
         self.latitude: float = 0.0
         self.is_box: bool = False
+        self.vertices: list[tuple[float, float]] = []  # longitude and latitude; only a polygon has any
         self.radius: float = 0.0
         self.width: float = 0.0
         self.height: float = 0.0
@@ -212,6 +213,21 @@ class Shape:
         self.south: i64 = 0
         self.north: i64 = _NO_CELL
 
+    def set_polygon(self, vertices: list[tuple[float, float]]) -> None:
+        """Become a polygon. Distances are from the direction of the sum of its vertices' unit vectors."""
+        self.vertices = vertices
+        x = y = z = 0.0
+        for longitude, latitude in vertices:
+            parallel = math.cos(latitude * _DEGREE)
+            x += parallel * math.cos(longitude * _DEGREE)
+            y += parallel * math.sin(longitude * _DEGREE)
+            z += math.sin(latitude * _DEGREE)
+        self.longitude = math.atan2(y, x) / _DEGREE
+        self.latitude = math.atan2(z, math.sqrt(x * x + y * y)) / _DEGREE
+        box = Bounds(self)
+        corners = [(box.west, box.south), (box.west, box.north), (box.east, box.south), (box.east, box.north)]
+        self.radius = max([distance(self.longitude, self.latitude, at[0], at[1]) for at in corners])
+
     def prepare(self) -> None:
         """Find roughly how far the shape reaches; for places near its edge the exact distance decides."""
         self.latitude_cosine = math.cos(self.latitude * _DEGREE)
@@ -220,7 +236,7 @@ class Shape:
         limit = math.pi / 2.0 - abs(self.latitude) * _DEGREE - _ANGLE_OF_DOUBT
         self.west = self.south = 0
         self.east = self.north = _NO_CELL
-        if angle < limit:
+        if angle < limit and not self.vertices:
             reach = angle / _DEGREE + _DEGREES_OF_DOUBT
             self.south = lowest_cell(self.latitude - reach, LATITUDE_MAX)
             self.north = highest_cell(self.latitude + reach, LATITUDE_MAX)
@@ -249,6 +265,9 @@ class Shape:
 
     def contains(self, longitude: float, latitude: float) -> bool:
         """Whether a place is inside; leaves its distance from the middle in `distance_m`."""
+        if self.vertices:
+            self.distance_m = distance(self.longitude, self.latitude, longitude, latitude)
+            return encloses(self.vertices, longitude, latitude)
         if self.is_box:
             if latitude_distance(latitude, self.latitude) > self.height * self.unit_m / 2.0:
                 return False
@@ -271,6 +290,19 @@ class Shape:
         half_width = self.width / 2.0
         half_height = self.height / 2.0
         return math.sqrt(half_width * half_width + half_height * half_height) * self.unit_m
+
+
+def encloses(vertices: list[tuple[float, float]], x: float, y: float) -> bool:
+    """The even-odd rule: a point is inside if a ray to the east crosses an odd number of edges."""
+    crossings: i64 = 0
+    from_x, from_y = vertices[-1]
+    for to_x, to_y in vertices:
+        if min(from_y, to_y) <= y < max(from_y, to_y) and x < to_x + (from_x - to_x) * (y - to_y) / (
+            from_y - to_y
+        ):
+            crossings += 1
+        from_x, from_y = to_x, to_y
+    return crossings % 2 == 1
 
 
 def cosine(radians: float) -> float:
@@ -303,6 +335,11 @@ class Bounds:
         self.east: float = shape.longitude + along
         self.south: float = latitude - across
         self.north: float = latitude + across
+        if shape.vertices:
+            longitudes = [vertex[0] for vertex in shape.vertices]
+            latitudes = [vertex[1] for vertex in shape.vertices]
+            self.west, self.east = min(longitudes), max(longitudes)
+            self.south, self.north = min(latitudes), max(latitudes)
 
 
 def step_for(reach_m: float, latitude: float) -> i64:

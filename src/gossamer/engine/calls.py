@@ -16,7 +16,7 @@ from gossamer.engine.acknowledgements import Acknowledgements
 from gossamer.engine.client import GATE_LARGE_REQUEST, GATE_TRACKING, Client, Turn
 from gossamer.engine.doors import Doors
 from gossamer.engine.effects import Effects
-from gossamer.engine.gates import GATE_METERED, GATE_MONITORS, Gates
+from gossamer.engine.gates import GATE_HOT_KEYS, GATE_METERED, GATE_MONITORS, Gates
 from gossamer.engine.observation.command_log import wire_bytes
 from gossamer.engine.observation.logs import Logs
 from gossamer.engine.observation.monitors import Monitors
@@ -106,8 +106,8 @@ class Calls:
             self.statistics.note_error(reply.out, mark)
         if replied >= logs.large_replies.watch_above:
             logs.note_in(logs.large_replies, client, command, argv, replied)
-        if self.gates.closed & GATE_METERED and turn.depth == 0 and self.doors.cluster is not None:
-            self.doors.cluster.note_cost(client, command, argv, elapsed_us, replied)
+        if self.gates.closed & (GATE_METERED | GATE_HOT_KEYS):
+            self.meter(client, command, argv, elapsed_us, replied)
         if client.gate & GATE_LARGE_REQUEST and turn.depth == 0:
             logs.note_in(logs.large_requests, client, command, argv, wire_bytes(argv))
         if client.gate & GATE_TRACKING:
@@ -115,6 +115,15 @@ class Calls:
         effects = self.effects
         if client.propagated is not None or (effects.feeds and (state.dirty > dirty or effects.waiting)):
             self.collect_effects(client, argv, state.dirty > dirty)
+
+    def meter(
+        self, client: Client, command: Command, argv: list[bytes], elapsed_us: i64, replied: i64
+    ) -> None:
+        """Charge a command's cost to its slot and to its keys."""
+        if self.gates.closed & GATE_METERED and self.turn.depth == 0 and self.doors.cluster is not None:
+            self.doors.cluster.note_cost(client, command, argv, elapsed_us, replied)
+        if self.gates.closed & GATE_HOT_KEYS and self.logs.hot_keys is not None:
+            self.logs.hot_keys.note(client, command, argv, elapsed_us, replied)
 
     def answer_bug(self, client: Client, command: Command, mark: i64, bug: Exception) -> None:
         """A command's bug costs its client the reply."""

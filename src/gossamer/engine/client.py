@@ -199,6 +199,8 @@ class Client(Session):
         self.is_replica: bool = False  # it has asked for the stream of writes
         self.last_offset: i64 = 0  # and here in the stream for replicas
         self.can_redirect: bool = False  # CLIENT CAPA redirect: it follows -REDIRECT
+        self.is_import_source: bool = False
+        self.read_events: i64 = 0
         self.monitor: bool = False
         self.debug_mode: i64 = 0  # of the scripts that it sends: see engine/scripts/debugger.py
         self.soft_limit_since_us: i64 = 0

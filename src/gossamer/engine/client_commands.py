@@ -8,11 +8,12 @@ from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.commands.table import Command
 from gossamer.commands.timeouts import parse_integer_timeout_ms
-from gossamer.engine.access.users import User
 from gossamer.engine.client import REPLY_OFF, REPLY_ON, REPLY_SKIP, Client
-from gossamer.engine.client_text import client_line, client_type
+from gossamer.engine.client_filters import ClientFilter
+from gossamer.engine.client_text import client_line
 from gossamer.engine.connection_commands import checked_client_name
 from gossamer.engine.engine import Caller
+from gossamer.engine.observation.command_commands import container_help
 from gossamer.engine.tracking_commands import (
     client_caching,
     client_getredir,
@@ -22,7 +23,6 @@ from gossamer.engine.tracking_commands import (
 from gossamer.resp.errors import NOT_INTEGER, SYNTAX, quoted, wrong_shape
 
 FAR_FUTURE_MS: Final = 0x7FFFFFFFFFFFFFFF
-TYPES: Final = (b"normal", b"master", b"replica", b"slave", b"pubsub")
 
 
 def client_id(client: Caller, argv: list[bytes]) -> None:
@@ -42,13 +42,10 @@ def parse_client_id(word: bytes) -> i64:
 def client_list(client: Caller, argv: list[bytes]) -> None:
     engine = client.engine
     clients = list(engine.clients.values())
-    if len(argv) == 4 and argv[2].lower() == b"type":
-        kind = argv[3].lower()
-        if kind not in TYPES:
-            raise CommandError(b"ERR Unknown client type '" + quoted(argv[3]) + b"'")
-        clients = [
-            other for other in clients if client_type(other) == (b"slave" if kind == b"replica" else kind)
-        ]
+    if client.limits.compat.client_filters or (len(argv) == 4 and argv[2].lower() == b"type"):
+        wanted = ClientFilter(client, False)
+        wanted.parse(argv)
+        clients = wanted.select()
     elif len(argv) > 3 and argv[2].lower() == b"id":
         found: list[Client] = []
         for word in argv[3:]:
@@ -109,6 +106,15 @@ def client_no_touch(client: Caller, argv: list[bytes]) -> None:
     client.reply.ok()
 
 
+def client_import_source(client: Caller, argv: list[bytes]) -> None:
+    """CLIENT IMPORT-SOURCE ON|OFF: in import mode, this client sees expired keys, as a primary's link does."""
+    if not client.engine.config.settings.import_mode and argv[2].lower() != b"off":
+        raise CommandError(b"ERR Server is not in import mode")
+    client.is_import_source = parse_switch(argv[2])
+    client.engine.follow_client_modes(client)  # for the rest of a transaction
+    client.reply.ok()
+
+
 def parse_switch(word: bytes) -> bool:
     lower = word.lower()
     if lower not in (b"on", b"off"):
@@ -160,80 +166,12 @@ def client_unblock(client: Caller, argv: list[bytes]) -> None:
     client.reply.integer(1)
 
 
-class KillFilter:
-    """What CLIENT KILL asks for; empty fields ask for nothing."""
-
-    def __init__(self) -> None:
-        self.client_id: i64 = 0
-        self.kind = b""
-        self.address = b""
-        self.local_address = b""
-        self.user: User | None = None
-        self.max_age_s: i64 = 0
-        self.skip_me = True
-
-    def matches(self, client: Client, now_us: i64) -> bool:
-        return not (
-            (self.client_id and client.client_id != self.client_id)
-            or (self.kind and client_type(client) != self.kind)
-            or (self.address and client.address != self.address)
-            or (self.local_address and client.local_address != self.local_address)
-            or (self.user is not None and client.user is not self.user)
-            or (self.max_age_s and (now_us - client.created_us) // 1_000_000 < self.max_age_s)
-        )
-
-
-def parse_kill_filter(client: Caller, argv: list[bytes]) -> KillFilter:
-    """The filter of the new form of CLIENT KILL."""
-    wanted = KillFilter()
-    for i in range(2, len(argv), 2):
-        option = argv[i].lower()
-        if i + 1 >= len(argv):
-            raise CommandError(SYNTAX)
-        value = argv[i + 1]
-        if option == b"id":
-            if not is_int64(value) or to_int64(value) < 1:
-                raise CommandError(b"ERR client-id should be greater than 0")
-            wanted.client_id = to_int64(value)
-        elif option == b"maxage" and client.limits.compat.client_kill_maxage:
-            if not is_int64(value):
-                raise CommandError(b"ERR maxage is not an integer or out of range")
-            if to_int64(value) < 1:
-                raise CommandError(b"ERR maxage should be greater than 0")
-            wanted.max_age_s = to_int64(value)
-        elif option == b"type":
-            kind = value.lower()
-            if kind not in TYPES:
-                raise CommandError(b"ERR Unknown client type '" + quoted(value) + b"'")
-            wanted.kind = b"slave" if kind == b"replica" else kind
-        elif option == b"addr":
-            wanted.address = value
-        elif option == b"laddr":
-            wanted.local_address = value
-        elif option == b"user":
-            wanted.user = client.engine.acl.users.get(value)
-            if wanted.user is None:
-                raise CommandError(b"ERR No such user '" + quoted(value) + b"'")
-        elif option == b"skipme" and value.lower() in (b"yes", b"no"):
-            wanted.skip_me = value.lower() == b"yes"
-        else:
-            raise CommandError(SYNTAX)
-    return wanted
-
-
 def client_kill(client: Caller, argv: list[bytes]) -> None:
     old_form = len(argv) == 3
-    if old_form:
-        wanted = KillFilter()
-        wanted.address = argv[2]
-        wanted.skip_me = False
-    else:
-        wanted = parse_kill_filter(client, argv)
+    wanted = ClientFilter(client, not old_form)
+    wanted.parse([*argv[:2], b"addr", argv[2]] if old_form else argv)
     killed: i64 = 0
-    engine = client.engine
-    for other in list(engine.clients.values()):
-        if not wanted.matches(other, engine.turn.now_us) or (other is client and wanted.skip_me):
-            continue
+    for other in wanted.select():
         if other is client:
             client.close_soon()
         else:
@@ -253,56 +191,6 @@ def client_capa(client: Caller, argv: list[bytes]) -> None:
         if word.lower() == b"redirect":
             client.can_redirect = True
     client.reply.ok()
-
-
-HELP: Final = (
-    b"CLIENT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"CAPA <capability> [<capability> ...]",
-    b"    What this connection's library can do: REDIRECT, follow a redirection to another server.",
-    b"CACHING (YES|NO)",
-    b"    Whether the keys of the next command are tracked, with OPTIN or OPTOUT.",
-    b"GETREDIR",
-    b"    To which client the invalidations of tracked keys go.",
-    b"GETNAME",
-    b"    The name that this connection was given.",
-    b"ID",
-    b"    The number of this connection.",
-    b"INFO",
-    b"    A line about this connection.",
-    b"KILL <ip:port>",
-    b"    Close the connection from there.",
-    b"KILL <option> <value> [<option> <value> [...]]",
-    b"    Close the connections that all of these name:",
-    b"    ADDR <ip:port> and LADDR <ip:port>: where they come from, where they arrived.",
-    b"    ID <client-id>, USER <username>, TYPE (NORMAL|MASTER|REPLICA|PUBSUB).",
-    b"    SKIPME (YES|NO): whether this connection is spared; it is unless told.",
-    b"LIST [TYPE (NORMAL|MASTER|REPLICA|PUBSUB) | ID <client-id> ...]",
-    b"    A line about each connection, or about those that match.",
-    b"UNPAUSE",
-    b"    End a pause.",
-    b"PAUSE <timeout> [WRITE|ALL]",
-    b"    Hold back commands of all clients, or only writes, for so many milliseconds.",
-    b"REPLY (ON|OFF|SKIP)",
-    b"    Whether this connection gets replies; SKIP leaves out the next one.",
-    b"SETNAME <name>",
-    b"    Name this connection.",
-    b"TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> [...]] [OPTIN] [OPTOUT] [NOLOOP]",
-    b"    Tell this connection when keys that it read, or that begin so, change.",
-    b"TRACKINGINFO",
-    b"    How this connection tracks.",
-    b"UNBLOCK <clientid> [TIMEOUT|ERROR]",
-    b"    End the wait of a client as if its time were over, or with an error.",
-    b"CAPA <option> [options...]",
-    b"    Say what this connection understands; of Valkey 8 on.",
-    b"NO-EVICT (ON|OFF)",
-    b"    Whether this connection is exempt from being closed for want of memory.",
-    b"HELP",
-    b"    This text.",
-)
-
-
-def client_help(client: Caller, argv: list[bytes]) -> None:
-    client.reply.simple_array(HELP)
 
 
 _ADMIN: Final = "admin noscript loading stale"
@@ -329,11 +217,12 @@ COMMANDS: Final = (
             Command(b"unblock", client_unblock, -3, _ADMIN, "connection"),
             Command(b"kill", client_kill, -3, _ADMIN, "connection"),
             Command(b"capa", client_capa, -3, _PLAIN, "connection", only="valkey"),
+            Command(b"import-source", client_import_source, 3, _PLAIN, "connection", only="valkey_91"),
             Command(b"caching", client_caching, 3, _PLAIN, "connection"),
             Command(b"tracking", client_tracking, -3, _PLAIN, "connection"),
             Command(b"trackinginfo", client_trackinginfo, 2, _PLAIN, "connection"),
             Command(b"getredir", client_getredir, 2, _PLAIN, "connection"),
-            Command(b"help", client_help, 2, "loading stale", "connection"),
+            Command(b"help", container_help, 2, "loading stale", "connection"),
         ),
     ),
 )  # fmt: skip

@@ -50,11 +50,40 @@ def client_flags(client: Client) -> bytes:
         flags += b"c"
     if client.over_unix_socket:
         flags += b"U"
+    if client.reads_replica:
+        flags += b"r"
     if client.no_evict:
         flags += b"e"
     if client.gate & GATE_NO_TOUCH:
         flags += b"T"
+    if client.is_import_source:
+        flags += b"I"
     return flags or b"N"
+
+
+def client_capabilities(client: Client) -> bytes:
+    return b"r" if client.can_redirect else b""
+
+
+def buffer_fields(client: Client) -> list[tuple[bytes, bytes | int]]:
+    queued = client.queued
+    pending: i64 = len(client.reply.out)
+    unsent: i64 = client.door.unsent_bytes()
+    buffered: i64 = client.door.input_bytes()
+    fields: list[tuple[bytes, bytes | int]] = [
+        (b"qbuf", buffered),
+        (b"qbuf-free", max(int(client.door.announced_bytes()), 16384 - int(buffered))),
+        (b"argv-mem", 0 if client.blocked_argv is None else request_bytes(client.blocked_argv)),
+        (b"multi-mem", client.queued_bytes + (0 if queued is None else QUEUED_BYTES * len(queued))),
+        (b"rbs", 16384),
+        (b"rbp", pending),
+        (b"obl", pending),
+        (b"oll", 1 if unsent else 0),
+        (b"omem", unsent),
+    ]
+    if client.limits.compat.client_info_pipeline:
+        fields += [(b"omem-shared", 0), (b"omem-unshared", unsent)]
+    return [*fields, (b"tot-mem", client_bytes(client)), (b"events", b"rw" if unsent else b"r")]
 
 
 def client_line(client: Client, now_us: i64) -> bytes:
@@ -66,9 +95,6 @@ def client_line(client: Client, now_us: i64) -> bytes:
     if client.executing > 0:
         command = b"exec"
         multi = client.executing
-    pending: i64 = len(client.reply.out)
-    unsent: i64 = client.door.unsent_bytes()
-    buffered: i64 = client.door.input_bytes()
     fields: list[tuple[bytes, bytes | int]] = [
         (b"id", client.client_id),
         (b"addr", client.address),
@@ -79,6 +105,8 @@ def client_line(client: Client, now_us: i64) -> bytes:
         (b"idle", (now_us - client.last_interaction_us) // 1_000_000),
         (b"flags", client_flags(client)),
     ]
+    if compat.client_info_capa:
+        fields.append((b"capa", client_capabilities(client)))
     fields += [
         (b"db", client.db.index),
         (b"sub", len(client.channels)),
@@ -89,17 +117,7 @@ def client_line(client: Client, now_us: i64) -> bytes:
     if compat.client_info_watch:
         fields.append((b"watch", len(client.watches)))
     fields += [
-        (b"qbuf", buffered),
-        (b"qbuf-free", max(int(client.door.announced_bytes()), 16384 - int(buffered))),
-        (b"argv-mem", 0 if client.blocked_argv is None else request_bytes(client.blocked_argv)),
-        (b"multi-mem", client.queued_bytes + (0 if queued is None else QUEUED_BYTES * len(queued))),
-        (b"rbs", 16384),
-        (b"rbp", pending),
-        (b"obl", pending),
-        (b"oll", 1 if unsent else 0),
-        (b"omem", unsent),
-        (b"tot-mem", client_bytes(client)),
-        (b"events", b"rw" if unsent else b"r"),
+        *buffer_fields(client),
         (b"cmd", command),
         (b"user", client.user.name),
         (b"redir", -1 if client.tracking is None else client.tracking.redirect),
@@ -114,6 +132,12 @@ def client_line(client: Client, now_us: i64) -> bytes:
             (b"tot-net-in", client.input_total_bytes),
             (b"tot-net-out", client.output_total_bytes),
             (b"tot-cmds", client.commands_processed),
+        ]
+    if compat.client_info_pipeline:
+        fields += [
+            (b"read-events", client.read_events),
+            (b"avg-pipeline-len-sum", client.commands_processed),
+            (b"avg-pipeline-len-cnt", client.read_events),
         ]
     words = [name + b"=" + (value if isinstance(value, bytes) else b"%d" % value) for name, value in fields]
     return b" ".join(words) + b"\n"

@@ -35,6 +35,10 @@ class ClusterDoor:
     ) -> None:
         """A request has run: what it cost, and the bytes of its reply."""
 
+    def info_text(self) -> bytes:
+        """The reply to CLUSTER INFO."""
+        return b""
+
     def reset_statistics(self) -> None:
         """CONFIG RESETSTAT"""
 

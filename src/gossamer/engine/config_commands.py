@@ -78,6 +78,7 @@ def config_resetstat(client: Caller, argv: list[bytes]) -> None:
 def reset_statistics(engine: Engine) -> None:
     """Start every counter of INFO's stats, commandstats, errorstats and latencystats from zero."""
     engine.statistics.reset()
+    engine.logs.slow_totals.clear()
     if engine.doors.cluster is not None:
         engine.doors.cluster.reset_statistics()
     state = engine.state
@@ -85,6 +86,9 @@ def reset_statistics(engine: Engine) -> None:
     state.misses = 0
     state.expired_keys = 0
     state.expired_fields = 0
+    state.expired_keys_active = 0
+    state.expired_fields_active = 0
+    state.stale_hashes_percent = 0.0
     state.expired_stale_percent = 0.0
     state.expired_time_cap_reached = 0
     state.evicted_keys = 0
@@ -110,6 +114,7 @@ def config_help(client: Caller, argv: list[bytes]) -> None:
 LOG_DIRECTIVES: Final = (
     "slowlog-log-slower-than", "slowlog-max-len", "latency-monitor-threshold", "commandlog-request-larger-than",
     "commandlog-large-request-max-len", "commandlog-reply-larger-than", "commandlog-large-reply-max-len",
+    "slowlog-entry-max-argc", "slowlog-entry-max-string-len",
 )  # fmt: skip
 
 
@@ -139,6 +144,8 @@ class EngineSettings:
             config.on_change("extended-redis-compatibility", self.take_name)
             self.take_name()
         config.on_change("tracking-table-max-keys", self.engine.tracking.limit)
+        config.on_change("import-mode", self.engine.update_expiry)
+        self.engine.update_expiry()
         self.take_thresholds()
         self.take_events()
         self.take_latency_tracking()
@@ -156,6 +163,8 @@ class EngineSettings:
             config.settings.slowlog_max_len,
             bounded(config.settings.latency_monitor_threshold * 1000) if latency_ms > 0 else NEVER,
         )
+        engine.logs.slow.max_arguments = config.settings.slowlog_entry_max_argc
+        engine.logs.slow.max_argument_bytes = config.settings.slowlog_entry_max_string_len
         engine.logs.large_requests.configure(
             config.settings.commandlog_request_larger_than, config.settings.commandlog_large_request_max_len
         )

@@ -136,7 +136,8 @@ def write_hello(client: Caller, compat: Compat) -> None:
     """The server's side of HELLO."""
     reply = client.reply
     mode = client.engine.mode
-    reply.map(6 if mode == b"sentinel" else 7)
+    zone = client.engine.config.settings.availability_zone if compat.hello_availability_zone else b""
+    reply.map((6 if mode == b"sentinel" else 7) + (1 if zone else 0))
     reply.bulk(b"server")
     reply.bulk(compat.server if compat.says_valkey else b"redis")
     reply.bulk(b"version")
@@ -152,6 +153,8 @@ def write_hello(client: Caller, compat: Compat) -> None:
         reply.bulk(b"replica" if client.engine.is_replica else b"master")
     reply.bulk(b"modules")
     reply.array(0)
+    if zone:
+        reply.bulks([b"availability_zone", zone])
 
 
 def reset(client: Caller, argv: list[bytes]) -> None:
@@ -166,6 +169,7 @@ def reset(client: Caller, argv: list[bytes]) -> None:
     client.reply.protocol = 2
     client.name = b""
     client.no_evict = False
+    client.is_import_source = False
     client.reads_replica = False
     client.set_gate(GATE_ASKING, False)
     client.set_no_touch(False)

@@ -16,6 +16,7 @@ from gossamer.engine.client_text import closing_text
 from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_LOADING, GATE_MEMORY, GATE_PAUSED
 from gossamer.engine.memory import MemoryAccount
+from gossamer.engine.observation.hot_key_commands import stop_hot_keys_if_due
 from gossamer.keyspace.expiry import ExpireCycle
 
 
@@ -90,6 +91,8 @@ class Cron:
         if now_us // 1_000_000 != self.last_second:
             self.last_second = now_us // 1_000_000
             self.each_second(now_us)
+        engine.key_sizes.step()
+        stop_hot_keys_if_due(engine)
         for task in self.tasks:
             try:
                 task(now_ms)

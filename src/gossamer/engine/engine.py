@@ -45,10 +45,11 @@ from gossamer.engine.client_memory import ClientMemory, request_bytes
 from gossamer.engine.debug.settings import DebugSettings
 from gossamer.engine.doors import Doors
 from gossamer.engine.effects import Effects
-from gossamer.engine.gates import GATE_UNTOUCHED, Gates
+from gossamer.engine.gates import GATE_BUSY, GATE_IMPORTING, GATE_LOADING, GATE_UNTOUCHED, Gates
 from gossamer.engine.keyspace_events import KeyspaceEvents
 from gossamer.engine.lookup import CommandTable
 from gossamer.engine.observation.command_log import wire_bytes
+from gossamer.engine.observation.key_sizes import KeySizes
 from gossamer.engine.observation.logs import Logs
 from gossamer.engine.observation.statistics import Statistics
 from gossamer.engine.pausing import Pausing
@@ -112,6 +113,7 @@ class Engine:
         self.next_client_id: i64 = 1
         self.statistics: Statistics = Statistics(self.turn.now_us)
         self.logs: Logs = Logs(self.turn)
+        self.key_sizes: KeySizes = KeySizes(self.keyspace)
         self.pubsub: PubSub = PubSub()
         self.watches: Watches = Watches(self.keyspace)
         self.effects: Effects = Effects(limits)
@@ -196,14 +198,23 @@ class Engine:
     def become_replica(self) -> None:
         """Another server decides from now on what is written and what expires."""
         self.is_replica = True
-        self.state.expires_now = False
+        self.update_expiry()
         self.waiting.dismiss_all()
 
     def become_primary(self) -> None:
         """This server decides itself."""
         self.is_replica = False
-        self.state.expires_now = True
+        self.update_expiry()
         self.own_expiring.forget()
+
+    def update_expiry(self) -> None:
+        """Only a primary that is not in import mode deletes expired keys."""
+        state = self.state
+        if state.importing:
+            state.hides_expired = True
+        state.importing = self.config.settings.import_mode and not self.is_replica
+        state.expires_now = not (self.is_replica or state.importing)
+        self.gates.set(GATE_IMPORTING, state.importing)
 
     # -- an iteration: begin_iteration(), any number of requests, end_iteration() ------------------------------
 
@@ -343,7 +354,7 @@ class Engine:
             if answer is not None:
                 self.act_on(answer, client, command, argv)
                 return
-            self.follow_no_touch(client)
+            self.follow_client_modes(client)
         elif self.doors.cluster is not None:
             redirection = self.admission.redirection(client, command, argv)
             if redirection is not None:
@@ -387,11 +398,17 @@ class Engine:
             self.logs.note_in(self.logs.large_requests, client, command, argv, wire_bytes(argv))
         client.reply.simple(b"QUEUED")
 
-    def follow_no_touch(self, client: Client) -> None:
-        """Let the command that runs next renew access fields or not, as its client said (CLIENT NO-TOUCH)."""
+    def follow_client_modes(self, client: Client) -> None:
+        """Apply CLIENT NO-TOUCH and CLIENT IMPORT-SOURCE to the command that runs next."""
         touches: bool = client.gate & GATE_NO_TOUCH == 0
         self.state.touches = touches
         self.gates.set(GATE_UNTOUCHED, not touches)
+        if (
+            self.state.importing
+            and not self.gates.closed & (GATE_LOADING | GATE_BUSY)
+            and not client.brings_own_data
+        ):
+            self.state.hides_expired = not client.is_import_source
 
     def refuse(self, client: Client, command: Command, message: bytes) -> None:
         """Answer a request with an error instead of running it; EXEC that is refused ends the transaction."""

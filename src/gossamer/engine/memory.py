@@ -24,6 +24,7 @@ class MemoryAccount:
         self.program_bytes: i64 = 0  # resident memory before there was data
         self.startup_bytes: i64 = 0  # `used_memory` before there was data
         self.peak_bytes: i64 = 0
+        self.peak_unix_s: i64 = 0
         self.clients_bytes: i64 = 0  # as of the last cron
         self.scripts_bytes: i64 = 0  # the same
         self.scripts_kept_bytes: i64 = 0  # what was left of them after the last garbage collection
@@ -58,6 +59,7 @@ class MemoryAccount:
         used: i64 = self.counted_for_eviction_bytes()
         if used > self.peak_bytes:
             self.peak_bytes = used
+            self.peak_unix_s = self.engine.state.now_ms // 1000
         return used
 
     def counted_for_eviction_bytes(self) -> i64:

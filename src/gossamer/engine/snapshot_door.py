@@ -12,6 +12,7 @@ class SnapshotDoor:
     def __init__(self) -> None:
         self.last_save_s: i64 = 0  # of a success, or the start of the server
         self.last_background_ok: bool = True
+        self.consecutive_failures: int = 0
         self.last_background_took_s: i64 = -1
         self.background_since_s: i64 = -1  # -1 while none runs
         self.saves: i64 = 0  # successes since the start

@@ -150,11 +150,19 @@ class ExpireCycle:
             if hashes is None:
                 return True
             unfinished = sweep(hashes, database.state.now_ms, BUCKETS_PER_STEP, due)
+            if hashes.count > 0:
+                percent: float = 100.0 * float(len(due)) / float(hashes.count)
+                database.state.stale_hashes_percent = (
+                    percent * 0.05 + database.state.stale_hashes_percent * 0.95
+                )
             if due:
                 unfinished = True  # a large hash may have to be looked at again
+            state = database.state
+            before: i64 = state.expired_fields
             for key in due:
                 if not self.spares(database, key):
                     database.field_expiry.expire_at(key, HASH_BUCKETS_PER_STEP)
+            state.expired_fields_active += state.expired_fields - before
             due.clear()
             if self.clock.now_us() >= until_us:
                 return not unfinished
@@ -166,6 +174,7 @@ class ExpireCycle:
             for key in self.due:
                 if not self.spares(database, key):
                     database.find(key)
+                    database.state.expired_keys_active += 1
             self.due.clear()
 
     def note_stale(self, removed: i64, expiring: i64) -> None:

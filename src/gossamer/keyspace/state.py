@@ -54,6 +54,9 @@ class KeyspaceState:
         self.misses: i64 = 0
         self.expired_keys: i64 = 0
         self.expired_fields: i64 = 0
+        self.expired_keys_active: i64 = 0  # of those, by the expire cycle
+        self.expired_fields_active: i64 = 0
+        self.stale_hashes_percent: float = 0.0
         self.expired_stale_percent: float = 0.0
         self.expired_time_cap_reached: i64 = 0
         self.evicted_keys: i64 = 0
@@ -67,8 +70,8 @@ class KeyspaceState:
         return self.expires_now and not self.expiry_paused
 
     def is_replaying(self) -> bool:
-        """Whether the running command was already accepted elsewhere: by the primary, or before a restart."""
-        return not (self.expires_now or self.hides_expired or self.importing)
+        """Whether the running command was already accepted elsewhere: by a primary, an import source or an AOF."""
+        return not (self.expires_now or self.hides_expired)
 
     def set_time(self, now_ms: i64) -> None:
         """Move the time; the access clock follows."""

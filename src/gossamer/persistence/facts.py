@@ -32,6 +32,7 @@ class PersistenceFacts:
         since = int(snapshots.background_since_s)
         facts[b"rdb_current_bgsave_time_sec"] = now_s - since if since >= 0 else -1
         facts[b"rdb_last_cow_size"] = int(snapshots.last_copied_bytes)
+        facts[b"rdb_saves_consecutive_failures"] = snapshots.consecutive_failures
         facts[b"rdb_saves"] = int(snapshots.saves)
         facts[b"rdb_last_load_keys_expired"] = int(snapshots.keys_expired_at_load)
         facts[b"rdb_last_load_keys_loaded"] = int(snapshots.keys_loaded)

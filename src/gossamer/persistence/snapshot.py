@@ -294,6 +294,7 @@ class Snapshots(SnapshotDoor):
         self.content.keyspace.state.dirty -= dirty
         self.last_save_s = self.now_s()
         self.last_background_ok = True
+        self.consecutive_failures = 0
 
     def note_loaded(self, report: LoadReport) -> None:
         """What a file held that was loaded last."""
@@ -325,6 +326,7 @@ class Snapshots(SnapshotDoor):
             self.child_id = self.processes.fork(Job(b"rdb-bgsave", self.run_child))
         except OSError as error:
             self.last_background_ok = False
+            self.consecutive_failures += 1
             self.log.warning(f"Can't save in background: fork: {error.strerror or error}")
             return False
         self.background_since_s = self.now_s()
@@ -343,11 +345,13 @@ class Snapshots(SnapshotDoor):
         elif status > 0:
             self.log.warning("Background saving error")
             self.last_background_ok = False
+            self.consecutive_failures += 1
         else:
             self.log.warning(f"Background saving terminated by signal {-status}")
             self.remove_left(temporary_name(self.child_id))
             if status != CALLED_OFF:
                 self.last_background_ok = False
+                self.consecutive_failures += 1
         self.last_copied_bytes = self.processes.copied_bytes()
         self.log.notice(f"Fork CoW for RDB: {self.last_copied_bytes >> 20} MB")
         self.last_background_took_s = self.now_s() - self.background_since_s

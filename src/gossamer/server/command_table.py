@@ -46,6 +46,7 @@ from gossamer.engine.access import commands as acl_commands
 from gossamer.engine.debug import commands as debug_commands
 from gossamer.engine.observation import (
     command_commands,
+    hot_key_commands,
     info,
     latency_commands,
     log_commands,
@@ -93,6 +94,7 @@ def all_commands() -> tuple[Command, ...]:
         *transactions.COMMANDS,
         *command_commands.COMMANDS,
         *info.COMMANDS,
+        *hot_key_commands.COMMANDS,
         *log_commands.COMMANDS,
         *latency_commands.COMMANDS,
         *memory_commands.COMMANDS,

@@ -62,6 +62,8 @@ class ProcessFacts:
         facts[b"used_memory_rss_human"] = human_bytes(resident)
         facts[b"used_memory_peak"] = int(memory.peak_bytes)
         facts[b"used_memory_peak_human"] = human_bytes(int(memory.peak_bytes))
+        facts[b"used_memory_peak_time"] = int(memory.peak_unix_s)
+        facts[b"mem_clients_normal_unshared"] = clients
         facts[b"used_memory_peak_perc"] = ratio(used * 100, int(memory.peak_bytes)) + b"%"
         facts[b"used_memory_overhead"] = overhead
         facts[b"used_memory_startup"] = startup

@@ -19,7 +19,7 @@ from gossamer.commands.key_positions import (
 )
 from gossamer.commands.table import FLAG_NAMES, Command, KeySpec
 from gossamer.engine.engine import Caller
-from gossamer.engine.observation.command_docs import write_docs
+from gossamer.engine.observation.command_docs import help_lines, write_docs
 from gossamer.resp.errors import SYNTAX
 from gossamer.resp.writer import ReplyWriter
 
@@ -110,9 +110,10 @@ def command_getkeysandflags(client: Caller, argv: list[bytes]) -> None:
         write_names(client.reply, ordered(reference.flags, KEY_FLAG_ORDER))
 
 
-def command_help(client: Caller, argv: list[bytes]) -> None:
-    """COMMAND HELP."""
-    client.reply.simple_array(HELP)
+def container_help(client: Caller, argv: list[bytes]) -> None:
+    """HELP of any container, generated from the documentation of the subcommands that this server has."""
+    container = client.engine.commands.by_name[argv[0].lower()]
+    client.reply.simple_array(help_lines(container.name, list(container.subcommands), client.limits.compat))
 
 
 def keys_of_request(client: Caller, request: list[bytes]) -> list[KeyReference]:
@@ -228,26 +229,6 @@ def write_search(
             reply.integer(int(value))
 
 
-HELP: Final = (
-    b"COMMAND <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"(no subcommand)",
-    b"    Describe every command.",
-    b"COUNT",
-    b"    How many commands there are.",
-    b"LIST [FILTERBY MODULE <name> | ACLCAT <category> | PATTERN <glob>]",
-    b"    The names of all commands, or of those that match.",
-    b"INFO [<command-name> ...]",
-    b"    Describe the named commands, or all.",
-    b"DOCS [<command-name> ...]",
-    b"    Documentation of the named commands, or of all.",
-    b"GETKEYS <full-command>",
-    b"    Which of the arguments of a command are keys.",
-    b"GETKEYSANDFLAGS <full-command>",
-    b"    The same, each with what the command does with the key.",
-    b"HELP",
-    b"    This text.",
-)
-
 _READS: Final = "loading stale"
 
 COMMANDS: Final = (
@@ -263,7 +244,7 @@ COMMANDS: Final = (
             Command(b"getkeys", command_getkeys, -3, _READS, "connection", only="since_72"),
             Command(b"getkeysandflags", command_getkeysandflags, -4, _READS, "connection", only="before_72"),
             Command(b"getkeysandflags", command_getkeysandflags, -3, _READS, "connection", only="since_72"),
-            Command(b"help", command_help, 2, _READS, "connection"),
+            Command(b"help", container_help, 2, _READS, "connection"),
             Command(
                 b"info", command_info, -2, _READS, "connection", tips=(b"nondeterministic_output_order",)
             ),

@@ -87,6 +87,39 @@ def known_arguments(arguments: list[dict[str, Any]], compat: Compat) -> list[dic
     return [entry for entry in arguments if "since" not in entry or compat.includes(entry["since"])]
 
 
+def argument_text(argument: dict[str, Any]) -> str:
+    """The syntax of one argument: `EX seconds`, `[NX|XX]`, `key [key ...]`."""
+    parts = argument.get("arguments") or []
+    kind = argument.get("type")
+    if kind == "oneof":
+        text = "|".join(argument_text(part) for part in parts)
+    elif kind == "block":
+        text = " ".join(argument_text(part) for part in parts)
+    elif kind == "pure-token":
+        text = ""
+    else:
+        text = argument.get("display_text") or argument["name"]
+    token = argument.get("token")
+    flags = argument.get("flags") or []
+    if "multiple" in flags:
+        repeated = f"{token} {text}" if token and "multiple_token" in flags else text
+        text = f"{text} [{repeated} ...]"
+    if token:
+        text = f"{token} {text}".strip()
+    return f"[{text}]" if "optional" in flags else text
+
+
+def help_lines(container: bytes, subcommands: list[bytes], compat: Compat) -> tuple[bytes, ...]:
+    """The reply to a container's HELP: the syntax and summary of each subcommand."""
+    lines = [container.upper() + b" <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"]
+    for name in sorted(subcommands):
+        record = DOCS.record(container + b"|" + name, compat)
+        arguments = known_arguments(record.get("arguments") or [], compat)
+        lines.append(b" ".join([name.upper(), *(argument_text(each).encode() for each in arguments)]))
+        lines.append(b"    " + record["summary"].encode())
+    return tuple(lines)
+
+
 def write_texts(reply: ReplyWriter, record: dict[str, Any], fields: Sequence[str]) -> None:
     for field in fields:
         reply.bulk(field.encode())

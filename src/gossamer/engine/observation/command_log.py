@@ -7,8 +7,6 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
-ARGUMENTS_MAX: Final = 32
-ARGUMENT_MAX_BYTES: Final = 128
 NEVER: Final = 1 << 62
 
 
@@ -26,18 +24,18 @@ class LogEntry:
         self.name: bytes = name
 
 
-def shortened(argv: list[bytes]) -> list[bytes]:
-    """At most 32 arguments of at most 128 bytes, with a note of what was left out."""
+def shortened(argv: list[bytes], max_arguments: int, max_bytes: int) -> list[bytes]:
+    """The first bytes of the first arguments, with a note of what was left out."""
     count = len(argv)
     kept: list[bytes] = []
-    for i in range(min(count, ARGUMENTS_MAX)):
-        if i == ARGUMENTS_MAX - 1 and count > ARGUMENTS_MAX:
-            kept.append(b"... (%d more arguments)" % (count - ARGUMENTS_MAX + 1))
+    for i in range(min(count, max_arguments)):
+        if i == max_arguments - 1 and count > max_arguments:
+            kept.append(b"... (%d more arguments)" % (count - max_arguments + 1))
             break
         argument = argv[i]
-        if len(argument) > ARGUMENT_MAX_BYTES:
-            left = len(argument) - ARGUMENT_MAX_BYTES
-            argument = argument[:ARGUMENT_MAX_BYTES] + b"... (%d more bytes)" % left
+        if len(argument) > max_bytes:
+            left = len(argument) - max_bytes
+            argument = argument[:max_bytes] + b"... (%d more bytes)" % left
         kept.append(argument)
     return kept
 
@@ -58,6 +56,8 @@ class CommandLog:
     def __init__(self, threshold: i64) -> None:
         self.threshold: i64 = threshold  # negative: off
         self.max_len: i64 = 128
+        self.max_arguments: int = 32
+        self.max_argument_bytes: int = 128
         self.entries: list[LogEntry] = []
         self.next_number: i64 = 0
         self.watch_above: i64 = threshold
@@ -75,7 +75,8 @@ class CommandLog:
         """Remember a command if it cost enough."""
         if self.threshold < 0 or cost < self.threshold or self.max_len <= 0:
             return
-        entry = LogEntry(self.next_number, now_us // 1_000_000, cost, shortened(argv), peer, name)
+        kept = shortened(argv, self.max_arguments, self.max_argument_bytes)
+        entry = LogEntry(self.next_number, now_us // 1_000_000, cost, kept, peer, name)
         self.next_number += 1
         self.entries.insert(0, entry)
         while i64(len(self.entries)) > self.max_len:

@@ -4,12 +4,28 @@ from typing import Final
 
 from gossamer.base.compat import Compat
 from gossamer.commands.table import Command
-from gossamer.engine.access.users import DENIED_AUTHENTICATION, DENIED_CHANNEL, DENIED_COMMAND, DENIED_KEY
+from gossamer.engine.access.users import (
+    DENIED_AUTHENTICATION,
+    DENIED_CERTIFICATE,
+    DENIED_CHANNEL,
+    DENIED_COMMAND,
+    DENIED_DATABASE,
+    DENIED_KEY,
+)
 from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Caller, Engine
-from gossamer.engine.observation.info_fields import DEFAULT, NOT_IN_ALL, SECTIONS, fields_of
+from gossamer.engine.observation.info_fields import (
+    DEFAULT,
+    NOT_IN_ALL,
+    SECTION_MARKS,
+    SECTIONS,
+    TITLES,
+    fields_of,
+)
 from gossamer.engine.observation.statistics import histogram_of, percentile_us
+from gossamer.engine.pausing import BY_FAILOVER, BY_SHUTDOWN
 
+ACTIVE_CLIENT_US: Final = 512_000
 SAFE_IN_INFO: Final = bytes.maketrans(b"#:\n\r", b"____")  # for words that scripts make up
 
 
@@ -54,6 +70,57 @@ class EngineFacts:
         facts[b"used_memory_functions"] = library_bytes
         facts[b"used_memory_scripts"] = sources_bytes + library_bytes
         facts[b"used_memory_scripts_human"] = human_bytes(sources_bytes + library_bytes)
+        facts[b"evicted_scripts"] = self.engine.statistics.evicted_scripts
+        vm_bytes, overhead = eval_bytes + functions_bytes, sources_bytes + library_bytes
+        for name in (b"allocated", b"active", b"resident"):
+            facts[b"allocator_" + name + b"_lua"] = vm_bytes
+        facts[b"engines_total_used_memory"] = vm_bytes
+        facts[b"engines_total_memory_overhead"] = overhead
+        memory = b"used_memory=%d,memory_overhead=%d" % (vm_bytes, overhead)
+        facts[b"engine_0"] = b"name=LUA,module=built-in,abi_version=4," + memory
+
+    def add_pause(self, facts: Facts) -> None:
+        pausing = self.engine.pausing
+        reason, left_ms = b"none", 0
+        if pausing.is_on():
+            reason, left_ms = b"client_pause", int(pausing.until_ms - self.engine.turn.now_us // 1000)
+        elif pausing.holders & BY_SHUTDOWN:
+            reason = b"shutdown_in_progress"
+        elif pausing.holders:
+            reason = (
+                b"failover_in_progress" if pausing.holders & BY_FAILOVER else b"slot_migration_in_progress"
+            )
+        facts[b"paused_reason"] = reason
+        facts[b"paused_actions"] = (
+            b"all" if pausing.stops_everything() else b"write" if pausing.stops_writes() else b"none"
+        )
+        facts[b"paused_timeout_milliseconds"] = left_ms
+
+    def add_activity(self, facts: Facts) -> None:
+        """Pipelines (commands per read), slow commands and hot keys."""
+        engine = self.engine
+        statistics = engine.statistics
+        reads, commands = int(statistics.reads_processed), int(statistics.commands_processed)
+        since_us = engine.turn.now_us - ACTIVE_CLIENT_US
+        facts[b"active_clients"] = sum(
+            [1 for each in engine.clients.values() if each.last_interaction_us >= since_us]
+        )
+        facts[b"io_thread_0"] = b"clients=%d,reads=%d,writes=%d" % (
+            len(engine.clients),
+            reads,
+            statistics.writes_processed,
+        )
+        facts[b"total_client_processing_events"] = facts[b"avg_pipeline_length_cnt"] = reads
+        facts[b"avg_pipeline_length_sum"] = commands
+        facts[b"avg_pipeline_length"] = ratio(commands, reads)
+        slow = [(0, 0, 0), *engine.logs.slow_totals.values()]
+        facts[b"slowlog_commands_count"] = sum([totals[0] for totals in slow])
+        facts[b"slowlog_commands_time_ms_sum"] = ratio(sum([totals[1] for totals in slow]), 1000)
+        facts[b"slowlog_commands_time_ms_max"] = ratio(max([totals[2] for totals in slow]), 1000)
+        session = engine.logs.hot_keys
+        if session is not None:
+            facts[b"hotkeys-tracking-active"] = 0 if session.stopped_ms else 1
+            facts[b"hotkeys-cmd-cpu-time"] = session.overhead_us // 1000
 
     def add_loop(self, facts: Facts) -> None:
         """How busy the event loop is."""
@@ -63,6 +130,8 @@ class EngineFacts:
         )
         cycles = statistics.cycles.rate()
         facts[b"eventloop_cycles"] = statistics.loop_cycles
+        facts[b"eventloop_cycles_with_clients_processing"] = statistics.cycles_with_commands
+        facts[b"used_active_time_main_thread"] = f"{int(statistics.loop_us) / 1e6:.6f}".encode()
         facts[b"eventloop_duration_sum"] = statistics.loop_us
         facts[b"eventloop_duration_cmd_sum"] = max(0, commands_us - int(statistics.nested_us))
         facts[b"instantaneous_eventloop_cycles_per_sec"] = cycles
@@ -74,7 +143,6 @@ class EngineFacts:
 
     def add_facts(self, facts: Facts) -> None:
         engine = self.engine
-        state = engine.state
         statistics = engine.statistics
         compat = engine.limits.compat
         uptime_s = (engine.turn.now_us - statistics.started_us) // 1_000_000
@@ -86,13 +154,16 @@ class EngineFacts:
         facts[b"uptime_in_seconds"] = uptime_s
         facts[b"uptime_in_days"] = uptime_s // 86400
         facts[b"lru_clock"] = (engine.turn.unix_us() // 1_000_000) & 0xFFFFFF
-        facts[b"hz"] = facts[b"configured_hz"] = engine.config.settings.hz
+        facts[b"hz"] = facts[b"clients_hz"] = facts[b"configured_hz"] = engine.config.settings.hz
         facts[b"maxclients"] = engine.config.settings.maxclients
         self.add_scripting(facts)
         facts[b"config_file"] = engine.config.config_file
         if engine.limits.compat.availability_zone:
             facts[b"availability_zone"] = engine.config.settings.availability_zone
         self.add_loop(facts)
+        self.add_pause(facts)
+        self.add_activity(facts)
+        self.add_counters(facts)
         facts[b"connected_clients"] = len(engine.clients) - engine.doors.replication.count()
         facts[b"blocked_clients"] = (
             len(engine.waiting.rooms.clients) + len(engine.pausing.clients) + len(engine.pausing.released)
@@ -111,6 +182,10 @@ class EngineFacts:
         facts[b"total_watched_keys"] = sum([len(room) for room in engine.watches.rooms])
         facts[b"total_blocking_keys"] = engine.waiting.rooms.waiting_keys
         facts[b"total_blocking_keys_on_nokey"] = engine.waiting.rooms.keys_awaited_to_go()
+
+    def add_counters(self, facts: Facts) -> None:
+        engine = self.engine
+        state, statistics, compat = engine.state, engine.statistics, engine.limits.compat
         facts[b"rdb_changes_since_last_save"] = state.dirty
         facts[b"total_connections_received"] = statistics.connections_received
         facts[b"total_commands_processed"] = statistics.commands_processed
@@ -123,8 +198,10 @@ class EngineFacts:
         facts[b"expired_keys"] = state.expired_keys
         facts[b"slave_expires_tracked_keys"] = engine.own_expiring.count()
         if state.expired_fields > 0 or compat.expires_fields:
-            name = b"expired_fields" if compat.is_valkey else b"expired_subkeys"
-            facts[name] = state.expired_fields
+            facts[b"expired_fields"] = facts[b"expired_subkeys"] = state.expired_fields
+        facts[b"expired_keys_active"] = state.expired_keys_active
+        facts[b"expired_subkeys_active"] = state.expired_fields_active
+        facts[b"expired_keys_with_volatile_items_stale_perc"] = f"{state.stale_hashes_percent:.2f}".encode()
         facts[b"expired_stale_perc"] = f"{state.expired_stale_percent:.2f}".encode()
         facts[b"expired_time_cap_reached_count"] = state.expired_time_cap_reached
         facts[b"evicted_keys"] = state.evicted_keys
@@ -149,6 +226,8 @@ class EngineFacts:
         facts[b"acl_access_denied_key"] = denials[DENIED_KEY]
         facts[b"acl_access_denied_auth"] = denials[DENIED_AUTHENTICATION]
         facts[b"acl_access_denied_channel"] = denials[DENIED_CHANNEL]
+        facts[b"acl_access_denied_db"] = denials[DENIED_DATABASE]
+        facts[b"acl_access_denied_tls_cert"] = denials[DENIED_CERTIFICATE]
         facts[b"total_error_replies"] = statistics.error_replies
         facts[b"total_reads_processed"] = statistics.reads_processed
         facts[b"total_writes_processed"] = statistics.writes_processed
@@ -162,15 +241,19 @@ class EngineFacts:
         facts[b"maxmemory_policy"] = engine.config.settings.maxmemory_policy
 
 
-def command_lines(commands: dict[bytes, Command]) -> list[bytes]:
+def command_lines(engine: Engine) -> list[bytes]:
     """The section commandstats."""
     lines: list[bytes] = []
-    for command in called_commands(commands):
+    for command in called_commands(engine.commands.by_name):
         each = f"{int(command.total_us) / int(command.calls):.2f}" if command.calls else "0.00"
         text = (
             f"calls={command.calls},usec={command.total_us},usec_per_call={each},"
             f"rejected_calls={command.rejected_calls},failed_calls={command.failed_calls}"
         )
+        if engine.limits.compat.commandstats_slowlog and command.full_name in engine.logs.slow_totals:
+            count, total_us, longest_us = engine.logs.slow_totals[command.full_name]
+            text += f",slowlog_count={count},slowlog_time_ms_sum={total_us / 1000:.2f}"
+            text += f",slowlog_time_ms_max={longest_us / 1000:.2f}"
         lines.append(b"cmdstat_" + command.full_name + b":" + text.encode())
     return lines
 
@@ -216,7 +299,10 @@ def keyspace_lines(engine: Engine) -> list[bytes]:
             text = f"db{database.index}:keys={database.size()},expires={expires},avg_ttl={database.average_ttl_ms()}"
             hashes = database.timed_hashes.count()
             if hashes > 0 or engine.limits.compat.expires_fields:
-                text += f",subexpiry={hashes}"
+                name = (
+                    "keys_with_volatile_items" if engine.limits.compat.counts_volatile_items else "subexpiry"
+                )
+                text += f",{name}={hashes}"
             lines.append(text.encode())
     return lines
 
@@ -224,7 +310,7 @@ def keyspace_lines(engine: Engine) -> list[bytes]:
 def section_lines(engine: Engine, section: bytes, facts: Facts) -> list[bytes]:
     """The lines of one section, without its headline."""
     if section == b"commandstats":
-        return command_lines(engine.commands.by_name)
+        return command_lines(engine)
     if section == b"latencystats":
         return latency_lines(engine.commands.by_name, engine.config.percentiles())
     if section == b"errorstats":
@@ -234,6 +320,10 @@ def section_lines(engine: Engine, section: bytes, facts: Facts) -> list[bytes]:
         ]
     if section == b"keyspace":
         return keyspace_lines(engine)
+    if section == b"keysizes":
+        return engine.key_sizes.lines()
+    if section == b"cluster_info" and engine.doors.cluster is not None:
+        return engine.doors.cluster.info_text().splitlines()
     lines: list[bytes] = []
     for field in fields_of(section, engine.limits.compat):
         if field.name == b"slave*":
@@ -267,9 +357,7 @@ def wanted_sections(words: list[bytes], compat: Compat) -> list[bytes]:
             wanted.update([name for name in SECTIONS if name not in NOT_IN_ALL])
         else:
             wanted.add(lower)
-    if not compat.since_72:
-        wanted.discard(b"debug")
-    return [name for name in SECTIONS if name in wanted]
+    return [name for name in SECTIONS if name in wanted and compat.has(SECTION_MARKS.get(name, ""))]
 
 
 def info_text(engine: Engine, words: list[bytes]) -> bytes:
@@ -278,7 +366,7 @@ def info_text(engine: Engine, words: list[bytes]) -> bytes:
     parts: list[bytes] = []
     for section in wanted_sections(words, engine.limits.compat):
         lines = section_lines(engine, section, facts)
-        title = b"CPU" if section == b"cpu" else section.capitalize()
+        title = TITLES.get(section, section.capitalize())
         parts.append(b"# " + title + b"\r\n" + b"".join([line + b"\r\n" for line in lines]))
     return b"\r\n".join(parts)
 

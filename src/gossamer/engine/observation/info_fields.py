@@ -13,6 +13,7 @@ SECTIONS: Final = {
         redis_version -
         server_name - valkey
         valkey_version - valkey
+        valkey_release_stage ga valkey_91
         gossamer_version -
         gossamer_compiled -
         redis_git_sha1 00000000
@@ -35,6 +36,7 @@ SECTIONS: Final = {
         uptime_in_days -
         hz -
         configured_hz -
+        clients_hz - valkey_91
         lru_clock -
         executable -
         config_file -
@@ -44,6 +46,13 @@ SECTIONS: Final = {
         listener0 - since_72
         listener1 - since_72
         listener2 - since_72""",
+    b"tls": """
+        tls_server_cert_serial none
+        tls_server_cert_expires_in_seconds 0
+        tls_client_cert_serial none
+        tls_client_cert_expires_in_seconds 0
+        tls_ca_cert_serial none
+        tls_ca_cert_expires_in_seconds 0""",
     b"clients": """
         connected_clients -
         cluster_connections 0
@@ -55,9 +64,13 @@ SECTIONS: Final = {
         pubsub_clients - since_74
         watching_clients - since_74
         clients_in_timeout_table -
+        active_clients - redis_88
         total_watched_keys - since_74
         total_blocking_keys - since_72
-        total_blocking_keys_on_nokey 0 since_72""",
+        total_blocking_keys_on_nokey 0 since_72
+        paused_reason - valkey_91
+        paused_actions - valkey_91
+        paused_timeout_milliseconds - valkey_91""",
     b"memory": """
         used_memory -
         used_memory_human -
@@ -65,6 +78,7 @@ SECTIONS: Final = {
         used_memory_rss_human -
         used_memory_peak -
         used_memory_peak_human -
+        used_memory_peak_time - redis_88
         used_memory_peak_perc -
         used_memory_overhead -
         used_memory_startup -
@@ -103,9 +117,18 @@ SECTIONS: Final = {
         mem_not_counted_for_evict 0
         mem_replication_backlog 0
         mem_total_replication_buffers 0
+        mem_replicas_repl_buffer 0 valkey_91
+        mem_replica_full_sync_buffer 0 redis_88
         mem_clients_slaves 0
         mem_clients_normal -
+        mem_clients_normal_shared 0 redis_88
+        mem_clients_normal_unshared - redis_88
+        mem_cluster_slot_migration_output_buffer 0 redis_88
+        mem_cluster_slot_migration_input_buffer 0 redis_88
+        mem_cluster_slot_migration_input_buffer_peak 0 redis_88
         mem_cluster_links 0
+        mem_cluster_slot_import 0 valkey_91
+        mem_cluster_slot_export 0 valkey_91
         mem_aof_buffer 0
         mem_allocator -
         mem_overhead_db_hashtable_rehashing 0 since_74
@@ -128,6 +151,7 @@ SECTIONS: Final = {
         rdb_last_bgsave_time_sec -1
         rdb_current_bgsave_time_sec -1
         rdb_saves 0
+        rdb_saves_consecutive_failures 0 redis_88
         rdb_last_cow_size 0
         rdb_last_load_keys_expired 0
         rdb_last_load_keys_loaded 0
@@ -143,6 +167,7 @@ SECTIONS: Final = {
         aof_last_cow_size 0
         module_fork_in_progress 0
         module_fork_last_cow_size 0
+        slot_migration_fork_in_progress 0 valkey_91
         aof_current_size -
         aof_base_size -
         aof_pending_rewrite -
@@ -155,6 +180,8 @@ SECTIONS: Final = {
         loading_loaded_bytes -
         loading_loaded_perc -
         loading_eta_seconds -""",
+    b"threads": """
+        io_thread_0 -""",
     b"stats": """
         total_connections_received -
         total_commands_processed -
@@ -163,6 +190,8 @@ SECTIONS: Final = {
         total_net_output_bytes -
         total_net_repl_input_bytes 0
         total_net_repl_output_bytes 0
+        total_net_cluster_slot_import_bytes 0 valkey_91
+        total_net_cluster_slot_export_bytes 0 valkey_91
         instantaneous_input_kbps -
         instantaneous_output_kbps -
         instantaneous_input_repl_kbps 0.00
@@ -171,10 +200,13 @@ SECTIONS: Final = {
         sync_full 0
         sync_partial_ok 0
         sync_partial_err 0
-        expired_keys -
         expired_subkeys - redis
+        expired_subkeys_active - redis_88
+        expired_keys -
+        expired_keys_active - redis_88
         expired_fields - valkey
         expired_stale_perc -
+        expired_keys_with_volatile_items_stale_perc - valkey_91
         expired_time_cap_reached_count -
         expire_cycle_cpu_milliseconds 0
         evicted_keys -
@@ -208,11 +240,12 @@ SECTIONS: Final = {
         io_threaded_reads_processed 0
         io_threaded_writes_processed 0
         io_threaded_freed_objects 0 valkey
+        io_threaded_accept_processed 0 valkey_91
         io_threaded_poll_processed 0 valkey
-        io_threaded_total_prefetch_batches 0 valkey
-        io_threaded_total_prefetch_entries 0 valkey
-        client_query_buffer_limit_disconnections - since_74
-        client_output_buffer_limit_disconnections - since_74
+        io_threaded_total_prefetch_batches 0 valkey|redis_88
+        io_threaded_total_prefetch_entries 0 valkey|redis_88
+        client_query_buffer_limit_disconnections - since_72
+        client_output_buffer_limit_disconnections - since_72
         reply_buffer_shrinks 0
         reply_buffer_expands 0
         eventloop_cycles - since_72
@@ -220,10 +253,20 @@ SECTIONS: Final = {
         eventloop_duration_cmd_sum 0 since_72
         instantaneous_eventloop_cycles_per_sec 0 since_72
         instantaneous_eventloop_duration_usec 0 since_72
+        eventloop_cycles_with_clients_processing - redis_88
+        total_client_processing_events - redis_88
+        avg_pipeline_length_sum - redis_88
+        avg_pipeline_length_cnt - redis_88
+        avg_pipeline_length - redis_88
+        slowlog_commands_count - redis_88
+        slowlog_commands_time_ms_max - redis_88
+        slowlog_commands_time_ms_sum - redis_88
         acl_access_denied_auth 0 since_72
         acl_access_denied_cmd 0 since_72
         acl_access_denied_key 0 since_72
-        acl_access_denied_channel 0 since_72""",
+        acl_access_denied_channel 0 since_72
+        acl_access_denied_tls_cert - redis_88|valkey_91
+        acl_access_denied_db - valkey_91""",
     b"replication": """
         role master
         master_host -
@@ -261,27 +304,59 @@ SECTIONS: Final = {
         used_cpu_sys_children -
         used_cpu_user_children -
         used_cpu_sys_main_thread -
-        used_cpu_user_main_thread -""",
+        used_cpu_user_main_thread -
+        used_active_time_main_thread - valkey_91""",
+    b"hotkeys": """
+        hotkeys-tracking-active -
+        hotkeys-cmd-cpu-time -""",
     b"modules": "",
     b"commandstats": "",
     b"errorstats": "",
     b"latencystats": "",
     b"cluster": """
         cluster_enabled 0""",
+    b"cluster_info": "",
+    b"scriptingengines": """
+        engines_count 1
+        engines_total_used_memory -
+        engines_total_memory_overhead -
+        engine_0 -""",
     b"keyspace": "",
+    b"keysizes": "",
     b"debug": """
         eventloop_duration_aof_sum 0
         eventloop_duration_cron_sum 0
         eventloop_duration_max 0
-        eventloop_cmd_per_cycle_max 0""",
+        eventloop_cmd_per_cycle_max 0
+        allocator_allocated_lua - redis_74
+        allocator_active_lua - redis_74
+        allocator_resident_lua - redis_74
+        allocator_frag_bytes_lua 0 redis_74
+        io_threaded_reads_pending 0 valkey_91
+        io_threaded_writes_pending 0 valkey_91""",
 }
 
-# What INFO shows when nothing, or `default`, is asked for; `all` adds commandstats and latencystats.
+# What INFO shows when nothing, or `default`, is asked for; `all` adds the others but NOT_IN_ALL.
 DEFAULT: Final = (
     b"server", b"clients", b"memory", b"persistence", b"stats", b"replication", b"cpu", b"modules", b"errorstats",
-    b"cluster", b"keyspace",
+    b"cluster", b"keyspace", b"threads", b"hotkeys", b"keysizes",
 )  # fmt: skip
 NOT_IN_ALL: Final = (b"debug",)
+SECTION_MARKS: Final = {
+    b"debug": "since_72",
+    b"threads": "redis_80",
+    b"keysizes": "redis_80",
+    b"hotkeys": "redis_88",
+    b"tls": "valkey_91",
+    b"cluster_info": "valkey_91",
+    b"scriptingengines": "valkey_91",
+}
+TITLES: Final = {
+    b"cpu": b"CPU",
+    b"tls": b"TLS",
+    b"cluster_info": b"Cluster Info",
+    b"scriptingengines": b"Scripting Engines",
+}
 
 
 class Field:

@@ -14,9 +14,13 @@ class LatencySeries:
         self.times_s: list[int] = []
         self.latencies_ms: list[int] = []
         self.all_time_max_ms = 0
+        self.total_ms = 0
+        self.count = 0
 
     def add(self, at_s: int, latency_ms: int) -> None:
         self.all_time_max_ms = max(self.all_time_max_ms, latency_ms)
+        self.total_ms += latency_ms
+        self.count += 1
         if self.times_s and self.times_s[-1] == at_s:
             self.latencies_ms[-1] = max(self.latencies_ms[-1], latency_ms)
             return

@@ -22,11 +22,14 @@ def latency_latest(client: Caller, argv: list[bytes]) -> None:
     steps_s: i64 = client.engine.clock.steps_us // 1_000_000
     reply.array(len(monitor.series))
     for event, series in monitor.series.items():
-        reply.array(4)
+        reply.array(6 if client.limits.compat.latency_totals else 4)
         reply.bulk(event)
         reply.integer(series.times_s[-1] + steps_s)
         reply.integer(series.latencies_ms[-1])
         reply.integer(series.all_time_max_ms)
+        if client.limits.compat.latency_totals:
+            reply.integer(series.total_ms)
+            reply.integer(series.count)
 
 
 def latency_history(client: Caller, argv: list[bytes]) -> None:

@@ -11,6 +11,7 @@ from gossamer.commands.table import FAST, SKIP_SLOWLOG, Command
 from gossamer.engine.access.enforcing import without_secrets
 from gossamer.engine.client import Client, Turn
 from gossamer.engine.observation.command_log import CommandLog
+from gossamer.engine.observation.hot_keys import HotKeys
 from gossamer.engine.observation.latency import LatencyMonitor
 
 
@@ -23,6 +24,8 @@ class Logs:
         self.slow: CommandLog = CommandLog(10_000)  # us
         self.large_requests: CommandLog = CommandLog(1 << 20)  # bytes
         self.large_replies: CommandLog = CommandLog(1 << 20)  # bytes
+        self.slow_totals: dict[bytes, tuple[int, int, int]] = {}  # by command: entries, total and longest us
+        self.hot_keys: HotKeys | None = None
         self.latency: LatencyMonitor = LatencyMonitor()
         self.measures_commands: bool = True  # latency-tracking
 
@@ -45,6 +48,13 @@ class Logs:
         """Offer a command to a log. One of a script counts as its caller's since Redis 7.2, before that as nobody's."""
         if command.flags & SKIP_SLOWLOG == 0 and client.block_keys is None:
             if log.threshold >= 0 and cost >= log.threshold:
+                if log is self.slow and log.max_len > 0:
+                    count, total, longest = self.slow_totals.get(command.full_name, (0, 0, 0))
+                    self.slow_totals[command.full_name] = (
+                        count + 1,
+                        total + int(cost),
+                        max(longest, int(cost)),
+                    )
                 compat = client.limits.compat
                 address, name = client.address, client.name
                 if client.caller is not None:

@@ -46,6 +46,8 @@ def memory_stats(client: Caller, argv: list[bytes]) -> None:
     has_hashtables: bool = engine.limits.compat.memory_stats_hashtables
     databases = [database for database in engine.keyspace.databases if database.size() > 0]
     before, behind = memory_rows(facts, int(engine.keyspace.size()))
+    before = [row for row in before if engine.limits.compat.has(ROW_MARKS.get(row[0], ""))]
+    leading = len(before)
     if has_hashtables:
         # No table is ever rehashed here; the look-up tables are the lists of buckets.
         buckets = 8 * sum([len(table.buckets) for database in databases for table in database.tables()])
@@ -54,7 +56,7 @@ def memory_stats(client: Caller, argv: list[bytes]) -> None:
         behind.insert(10, (b"allocator.muzzy", 0))
     reply = client.reply
     reply.map(len(before) + len(databases) + len(behind))
-    for name, amount in before[:10]:
+    for name, amount in before[:leading]:
         write_row(client, name, amount)
     for database in databases:
         reply.bulk(b"db.%d" % database.index)
@@ -69,7 +71,7 @@ def memory_stats(client: Caller, argv: list[bytes]) -> None:
         )
         if not has_hashtables:
             write_row(client, b"overhead.hashtable.slot-to-keys", 0)
-    for name, amount in before[10:] + behind:
+    for name, amount in before[leading:] + behind:
         write_row(client, name, amount)
 
 
@@ -81,6 +83,15 @@ def write_row(client: Caller, name: bytes, amount: int | float) -> None:
         client.reply.integer(amount)
 
 
+ROW_MARKS: Final = {
+    b"replica.fullsync.buffer": "redis_88",
+    b"replicas.repl.buffer": "valkey_91",
+    b"clients.normal.shared": "redis_88",
+    b"clients.normal.unshared": "redis_88",
+    b"cluster.slot_import": "valkey_91",
+    b"cluster.slot_export": "valkey_91",
+    b"script.VMs": "redis_80",
+}
 MemoryRows = list[tuple[bytes, int | float]]
 
 
@@ -96,12 +107,19 @@ def memory_rows(facts: Facts, keys: int) -> tuple[MemoryRows, MemoryRows]:
         (b"total.allocated", used),
         (b"startup.allocated", startup),
         (b"replication.backlog", number(facts, b"mem_replication_backlog")),
+        (b"replica.fullsync.buffer", number(facts, b"mem_replica_full_sync_buffer")),
+        (b"replicas.repl.buffer", number(facts, b"mem_replicas_repl_buffer")),
         (b"clients.slaves", number(facts, b"mem_clients_slaves")),
         (b"clients.normal", number(facts, b"mem_clients_normal")),
+        (b"clients.normal.shared", number(facts, b"mem_clients_normal_shared")),
+        (b"clients.normal.unshared", number(facts, b"mem_clients_normal_unshared")),
         (b"cluster.links", number(facts, b"mem_cluster_links")),
+        (b"cluster.slot_import", number(facts, b"mem_cluster_slot_import")),
+        (b"cluster.slot_export", number(facts, b"mem_cluster_slot_export")),
         (b"aof.buffer", number(facts, b"mem_aof_buffer")),
         (b"lua.caches", number(facts, b"used_memory_scripts_eval")),
         (b"functions.caches", number(facts, b"used_memory_functions")),
+        (b"script.VMs", number(facts, b"used_memory_vm_total")),
     ]
     behind: MemoryRows = [
         (b"overhead.total", number(facts, b"used_memory_overhead")),

@@ -125,6 +125,7 @@ class Statistics:
         self.connections_rejected: i64 = 0
         self.commands_processed: i64 = 0
         self.loop_cycles: i64 = 0
+        self.cycles_with_commands: i64 = 0
         self.loop_us: i64 = 0  # in which the loop did not wait
         self.longest_cycle_us: i64 = 0
         self.most_commands_in_cycle: i64 = 0
@@ -143,6 +144,7 @@ class Statistics:
         self.reads_processed: i64 = 0
         self.writes_processed: i64 = 0
         self.evicted_clients: i64 = 0
+        self.evicted_scripts: i64 = 0
         self.forks: i64 = 0
         self.latest_fork_us: i64 = 0
         self.error_replies: i64 = 0
@@ -173,6 +175,8 @@ class Statistics:
             self.longest_cycle_us = elapsed_us
         commands: i64 = self.commands_processed - self.commands_before_cycle
         self.commands_before_cycle = self.commands_processed
+        if commands > 0:
+            self.cycles_with_commands += 1
         if commands > self.most_commands_in_cycle:
             self.most_commands_in_cycle = commands
 

@@ -9,6 +9,7 @@ from gossamer.base.glob import match
 from gossamer.commands.arguments import integer_argument_or
 from gossamer.commands.table import Command, KeySpec
 from gossamer.engine.engine import Caller
+from gossamer.engine.observation.command_commands import container_help
 from gossamer.engine.scripts.functions import Function, Library
 from gossamer.resp.errors import wrong_shape
 
@@ -174,57 +175,6 @@ def function_stats(client: Caller, argv: list[bytes]) -> None:
     reply.integer(i64(len(engine.functions.functions)))
 
 
-HELP: Final = (
-    b"FUNCTION <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"LOAD [REPLACE] <FUNCTION CODE>",
-    b"    Create a new library with the given library name and code.",
-    b"DELETE <LIBRARY NAME>",
-    b"    Delete the given library.",
-    b"LIST [LIBRARYNAME PATTERN] [WITHCODE]",
-    b"    Return general information on all the libraries:",
-    b"    * Library name",
-    b"    * The engine used to run the Library",
-    b"    * Library description",
-    b"    * Functions list",
-    b"    * Library code (if WITHCODE is given)",
-    b"    It also possible to get only function that matches a pattern using LIBRARYNAME argument.",
-    b"STATS",
-    b"    Return information about the current function running:",
-    b"    * Function name",
-    b"    * Command used to run the function",
-    b"    * Duration in MS that the function is running",
-    b"    If no function is running, return nil",
-    b"    In addition, returns a list of available engines.",
-    b"KILL",
-    b"    Kill the current running function.",
-    b"FLUSH [ASYNC|SYNC]",
-    b"    Delete all the libraries.",
-    b"    When called without the optional mode argument, the behavior is determined by the",
-    b"    lazyfree-lazy-user-flush configuration directive. Valid modes are:",
-    b"    * ASYNC: Asynchronously flush the libraries.",
-    b"    * SYNC: Synchronously flush the libraries.",
-    b"DUMP",
-    b"    Return a serialized payload representing the current libraries, "
-    b"can be restored using FUNCTION RESTORE command",
-    b"RESTORE <PAYLOAD> [FLUSH|APPEND|REPLACE]",
-    b"    Restore the libraries represented by the given payload, it is possible to give a restore policy to",
-    b"    control how to handle existing libraries (default APPEND):",
-    b"    * FLUSH: delete all existing libraries.",
-    b"    * APPEND: appends the restored libraries to the existing libraries. On collision, abort.",
-    b"    * REPLACE: appends the restored libraries to the existing libraries, On collision, replace the old",
-    b"      libraries with the new libraries (notice that even on this option there is a chance of failure",
-    b"      in case of functions name collision with another library).",
-    b"HELP",
-)
-
-
-def function_help(client: Caller, argv: list[bytes]) -> None:
-    compat = client.limits.compat
-    lines = [line for line in HELP if not compat.is_valkey or line != b"    * Library description"]
-    lines.append(b"    Prints this help." if not compat.since_72 else b"    Print this help.")
-    client.reply.simple_array(tuple(lines))
-
-
 _CALL: Final = "noscript stale skip_monitor no_mandatory_keys movablekeys"
 _SCRIPTING: Final = "scripting"
 _WRITES: Final = "write denyoom noscript"
@@ -269,7 +219,7 @@ COMMANDS: Final = (
                 _SCRIPTING,
                 tips=(b"request_policy:all_shards", b"response_policy:one_succeeded"),
             ),
-            Command(b"help", function_help, 2, "loading stale", _SCRIPTING),
+            Command(b"help", container_help, 2, "loading stale", _SCRIPTING),
             Command(
                 b"stats",
                 function_stats,

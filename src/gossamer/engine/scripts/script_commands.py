@@ -7,8 +7,10 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError
 from gossamer.commands.table import Command, KeySpec
 from gossamer.engine.engine import Caller
+from gossamer.engine.observation.command_commands import container_help
 from gossamer.engine.scripts.debugger import DEBUG_APART, DEBUG_OFF, DEBUG_SYNC, debug_script
 from gossamer.engine.scripts.scripting import keys_of
+from gossamer.resp.errors import quoted, wrong_shape
 
 NO_SCRIPT: Final = b"NOSCRIPT No matching script. Please use EVAL."
 SHA1_LENGTH: Final = 40
@@ -91,6 +93,12 @@ def script_show(client: Caller, argv: list[bytes]) -> None:
 
 def script_debug(client: Caller, argv: list[bytes]) -> None:
     """SCRIPT DEBUG YES|SYNC|NO: whether the client's next EVAL is a session of the debugger."""
+    if len(argv) > 4:
+        raise CommandError(wrong_shape(argv[1], b"SCRIPT"))
+    if len(argv) == 4 and argv[3].lower() != b"lua":
+        raise CommandError(
+            b"ERR No scripting engine found with name '" + quoted(argv[3]) + b"' to enable debug"
+        )
     mode = DEBUG_MODES.get(argv[2].lower())
     if mode is None:
         raise CommandError(b"ERR Use SCRIPT DEBUG YES/SYNC/NO")
@@ -99,43 +107,6 @@ def script_debug(client: Caller, argv: list[bytes]) -> None:
         raise CommandError(refusal)
     client.debug_mode = mode
     client.reply.ok()
-
-
-HELP: Final = (
-    b"SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    b"DEBUG (YES|SYNC|NO)",
-    b"    Set the debug mode for subsequent scripts executed.",
-    b"EXISTS <sha1> [<sha1> ...]",
-    b"    Return information about the existence of the scripts in the script cache.",
-    b"FLUSH [ASYNC|SYNC]",
-    b"    Flush the Lua scripts cache. Very dangerous on replicas.",
-    b"    When called without the optional mode argument, the behavior is determined by the",
-    b"    lazyfree-lazy-user-flush configuration directive. Valid modes are:",
-    b"    * ASYNC: Asynchronously flush the scripts cache.",
-    b"    * SYNC: Synchronously flush the scripts cache.",
-    b"KILL",
-    b"    Kill the currently executing Lua script.",
-    b"LOAD <script>",
-    b"    Load a script into the scripts cache without executing it.",
-)
-
-_HELP_SHOW: Final = (b"SHOW <sha1>", b"    Show a script from the scripts cache.")
-_FLUSH_VALKEY: Final = (
-    b"    When called without the optional mode argument, the behavior is determined",
-    b"     by the lazyfree-lazy-user-flush configuration directive. Valid modes are:",
-)
-
-
-def script_help(client: Caller, argv: list[bytes]) -> None:
-    lines = list(HELP)
-    if client.limits.compat.is_valkey:
-        lines[7:9] = _FLUSH_VALKEY
-        lines += _HELP_SHOW
-    lines += [
-        b"HELP",
-        b"    Prints this help." if not client.limits.compat.since_72 else b"    Print this help.",
-    ]
-    client.reply.simple_array(tuple(lines))
 
 
 _UNKNOWN_WRITES: Final = b"We cannot tell how the keys will be used so we assume the worst, RW and UPDATE"
@@ -171,7 +142,7 @@ COMMANDS: Final = (
                 _SCRIPTING,
                 tips=(b"request_policy:all_shards", b"response_policy:one_succeeded"),
             ),
-            Command(b"help", script_help, 2, "loading stale", _SCRIPTING),
+            Command(b"help", container_help, 2, "loading stale", _SCRIPTING),
             Command(b"load", script_load, 3, "noscript stale", _SCRIPTING, tips=_ALL_NODES),
             Command(b"debug", script_debug, 3, "noscript", _SCRIPTING),
             Command(

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from gossamer.base.compat import VALKEY_80
 from gossamer.base.quoting import split_arguments
-from gossamer.engine.observation.command_docs import DOCS
+from gossamer.engine.observation.command_docs import DOCS, argument_text
 
 GENERAL: Final = """\
 gossamer cli
@@ -47,28 +47,6 @@ def command_of(words: Sequence[str]) -> tuple[str, int]:
         if len(words) >= count and name in records():
             return name, count
     return "", 0
-
-
-def argument_text(argument: Record) -> str:
-    """The syntax of one argument: `EX seconds`, `[NX|XX]`, `key [key ...]`."""
-    parts = argument.get("arguments") or []
-    kind = argument.get("type")
-    if kind == "oneof":
-        text = "|".join(argument_text(part) for part in parts)
-    elif kind == "block":
-        text = " ".join(argument_text(part) for part in parts)
-    elif kind == "pure-token":
-        text = ""
-    else:
-        text = argument.get("display_text") or argument["name"]
-    token = argument.get("token")
-    flags = argument.get("flags") or []
-    if "multiple" in flags:
-        repeated = f"{token} {text}" if token and "multiple_token" in flags else text
-        text = f"{text} [{repeated} ...]"
-    if token:
-        text = f"{token} {text}".strip()
-    return f"[{text}]" if "optional" in flags else text
 
 
 def syntax(name: str) -> str:

@@ -152,6 +152,7 @@ class Connection(Endpoint):
         size: i64 = len(data)
         self.adapt_reads(size)
         client.input_total_bytes += size
+        client.read_events += 1
         engine.statistics.input_bytes += size
         engine.statistics.reads_processed += 1
         argument_bytes: i64 = self.parser.pieces_bytes + size
