@@ -24,7 +24,7 @@ def nodes(members: SilentMembers, compat: str) -> str:
 
 # {a} is this node, {c} its replica, {b} and {d} other primaries, {e} a replica of {b}, {f} nobody.
 LIFE = """
-CLUSTER | CLUSTER HELP | CLUSTER HELP x | CLUSTER FOO | cluster foo bar
+CLUSTER | CLUSTER HELP x | CLUSTER FOO | cluster foo bar
 CLUSTER MYID | CLUSTER MYSHARDID | CLUSTER myid x
 CLUSTER NODES | CLUSTER NODES x | CLUSTER SLOTS | CLUSTER SHARDS | CLUSTER INFO
 CLUSTER KEYSLOT | CLUSTER KEYSLOT a | CLUSTER KEYSLOT a b

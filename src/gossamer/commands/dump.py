@@ -11,10 +11,11 @@ from gossamer.base.errors import CommandError, CorruptError
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
+from gossamer.datatypes.value import Value
 from gossamer.keyspace.database import NO_EXPIRE
 from gossamer.keyspace.events import NOTIFY_GENERIC
 from gossamer.keyspace.state import ACCESS_LFU
-from gossamer.rdb.format import TYPE_HASH_ZIPMAP
+from gossamer.rdb.format import TYPE_HASH_ZIPMAP, includes
 from gossamer.rdb.payload import dump as dump_payload
 from gossamer.rdb.payload import is_sound
 from gossamer.rdb.payload import restore as restore_payload
@@ -34,11 +35,36 @@ def dump(session: Session, argv: list[bytes]) -> None:
     if value is None:
         session.reply.null()
         return
-    limits = session.limits
-    version = limits.compat.dump_version
-    session.reply.bulk(
-        dump_payload(value, version, limits.rdb_compression != 0, limits.compat.valkey_rdb_format)
+    session.reply.bulk(own_payload(session, value))
+
+
+def own_payload(session: Session, value: bytes | Value) -> bytes:
+    """A value in the RDB version of the emulated release."""
+    compat = session.limits.compat
+    return dump_payload(
+        value, compat.dump_version, session.limits.rdb_compression != 0, compat.valkey_rdb_format
     )
+
+
+def is_verified(session: Session, payload: bytes) -> bool:
+    """Whether the footer is valid. A checksum of zero means that the writer computed none."""
+    takes_zero = session.limits.compat.restore_zero_checksum or session.state.is_replaying()
+    unchecked = session.limits.skip_checksum_validation != 0 or (takes_zero and payload.endswith(bytes(8)))
+    return is_sound(payload, look_at_sum=not unchecked)
+
+
+def propagate_restore(session: Session, argv: list[bytes], value: bytes | Value, absolute_ms: i64) -> None:
+    """Replace a relative TTL (if `absolute_ms` is not 0), and a payload too new for the emulated release."""
+    is_too_new = not includes(session.limits.compat.dump_version, argv[3][-10])
+    if absolute_ms == 0 and not is_too_new:
+        return
+    argv = argv[:]
+    if is_too_new and session.listener.wants_effects():
+        argv[3] = own_payload(session, value)
+    if absolute_ms != 0:
+        argv[2] = b"%d" % absolute_ms
+        argv.append(b"ABSTTL")
+    session.propagate(argv)
 
 
 @final
@@ -89,7 +115,7 @@ def restore(session: Session, argv: list[bytes]) -> None:
     ttl_ms = integer_argument(argv[2])
     if ttl_ms < 0:
         raise CommandError(BAD_TTL)
-    if not is_sound(argv[3], look_at_sum=session.limits.skip_checksum_validation == 0):
+    if not is_verified(session, argv[3]):
         raise CommandError(BAD_VERSION_OR_CHECKSUM)
     deep = session.distrusts_payloads()
     if deep and argv[3][0] >= TYPE_HASH_ZIPMAP:
@@ -98,6 +124,7 @@ def restore(session: Session, argv: list[bytes]) -> None:
         value = restore_payload(argv[3], session.limits, deep)
     except CorruptError:
         raise CommandError(BAD_FORMAT) from None
+    old_type = db.found_type_name() if options.replace and db.locate(key) else b""
     replaced = options.replace and db.delete_any(key)
     expire_ms: i64 = NO_EXPIRE
     if ttl_ms > 0:
@@ -120,12 +147,9 @@ def restore(session: Session, argv: list[bytes]) -> None:
     if needs_newer_rdb(value):
         session.state.may_need_newer_rdb = True
     set_access(session, key, options)
-    if expire_ms != NO_EXPIRE and not options.absolute_ttl:
-        argv = argv[:]
-        argv[2] = str(int(expire_ms)).encode()
-        argv.append(b"ABSTTL")
-        session.propagate(argv)
+    propagate_restore(session, argv, value, 0 if options.absolute_ttl else expire_ms)
     session.changed(key, NOTIFY_GENERIC, b"restore")
+    session.replaced(db, key, old_type, b"string" if isinstance(value, bytes) else value.type_name())
     session.reply.ok()
 
 

@@ -173,7 +173,7 @@ def sorted_elements(db: Database, elements: list[bytes], request: SortRequest) -
     weighted: list[tuple[float, bytes]] = []
     for element in elements:
         weight = element if by is None else lookup_by_pattern(db, by, element)
-        weighted.append((0.0 if weight is None else parse_weight(weight, session.limits.compat), element))
+        weighted.append((0.0 if weight is None else parse_weight(weight, db.state.limits.compat), element))
     weighted.sort(reverse=request.descending)
     return [element for _, element in weighted]
 

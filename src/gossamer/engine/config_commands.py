@@ -8,7 +8,7 @@ from typing import Final
 from librt.vecs import vec
 from mypy_extensions import i64
 
-from gossamer.base.errors import CommandError
+from gossamer.base.errors import CommandError, ConfigError
 from gossamer.base.limits import POLICY_LFU
 from gossamer.commands.table import Command
 from gossamer.config.config import MOST, Config, SetError, bounded, pairs_of
@@ -78,6 +78,7 @@ def config_resetstat(client: Caller, argv: list[bytes]) -> None:
 def reset_statistics(engine: Engine) -> None:
     """Start every counter of INFO's stats, commandstats, errorstats and latencystats from zero."""
     engine.statistics.reset()
+    engine.scripts.evicted = 0
     engine.logs.slow_totals.clear()
     if engine.doors.cluster is not None:
         engine.doors.cluster.reset_statistics()
@@ -144,7 +145,7 @@ class EngineSettings:
             config.on_change("extended-redis-compatibility", self.take_name)
             self.take_name()
         config.on_change("tracking-table-max-keys", self.engine.tracking.limit)
-        config.on_change("import-mode", self.engine.update_expiry)
+        config.on_change("import-mode", self.take_import_mode)
         self.engine.update_expiry()
         self.take_thresholds()
         self.take_events()
@@ -173,6 +174,11 @@ class EngineSettings:
         )
         engine.logs.latency.threshold_ms = latency_ms
         engine.state.stopwatch = engine.clock if latency_ms > 0 else None
+
+    def take_import_mode(self) -> None:
+        if self.engine.gates.closed & GATE_LOADING:
+            raise ConfigError("import-mode cannot be changed while the data set is loading")
+        self.engine.update_expiry()
 
     def take_events(self) -> None:
         self.engine.state.notify_mask = self.config.settings.notify_keyspace_events

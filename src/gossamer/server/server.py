@@ -211,6 +211,7 @@ class Server:
         self.engine.doors.migration_targets = self.migration_targets
         self.engine.doors.fact_sources.append(self.migration_targets.add_facts)
         self.cron.tasks.append(self.migration_targets.on_cron)
+        self.engine.doors.fact_sources.append(self.reception.add_facts)
         self.reception.follow_config()
         for name in ("oom-score-adj", "oom-score-adj-values"):
             config.on_change(name, self.oom_score.apply)

@@ -70,7 +70,7 @@ class EngineFacts:
         facts[b"used_memory_functions"] = library_bytes
         facts[b"used_memory_scripts"] = sources_bytes + library_bytes
         facts[b"used_memory_scripts_human"] = human_bytes(sources_bytes + library_bytes)
-        facts[b"evicted_scripts"] = self.engine.statistics.evicted_scripts
+        facts[b"evicted_scripts"] = scripts.evicted
         vm_bytes, overhead = eval_bytes + functions_bytes, sources_bytes + library_bytes
         for name in (b"allocated", b"active", b"resident"):
             facts[b"allocator_" + name + b"_lua"] = vm_bytes

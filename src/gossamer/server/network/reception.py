@@ -11,6 +11,7 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import ConfigError
 from gossamer.config.config import Config
+from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Engine
 from gossamer.server.log import Log
 from gossamer.server.loop import EARLY_FLUSH_BYTES, Loop
@@ -63,6 +64,7 @@ class Reception:
         self.log: Log = log
         self.maxclients: i64 = config.settings.maxclients
         self.tcp_keepalive_s: int = 0
+        self.certificates: dict[bytes, tuple[int, bytes]] = {}
         self.tls_context: object = None
         self.protected: bool = True
         self.output_limits: OutputLimits = OutputLimits(engine.turn, config)
@@ -152,12 +154,25 @@ class Reception:
         connection.tls = transport
         connection.client.over_unix_socket = is_unix
 
+    def load_tls(self) -> None:
+        from gossamer.server.network import certificates, tls
+
+        self.tls_context = tls.server_context(self.config)
+        self.certificates = certificates.configured_certificates(self.config)
+
+    def add_facts(self, facts: Facts) -> None:
+        for role, (expires_s, serial) in self.certificates.items():
+            facts[b"tls_" + role + b"_cert_serial"] = serial
+            facts[b"tls_" + role + b"_cert_expires_in_seconds"] = max(
+                0, expires_s - int(self.engine.state.now_ms) // 1000
+            )
+
     def new_transport(self) -> Transport:
         """TLS for a new connection, by the current settings."""
         from gossamer.server.network import tls
 
         if self.tls_context is None:
-            self.tls_context = tls.server_context(self.config)
+            self.load_tls()
         return tls.new_transport(self.tls_context)
 
     def apply_tls(self) -> None:
@@ -167,11 +182,10 @@ class Reception:
         """
         if not wants_tls(self.config):
             self.tls_context = None
+            self.certificates = {}
             return
-        from gossamer.server.network import tls
-
         try:
-            self.tls_context = tls.server_context(self.config)
+            self.load_tls()
         except TlsError as error:
             self.log.warning(str(error))
             raise ConfigError("Unable to update TLS configuration. Check server logs.") from error
