@@ -60,6 +60,16 @@ def within(tolerance: int) -> Rule:
     return rule
 
 
+def each(rule: Rule) -> Rule:
+    """Arrays whose elements are equal, or equal by a rule."""
+
+    def for_elements(argv: Sequence[bytes], ours: Reply, theirs: Reply) -> bool:
+        both = zip(ours.items(), theirs.items(), strict=True)
+        return same_length(argv, ours, theirs) and all(a == b or rule(argv, a, b) for a, b in both)
+
+    return for_elements
+
+
 def scan(argv: Sequence[bytes], ours: Reply, theirs: Reply) -> bool:
     """Both finished: the same elements in any order. Otherwise cursors and chunks are the server's own
     affair."""
@@ -104,13 +114,16 @@ def help_text(_argv: Sequence[bytes], ours: Reply, theirs: Reply) -> bool:
 
 
 def hello(_argv: Sequence[bytes], ours: Reply, theirs: Reply) -> bool:
-    """Everything but the client's id."""
+    """Everything but the client's id, the patch release and the built-in modules."""
     if ours.kind != theirs.kind or len(ours.items()) != len(theirs.items()) or not ours.items():
         return False
     fields = zip(ours.items(), theirs.items(), strict=True)
     previous = b""
     for mine, other in fields:
-        if mine.raw != other.raw and previous != b"id":
+        if previous == b"version":
+            if mine.plain().split(b".")[:2] != other.plain().split(b".")[:2]:
+                return False
+        elif mine.raw != other.raw and previous not in (b"id", b"modules"):
             return False
         previous = mine.value if isinstance(mine.value, bytes) else b""
     return True
@@ -234,7 +247,7 @@ def structure(_argv: Sequence[bytes], ours: Reply, theirs: Reply) -> bool:
 
 
 OPEN_IN_A_STRUCTURE = re.compile(
-    rb"(?:at:0x[0-9a-f]+|lru:\d+|lru_seconds_idle:\d+|lfu_\w+:\d+|zmalloc: \d+|_sds_avail:\d+|serializedlength:\d+)"
+    rb"(?:at:0x[0-9a-f]+|lru:\d+|lru_seconds_idle:\d+|lfu_\w+:\d+|alloc: ?\d+|_sds_avail:\d+|serializedlength:\d+)"
 )
 
 
@@ -276,6 +289,10 @@ RULES: dict[bytes, Rule] = {
     b"ZRANDMEMBER": same_length,
     # Clocks.
     b"TTL": within(1),
+    b"HTTL": each(within(2)),
+    b"HPTTL": each(within(1500)),
+    b"HEXPIRETIME": each(within(2)),
+    b"HPEXPIRETIME": each(within(1500)),
     b"PTTL": within(1500),
     b"EXPIRETIME": within(1),
     b"PEXPIRETIME": within(1500),
@@ -306,6 +323,8 @@ RULES: dict[bytes, Rule] = {
     b"COMMAND DOCS": same_kind,
     # Help is prose: that there is some, and how it begins.
     b"ACL HELP": help_text,
+    b"SCRIPT HELP": help_text,
+    b"FUNCTION HELP": help_text,
     b"CLIENT HELP": help_text,
     b"COMMAND HELP": help_text,
     b"CONFIG HELP": help_text,

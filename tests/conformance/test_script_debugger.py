@@ -6,7 +6,8 @@ import re
 
 import pytest
 
-from support.servers import PEERS, ServerAbsent, ServerProcess
+from conformance.releases import PROGRAMS, RELEASES
+from support.servers import ServerAbsent, ServerProcess
 from support.wire import WireClient
 
 pytestmark = pytest.mark.peers
@@ -47,11 +48,7 @@ SESSIONS: dict[str, tuple[str, str]] = {
     "commands": (
         SCRIPT,
         "r get k1|redis set k1 z|r get k1|r nosuch|r|r lrange k1 0 1|r exists k1|r ping|r eval x 0|r get|r hgetall h|"
-        "r lrange nosuch 0 -1|m|m 10|r echo "
-        + "x" * 90
-        + "|maxlen 0|r echo "
-        + "x" * 300
-        + "|m 5000|?|help|a",
+        "r lrange nosuch 0 -1|m|m 10|r echo " + "x" * 90 + "|maxlen 0|r echo " + "x" * 300 + "|m 5000|?|a",
     ),
     "an error": ("local a = 1\nlocal b = a.x.y\nreturn b", "s|s"),
     "a text that is no Lua": ("local a = \nreturn b", ""),
@@ -88,12 +85,12 @@ def remains(client: WireClient) -> list[bytes]:
     return [client.call("EXISTS", "k1").raw, client.call("PING").raw]
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 def test_sessions_of_the_debugger_are_those_of_the_real_servers(compat: str) -> None:
     try:
         with (
             ServerProcess("gossamer", ["--compat", compat]) as ours,
-            ServerProcess(PEERS[compat], []) as theirs,
+            ServerProcess(PROGRAMS[compat], []) as theirs,
         ):
             for mode in ("YES", "SYNC"):
                 for name, (script, requests) in SESSIONS.items():

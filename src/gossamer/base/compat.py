@@ -67,6 +67,8 @@ class Compat:
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
         self.is_valkey: bool =                  row(".   .   .   .   .   x   x", at)
         self.valkey_wording: bool =             row(".   .   .   .   .   x   x", at)
+        self.names_missing_geo_member: bool =   row(".   .   .   .   .   .   x", at)
+        self.names_refused_command: bool =      row(".   .   .   .   .   .   x", at)
         self.names_commandlog: bool =           row(".   .   .   .   .   .   x", at)
 
         # Configuration and ACL.
@@ -98,6 +100,7 @@ class Compat:
         self.set_conditions_combine: bool =     row(".   .   .   .   x   .   .", at)
         self.msetex_expire_event_first: bool =  row(".   .   .   .   x   .   .", at)
         self.embeds_key_in_value: bool =        row(".   .   .   .   x   .   x", at)
+        self.lrem_checks_count: bool =          row(".   .   x   x   x   x   x", at)
         self.overwrite_and_field_events: bool = row(".   .   .   .   x   .   .", at)
         self.set_in_past_deletes: bool =        row(".   .   .   .   x   x   x", at)
         self.bitcount_end_optional: bool =      row(".   .   .   .   .   x   x", at)
@@ -137,6 +140,8 @@ class Compat:
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
         self.evicts_eval_scripts: bool =        row(".   .   x   x   x   x   x", at)
         self.lua_server_api: bool =             row(".   .   .   .   .   x   x", at)
+        self.says_log_level: bool =             row(".   .   x   x   x   x   x", at)
+        self.script_error_names_script: bool =  row("x   x   x   x   x   x   .", at)
 
         # INFO, MEMORY and DEBUG.
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
@@ -148,6 +153,8 @@ class Compat:
         self.debug_extra_arguments: bool =      row(".   .   .   .   .   x   x", at)
         self.debug_push_after_reply: bool =     row(".   .   .   .   .   x   x", at)
         self.debug_object_lfu: bool =           row(".   .   .   .   .   x   x", at)
+        self.debug_object_by_policy: bool =     row(".   .   .   .   .   .   x", at)
+        self.digest_marks_field_expiry: bool =  row(".   .   x   x   x   .   .", at)
 
         # Replication and cluster.
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1

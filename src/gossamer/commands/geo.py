@@ -32,7 +32,7 @@ from gossamer.datatypes.partial_sort import sort_first
 from gossamer.datatypes.score_cursor import ScoreCursor
 from gossamer.datatypes.zsets import BEFORE_SCORE, ZSet
 from gossamer.keyspace.events import NOTIFY_GENERIC, NOTIFY_ZSET
-from gossamer.resp.errors import SYNTAX
+from gossamer.resp.errors import SYNTAX, quoted
 from gossamer.resp.writer import ReplyWriter
 
 _NO_RADIUS: Final = b"ERR need numeric radius"
@@ -273,6 +273,7 @@ class Search:
 
     def __init__(self, session: Session, kind: i64, may_store: bool, zset: ZSet | None) -> None:
         self.has_polygons: bool = session.limits.compat.geo_polygons or session.state.is_replaying()
+        self.names_member: bool = session.limits.compat.names_missing_geo_member
         self.kind: i64 = kind
         self.may_store: bool = may_store
         self.zset: ZSet | None = zset
@@ -295,7 +296,9 @@ class Search:
             return
         score = self.zset.score(member)
         if score != score:
-            raise CommandError(_NO_MEMBER)
+            raise CommandError(
+                b"ERR member " + quoted(member) + b" does not exist" if self.names_member else _NO_MEMBER
+            )
         bits = bits_of(score)
         self.shape.longitude = longitude_of(bits)
         self.shape.latitude = latitude_of(bits)

@@ -7,7 +7,6 @@ from typing import Final
 
 from mypy_extensions import i64
 
-from gossamer.base.compat import Compat
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import INT64_MAX
 from gossamer.commands.arguments import BELOW_NEGATABLE, integer_argument, integer_argument_or
@@ -31,11 +30,11 @@ _NEGATIVE_COUNT: Final = b"ERR COUNT can't be negative"
 _NEGATIVE_MAXLEN: Final = b"ERR MAXLEN can't be negative"
 
 
-def parse_negatable(argument: bytes, compat: Compat) -> i64:
-    """A 64-bit integer that will be negated. The lowest is refused; for Redis 7.0 it counts as the next."""
+def parse_negatable(argument: bytes, strict: bool) -> i64:
+    """A 64-bit integer that will be negated. The lowest is refused if `strict`, else it counts as the next."""
     value = integer_argument(argument)
     if value < -INT64_MAX:
-        if compat.since_72:
+        if strict:
             raise CommandError(BELOW_NEGATABLE)
         value = -INT64_MAX
     return value
@@ -205,7 +204,7 @@ def lpos(session: Session, argv: list[bytes]) -> None:
         if i + 1 == size:
             raise CommandError(SYNTAX)
         if word == b"RANK":
-            rank = parse_negatable(argv[i + 1], session.limits.compat)
+            rank = parse_negatable(argv[i + 1], session.limits.compat.since_72)
             if rank == -INT64_MAX and integer_argument(argv[i + 1]) != rank:
                 rank = -1  # Redis 7.0 negates the lowest integer, which stays negative: no match is skipped
             if rank == 0:
@@ -314,7 +313,7 @@ def ltrim(session: Session, argv: list[bytes]) -> None:
 def lrem(session: Session, argv: list[bytes]) -> None:
     """LREM key count element"""
     key = argv[1]
-    limit = parse_negatable(argv[2], session.limits.compat)
+    limit = parse_negatable(argv[2], session.limits.compat.lrem_checks_count)
     value = session.db.lookup_list(key, True)
     removed: i64 = 0
     if value is not None:

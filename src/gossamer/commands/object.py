@@ -84,6 +84,8 @@ def references(session: Session, key: bytes) -> i64:
     db = session.db
     shared: bool = False
     limits = session.limits
+    if limits.compat.embeds_key_in_value:
+        return 1
     if limits.maxmemory_bytes != 0 and limits.maxmemory_policy & (POLICY_LRU | POLICY_LFU):
         return 1
     if db.encoding(key) == b"int" and db.exists(key):

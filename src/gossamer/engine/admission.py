@@ -144,7 +144,8 @@ class Admission:
             if self.acl.default_needs_login():
                 return NO_AUTH_ERROR
         if client.queued is not None and flags & NO_MULTI:
-            return b"ERR Command not allowed inside a transaction"
+            name = b" '" + command.full_name + b"'" if client.limits.compat.names_refused_command else b""
+            return b"ERR Command" + name + b" not allowed inside a transaction"
         if client.gate & GATE_ACL:
             return refusal_text(self.acl, client, command, argv)
         return None

@@ -24,7 +24,7 @@ from gossamer.base.compat import Compat
 from gossamer.base.digests import Digest
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
-from gossamer.datatypes.field_expiry import earliest_expire_ms
+from gossamer.datatypes.field_expiry import NEVER_EXPIRES, earliest_expire_ms
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.packed_content import all_items, items_in
 from gossamer.datatypes.packed_table import PackedTable
@@ -330,6 +330,18 @@ class HashType(ValueType):
 
     def digest(self, value: Value, digest: Digest, compat: Compat) -> None:
         fields = cast(Hash, value)
+        if compat.digest_marks_field_expiry and fields.expiring() > 0:
+            items = fields.items()
+            for index in range(0, len(items), 2):
+                pair = Digest()
+                pair.mix(items[index])
+                pair.mix(items[index + 1])
+                if fields.expire_time(items[index]) != NEVER_EXPIRES:
+                    pair.combine(b"!!hexpire!!")
+                digest.combine(pair.state)
+            return
         digest.combine_pairs(fields.items())
+        if compat.expires_fields:
+            return  # Valkey ignores the times; a release without field expiry leaves the choice to us
         for field, expire_ms in fields.expiring_fields():
             digest.combine_pairs([field, b"!!hexpire!!%d" % expire_ms])

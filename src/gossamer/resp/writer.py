@@ -22,7 +22,10 @@ _ARRAY_HEADS: Final = [b"*%d\r\n" % n for n in range(_SMALL)]
 
 @final
 class ReplyWriter:
-    """Appends replies to `out`; `protocol` is 2 or 3, `compat` chooses how doubles are spelled."""
+    """Appends replies to `out`; `protocol` is 2 or 3, `compat` chooses how doubles are spelled.
+
+    It is large because each type of reply has a method.
+    """
 
     def __init__(self, compat: Compat = REDIS_72) -> None:
         self.out: BytesWriter = BytesWriter()

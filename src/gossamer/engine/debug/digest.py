@@ -2,7 +2,7 @@
 
 As the real servers compute it: SHA-1 values are mixed in order (`Digest.mix`) where order matters and combined by XOR
 (`Digest.combine`) where it does not. Scores count as text, which versions spell in different ways. That a key expires
-counts, not when; of a field of a hash both do.
+counts, not when.
 """
 
 from gossamer.base.compat import REDIS_72, Compat

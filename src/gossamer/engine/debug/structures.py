@@ -19,6 +19,7 @@ from gossamer.datatypes.value import Value
 from gossamer.datatypes.zsets import ZSet
 from gossamer.engine.engine import Caller
 from gossamer.keyspace.access import lfu_decayed, lru_idle_seconds
+from gossamer.keyspace.state import ACCESS_LFU
 from gossamer.rdb.payload import dump
 from gossamer.resp.errors import NO_SUCH_KEY
 
@@ -56,8 +57,10 @@ def describe_object(client: Caller, argv: list[bytes]) -> None:
     fast = len(argv) > 3 and argv[3].lower() == b"fast"
     if not fast:
         words.append(f"serializedlength:{len(dump(value, 10)) - PAYLOAD_ENVELOPE_BYTES}")
-    words.append(f"lru:{field} lru_seconds_idle:{lru_idle_seconds(field, client.state.now_ms)}")
-    if client.limits.compat.debug_object_lfu:
+    compat, is_lfu = client.limits.compat, client.state.access_mode == ACCESS_LFU
+    if not (compat.debug_object_by_policy and is_lfu):
+        words.append(f"lru:{field} lru_seconds_idle:{lru_idle_seconds(field, client.state.now_ms)}")
+    if compat.debug_object_lfu and (is_lfu or not compat.debug_object_by_policy):
         counter = lfu_decayed(field, client.state.now_ms // 60000, client.limits)
         words.append(f"lfu_freq:{counter} lfu_access_time_minutes:{field >> 8}")
     if encoding == b"quicklist" and isinstance(value, List):
@@ -89,6 +92,8 @@ def debug_sdslen(client: Caller, argv: list[bytes]) -> None:
         f"key_sds_len:{key_bytes}, key_sds_avail:0, key_zmalloc: {key_bytes + STRING_HEADER_BYTES}, "
         f"val_sds_len:{value_bytes}, val_sds_avail:0, val_zmalloc: {value_bytes + STRING_HEADER_BYTES}"
     )
+    if client.limits.compat.debug_object_by_policy:
+        text = text.replace(",", "").replace("key_zmalloc: ", "obj_alloc:").replace("zmalloc: ", "alloc:")
     client.reply.simple(text.encode())
 
 

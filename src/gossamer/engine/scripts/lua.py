@@ -51,6 +51,7 @@ def lua_constants(compat: Compat) -> bytes:
     if compat.lua_server_api:
         words += [b"SERVER_NAME=valkey", b"VALKEY_VERSION=" + compat.version]
         words += [b"VALKEY_VERSION_NUM=" + version_number(compat.version)]
+    words.append(b"level_word:log" if compat.says_log_level else b"level_word:debug")  # for an error text
     return b" ".join(words)
 
 
@@ -331,7 +332,7 @@ class LuaWorld:
             if len(result) == 2:
                 reply.raw(result[1])
                 return result[0] is False
-            reply.error(error_text(name, result[0], result[1], result[2]))
+            reply.error(error_text(name, result[0], result[1], result[2], reply.compat))
             return result[3] is True
         elif result is None:
             reply.null()
@@ -392,12 +393,13 @@ class LuaWorld:
         return i64(used)
 
 
-def error_text(name: bytes, text: bytes, source: Any, line: Any) -> bytes:
+def error_text(name: bytes, text: bytes, source: Any, line: Any, compat: Compat) -> bytes:
     """The text of a script's error, with the line in the script if that is known."""
     text = quoted(text)
     if source is False or not line:
         return text
-    return b"%b script: %b, on %b:%d." % (text, name, source, int(line))
+    named = name + b", " if compat.script_error_names_script else b""
+    return b"%b script: %bon %b:%d." % (text, named, source, int(line))
 
 
 def integer_of(number: Any) -> i64:

@@ -423,7 +423,7 @@ function server.log(...)
   elseif type(level) ~= "number" then
     error({ err = "ERR First argument must be a number (log level)." })
   elseif not (level > -1 and level < 4) then
-    error({ err = server.SERVER_NAME and "ERR Invalid log level." or "ERR Invalid debug level." })
+    error({ err = "ERR Invalid " .. gmatch(constants, "level_word:(%a+)")() .. " level." })
   end
   local words = {}
   for i = 2, select("#", ...) do
