@@ -43,11 +43,11 @@ AT_ONCE = ["--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "1"]
 
 
 @contextmanager
-def following(port: int, place: Path, key: bytes | None = None, base_s: float = 1e9) -> Iterator[list[str]]:
+def following(port: int, place: Path, key: bytes | None = None, every_s: float = 0.05) -> Iterator[list[str]]:
     """`backup follow` while the block runs; its lines."""
     lines: list[str] = []
     stop = threading.Event()
-    options = FollowOptions(Options(key), 0.05, base_s)
+    options = FollowOptions(Options(key), every_s)
     target = parse_target(f"127.0.0.1:{port}")
     problems: list[Exception] = []
 
@@ -67,22 +67,24 @@ def following(port: int, place: Path, key: bytes | None = None, base_s: float = 
     finally:
         stop.set()
         thread.join()
-        assert not problems
+        if problems:
+            raise problems[0]
 
 
 def now_ms() -> int:
     return int(time.time() * 1000)
 
 
-def archived_until(place: Path, at_ms: int, key: bytes | None = None) -> None:
-    """Wait for a window beyond a moment."""
+def archived_until(place: Path, at_ms: int, key: bytes | None = None) -> int:
+    """Wait for a window beyond a moment. Returns the first moment on offer from then on."""
     store = open_place(str(place))
 
-    def is_there() -> bool:
-        windows = [window_of(store, backup) for backup in backups_in(store, key)]
-        return any(window is not None and window.holds(at_ms) for window in windows)
+    def offered() -> list[int]:
+        windows = filter(None, [window_of(store, backup) for backup in backups_in(store, key)])
+        return [max(first, at_ms) for window in windows for first, last in window.periods() if last >= at_ms]
 
-    wait_until(is_there, 30.0, "the archive")
+    wait_until(lambda: bool(offered()), 60.0, "the archive", 0.05)
+    return min(offered())
 
 
 def bring(place: Path, server: ServerProcess, **options: Any) -> None:
@@ -152,8 +154,7 @@ def test_a_lost_connection_leaves_no_gap(tmp_path: Path) -> None:
             for number in range(5):
                 client.call("RPUSH", "list", number)
                 client.call("CLIENT", "KILL", "TYPE", "replica")
-            at_ms = settle()
-            archived_until(tmp_path, at_ms)
+            at_ms = archived_until(tmp_path, settle())
         assert len(lines) == 2
         client.call("FLUSHALL")
         bring(tmp_path, server, to_ms=at_ms)
@@ -173,8 +174,7 @@ def test_a_failover_leaves_no_gap(tmp_path: Path) -> None:
                 first.stop()
                 client.call("REPLICAOF", "NO", "ONE")
                 client.call("SET", "after", 2)
-                at_ms = settle()
-                archived_until(tmp_path, at_ms)
+                at_ms = archived_until(tmp_path, settle())
                 at_ms = settle()
                 client.call("DEL", "after")
                 archived_until(tmp_path, at_ms)

@@ -1,14 +1,23 @@
 """Every kind of store keeps the same promises: a whole file or none, in folders that can be listed."""
 
 import getpass
+import random
+import urllib.request
 from collections.abc import Iterator
+from contextlib import closing
+from datetime import timedelta
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 
+from gossamer.ops.data.sources import SourceError, sources_of
 from gossamer.ops.stores.encryption import SealedReader, SealedWriter, read_key
+from gossamer.ops.stores.object_store import open_store
 from gossamer.ops.stores.stores import PART_BYTES, Absent, Store, StoreError, open_place
+from support.links import Link
 from support.object_store import s3_server
+from support.servers import free_port, wait_until
 from support.ssh import ssh_server
 
 KEY = bytes(range(32))
@@ -128,8 +137,6 @@ def test_bytes_come_back_as_they_were(tmp_path: Path, key: bytes | None, content
 
 
 def test_an_encrypted_file_can_neither_be_changed_cut_moved_nor_read_with_another_key(tmp_path: Path) -> None:
-    import random
-
     noise = random.Random(1).randbytes(3 << 20)  # several pieces, since it cannot be packed
     store = open_place(str(tmp_path))
     stored(store, "a", KEY, noise)
@@ -176,3 +183,137 @@ def test_a_key_is_32_bytes_in_any_spelling(tmp_path: Path) -> None:
     (tmp_path / "key").write_bytes(b"secret")
     with pytest.raises(StoreError, match="32 bytes"):
         read_key(str(tmp_path / "key"))
+
+
+# -- privacy, and stores that fail --------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("store", ["folder", "sftp"], indirect=True)
+def test_files_and_folders_are_private(store: Store, tmp_path: Path) -> None:
+    store.claim("a")
+    store.put("a/deep/one", b"1")
+    assert {path.stat().st_mode & 0o777 for path in tmp_path.rglob("*")} == {0o700, 0o600}
+
+
+def test_an_unreadable_folder_does_not_look_empty(tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    (tmp_path / "link").symlink_to(tmp_path / "unmounted")
+    for name in ("file", "file/below", "link", "link/below"):
+        with pytest.raises(StoreError) as raised:
+            open_place(str(tmp_path / name)).folders()
+        assert not isinstance(raised.value, Absent)
+
+
+ON_S3 = pytest.mark.parametrize("store", [pytest.param("s3", marks=pytest.mark.peers)], indirect=True)
+
+
+@ON_S3
+def test_a_missing_bucket_does_not_look_empty(store: Store) -> None:
+    mistyped = open_place("s3://mistyped/x")
+    for step in (mistyped.folders, lambda: mistyped.get("a"), lambda: mistyped.claim("a")):
+        with pytest.raises(StoreError) as raised:
+            step()
+        assert not isinstance(raised.value, Absent)
+
+
+@ON_S3
+def test_an_abandoned_multipart_upload_is_aborted(store: Store, s3: str) -> None:
+    def is_pending() -> bool:
+        with urllib.request.urlopen(f"{s3}/backups?uploads") as reply:
+            return b"a/large" in reply.read()
+
+    upload = store.begin("a/large")
+    upload.write(bytes(PART_BYTES))
+    wait_until(is_pending, 60)
+    upload.abandon()
+    assert not is_pending() and store.files() == {}
+
+
+@ON_S3
+def test_a_download_continues_after_the_library_has_given_up(store: Store, s3: str, monkeypatch) -> None:
+    store.put("a", CONTENT)
+    with closing(Link(int(s3.rpartition(":")[2]), 0)) as link:
+        from obstore.store import S3Store
+
+        monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{link.port}")
+        store.backend.store = S3Store(
+            "backups", client_options={"allow_http": True}, retry_config={"max_retries": 0}
+        )
+        link.cut_after(1_000_000)
+        assert store.get("a") == CONTENT and link.left_bytes == -1
+
+
+@ON_S3
+def test_a_signed_url_is_read_and_never_shown(store: Store) -> None:
+    import obstore
+
+    store.put("a.rdb", CONTENT)
+    urls = [
+        obstore.sign(store.backend.store, "GET", store.backend.root + name, timedelta(hours=1))
+        for name in ("a.rdb", "absent")
+    ]
+    with sources_of(urls[:1])[0].open() as stream:
+        assert b"".join(iter(lambda: stream.read(1 << 20), b"")) == CONTENT
+    with pytest.raises(SourceError) as raised:
+        sources_of(urls[1:])[0].open()
+    assert "Signature" not in str(raised.value)
+
+
+@ON_S3
+def test_an_aws_profile_gives_credentials_and_region(store: Store, tmp_path: Path, monkeypatch) -> None:
+    profile = (
+        "[profile night]\nregion = eu-west-3\naws_access_key_id = dummy-night\naws_secret_access_key = x\n"
+    )
+    (tmp_path / "config").write_text(profile)
+    for name in ("ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "REGION", "DEFAULT_REGION"):
+        monkeypatch.delenv(f"AWS_{name}", raising=False)
+    for name, value in (
+        ("CONFIG_FILE", tmp_path / "config"),
+        ("SHARED_CREDENTIALS_FILE", tmp_path / "none"),
+        ("PROFILE", "night"),
+        ("EC2_METADATA_DISABLED", "true"),
+    ):
+        monkeypatch.setenv(f"AWS_{name}", str(value))
+    other = open_place(store.place)
+    assert other.backend.store.config["region"] == "eu-west-3"
+    assert other.backend.store.credential_provider()["access_key_id"] == "dummy-night"
+    other.put("a", b"1")
+    assert store.get("a") == b"1"
+
+
+@pytest.mark.parametrize(
+    ("url", "account"),
+    [
+        ("az://shop/nights/redis", ""),
+        ("az://shop/nights/redis", "shop"),
+        ("az://nights/redis", "shop"),
+        ("abfss://nights@shop.dfs.core.windows.net/redis", ""),
+    ],
+)
+def test_an_azure_address_names_account_and_container(url: str, account: str, monkeypatch) -> None:
+    obstore = pytest.importorskip("obstore", reason="obstore is not installed")
+    monkeypatch.setenv("AZURE_STORAGE_ACCOUNT_KEY", "ZHVtbXk=")
+    monkeypatch.setenv("AZURE_STORAGE_ENDPOINT", f"http://127.0.0.1:{free_port()}")
+    monkeypatch.setenv("AZURE_STORAGE_ACCOUNT_NAME", account)
+    store, path = open_store(url)
+    assert store.config.get("account_name", account) == "shop"
+    assert urlsplit(obstore.sign(store, "GET", path, timedelta(hours=1))).path == "/nights/redis"
+
+
+def test_sftp_recovers_from_dropped_connections(sshd: tuple[int, str], tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("GOSSAMER_SSH", sshd[1])
+    monkeypatch.setattr("gossamer.ops.stores.sftp.RETRY_PAUSES_S", (0.0,))
+    noise = random.Random(1).randbytes(5 << 20)
+    with closing(Link(sshd[0], 0)) as link:
+        store = open_place(f"sftp://{getpass.getuser()}@127.0.0.1:{link.port}{tmp_path}")
+        link.cut_after(3 << 20)
+        store.put("a/one", noise)
+        assert link.left_bytes == -1 and (tmp_path / "a" / "one").read_bytes() == noise
+        link.cut_after(3 << 20)
+        assert store.get("a/one") == noise and link.left_bytes == -1
+        link.refuses = True
+        link.cut()
+        with pytest.raises(StoreError, match="connection"):
+            store.folders()
+        link.heal()
+        assert store.files() == {"a/one": len(noise)}

@@ -211,17 +211,18 @@ class Archiver:
         deadline_s = time.monotonic() + STALLED_S
         goal_ms = 0
         while time.monotonic() < deadline_s:
+            is_drained = all(receiver.feed.connection is None for receiver in self.receivers)
             self.confirm()
-            if self.is_source_down or (goal_ms and self.confirmed_ms >= goal_ms):
+            if (self.is_source_down and is_drained) or (goal_ms and self.confirmed_ms >= goal_ms):
                 return
-            if not goal_ms and not self.delay:
+            if not goal_ms and self.is_confirmed and not self.delay:
                 goal_ms, deadline_s = self.now_ms(), time.monotonic() + STALLED_S
             time.sleep(TURN_S if self.delay else TURN_S / 10)
 
     def confirm(self) -> None:
         """Try to confirm the present moment. Either way, hand what has arrived to the writers."""
         asked_ms = self.now_ms() - 1
-        if not self.confirmed_ms:
+        if not self.confirmed_ms or not all(receiver.feed.is_begun for receiver in self.receivers):
             self.hand_over(asked_ms)
             return
         was_delayed = bool(self.delay) or not (self.is_confirmed or self.late_until_ms)

@@ -1,0 +1,154 @@
+"""The archiver promises only what it has stored, and offers only moments that hold every key."""
+
+import errno
+import threading
+from contextlib import ExitStack
+
+import pytest
+
+from campaigns.toolbox.systems import HOT_TAGS, System, call
+from gossamer.ops.backup.archive import SegmentWriter, archive_damage, chain, frames_of, window_of
+from gossamer.ops.backup.create import BackupError
+from gossamer.ops.backup.key_moves import KeyMoves
+from gossamer.ops.backup.records import backups_in, open_shard
+from gossamer.ops.stores.stores import Folder, StoreError, open_place
+from gossamer.rdb.entries import EntryReader
+from ops.backup.test_follow import archived_until, following, now_ms
+from support.servers import ServerProcess, wait_until
+from support.wire import encode, take_replies
+
+END_MS = 1 << 60
+
+
+@pytest.fixture
+def server():
+    with ServerProcess("redis-server", ["--repl-diskless-sync-delay", "0"]) as server:
+        yield server
+
+
+@pytest.fixture
+def full_disk(monkeypatch):
+    is_full, begin = threading.Event(), Folder.begin
+
+    def begin_unless_full(self, name):
+        if is_full.is_set():
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return begin(self, name)
+
+    monkeypatch.setattr(Folder, "begin", begin_unless_full)
+    return is_full
+
+
+def restorable(place):
+    store = open_place(str(place))
+    backup = backups_in(store)[-1]
+    window = window_of(store, backup)
+    return b"".join(
+        frames_of(store, window.segments[0], backup.shards[0].offset, window.periods()[-1][1], None)
+    )
+
+
+@pytest.mark.peers
+def test_wait_is_not_satisfied_by_a_write_in_memory(server, tmp_path):
+    with following(server.port, tmp_path, every_s=1000), server.client() as client:
+        client.call("SET", "precious", 1)
+        assert client.call("WAIT", 1, 2500).plain() == 0
+        client.call("SET", "last", 1)
+    assert b"precious" in restorable(tmp_path) and b"last" in restorable(tmp_path)
+    store = open_place(str(tmp_path))
+    max(tmp_path.glob("*/stream/0/*.zst")).unlink()
+    assert archive_damage(store, backups_in(store)[0])
+
+
+@pytest.mark.peers
+def test_min_replicas_is_satisfied_only_while_the_store_works(server, tmp_path, full_disk):
+    call(server, "CONFIG", "SET", "min-replicas-to-write", 1, "min-replicas-max-lag", 2)
+    with following(server.port, tmp_path, every_s=1000) as lines, server.client(timeout_s=60) as client:
+        assert any("min-replicas-to-write" in line for line in lines)
+        full_disk.set()
+        wait_until(lambda: client.call("INCR", "n").raw.startswith(b"-NOREPLICAS"), 60, pause_s=0.1)
+        full_disk.clear()
+        wait_until(lambda: not client.call("SET", "precious", 1).is_error, 60, pause_s=0.1)
+        assert client.call("WAIT", 1, 50_000).plain() == 1
+        assert b"precious" in restorable(tmp_path)
+        assert restorable(tmp_path).count(b"INCR") == int(client.call("GET", "n").plain() or 0)
+
+
+@pytest.mark.peers
+def test_stopping_with_unstored_writes_is_an_error(server, tmp_path, full_disk):
+    with pytest.raises(BackupError, match="not archived.*No space"), following(server.port, tmp_path):
+        full_disk.set()
+        call(server, "SET", "lost", 1)
+
+
+@pytest.mark.peers
+def test_the_last_write_before_a_crash_of_the_source_is_restorable(server, tmp_path):
+    with following(server.port, tmp_path, every_s=1000):
+        call(server, "SET", "precious", 1)
+        call(server, "PING")
+        server.crash()
+    assert b"precious" in restorable(tmp_path)
+
+
+def keys_at(store, backup, window, at_ms):
+    found = []
+    for shard, segments in zip(backup.shards, window.segments, strict=True):
+        reader = open_shard(store, backup, shard, None)
+        keys = {entry.key for entry in EntryReader(reader.read).batch(1 << 20)}
+        reader.close()
+        for request in take_replies(bytearray().join(frames_of(store, segments, shard.offset, at_ms, None))):
+            name, *words = request.plain()
+            keys = keys - set(words) if name == b"DEL" else keys | {words[0]} if b"RESTORE" in name else keys
+        found += keys
+    return sorted(found)
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize("taker", ["existing", "slotless", "new"])
+def test_every_moment_on_offer_during_a_reshard_holds_each_key_once(tmp_path, taker):
+    keys = sorted(f"{HOT_TAGS[0]}{number}".encode() for number in range(60))
+    with ExitStack() as stack:
+        system = System(stack, "redis-server", "cluster+replicas", 2, None)
+        system.write([("SET", key, 1) for key in keys])
+        if taker == "slotless":
+            system.add_shard()
+        with following(system.nodes[0].port, tmp_path):
+            if taker == "new":
+                system.add_shard()
+            begun_ms = now_ms()
+            system.move_slot(0)
+            ended_ms = now_ms()
+            archived_until(tmp_path, ended_ms)
+    store = open_place(str(tmp_path))
+    for backup in backups_in(store):
+        window = window_of(store, backup)
+        for at_ms in filter(window.holds, [*range(begun_ms, ended_ms), window.last_ms]):
+            assert keys_at(store, backup, window, at_ms) == keys
+    assert len(backup.shards) == (2 if taker == "existing" else 3)
+
+
+def test_only_the_two_halves_of_a_migration_make_a_span():
+    moves = KeyMoves(2)
+    for at_ms, shard, text in [
+        (10, 0, "DEL a b"), (12, 1, "RESTORE-ASKING a"), (14, 1, "RESTORE-ASKING b"),
+        (20, 0, "DEL c"), (21, 0, "SET c 1"), (30, 1, "RESTORE-ASKING c"), (33, 0, "DEL c"),
+        (40, 0, "DEL d"), (45, 1, "SELECT 2"), (45, 1, "RESTORE-ASKING d"),
+    ]:  # fmt: skip
+        moves.feed(shard, encode(text.split()), at_ms)
+    assert moves.spans == [(10, 14), (30, 33)]
+    assert [moves.span_around(at_ms)[1] for at_ms in (9, 10, 13, 14, 25, 31)] == [9, 14, 14, 14, 25, 33]
+
+
+def test_a_restore_survives_a_join_but_not_a_cut_segment(tmp_path):
+    store = open_place(str(tmp_path))
+    writer = SegmentWriter(store, "b/stream/0", 0, None)
+    for number in range(4):
+        listed = chain(list(store.files()), 0)
+        writer.add(b"%d" % number, number)
+        writer.flush()
+    writer.join()
+    assert b"".join(frames_of(store, listed, 0, END_MS, None)) == b"012"
+    (name,) = store.files()
+    store.put(name, store.get(name)[:-2])
+    with pytest.raises(StoreError):
+        next(frames_of(store, listed, 0, 0, None))

@@ -1,0 +1,212 @@
+"""Retention never removes the last good copy, and `backup list` notices when there is none."""
+
+import shutil
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from gossamer.cli.main import main
+from gossamer.ops.backup.records import (
+    NAME_FORM,
+    Manifest,
+    ShardRecord,
+    backups_in,
+    read_catalog,
+    write_manifest,
+)
+from gossamer.ops.backup.retention import collapse, parse_keep, removable
+from gossamer.ops.stores.stores import Store, StoreError, open_place
+from ops.backup.test_follow import AT_ONCE
+from ops.backup.test_released_stores import STORES
+from support.clusters import ClusterOfProcesses
+from support.servers import ServerProcess, wait_until
+
+NOW = datetime(2026, 12, 17, 3, tzinfo=UTC)
+
+
+@pytest.fixture
+def store(tmp_path):
+    return open_place(str(tmp_path))
+
+
+@pytest.fixture
+def server():
+    with ServerProcess("redis-server", AT_ONCE) as server:
+        call(server, "MSET", *range(20))
+        yield server
+
+
+def call(server, *words):
+    with server.client() as client:
+        return client.call(*words).plain()
+
+
+def back_up(server, store, *options):
+    return main(["backup", f"127.0.0.1:{server.port}", store.place, *options])
+
+
+def counts(store):
+    return [backup.key_count() for backup in read_catalog(store).backups]
+
+
+def backup_at(store, at, is_complete=True, hours=0, source="s"):
+    """`hours`: the length of its archive."""
+    name, at_ms = at.strftime(NAME_FORM), int(at.timestamp() * 1000)
+    manifest = Manifest(name, source, "single", "replication", at_ms, follows=bool(hours))
+    manifest.shards.append(ShardRecord("shard-0.rdb.zst", "n", "primary", [], at_ms, stored_bytes=1))
+    store.put(f"{name}/shard-0.rdb.zst", b"x")
+    if hours:
+        store.put(f"{name}/stream/0/{0:016x}-{1:016x}-{at_ms}-{at_ms + hours * 3_600_000}.zst", b"x")
+    if is_complete:
+        write_manifest(store, manifest, None)
+    return name
+
+
+def leaving(store, rules):
+    return removable(store, backups_in(store)[-1], parse_keep(rules) if rules else {}, NOW)
+
+
+def test_the_newest_of_each_period_is_kept_and_leftovers_go(store):
+    names = [backup_at(store, NOW - timedelta(hours=12 * number)) for number in range(60)]
+    old_leftover = backup_at(store, NOW - timedelta(days=2, hours=1), False)
+    backup_at(store, NOW - timedelta(hours=1), False)
+    store.put("20200101-000000/postgres.dump", b"not ours")
+    expired, leftovers = leaving(store, "daily=3,weekly=2,monthly=2")
+    assert set(names) - set(expired) == {names[0], names[1], names[3], "20261213-150000", "20261130-150000"}
+    assert leftovers == [old_leftover]
+    assert leaving(store, "")[0] == []
+    assert set(leaving(store, "daily=0")[0]) == set(names[1:])
+
+
+@pytest.mark.parametrize("text", ["daily", "daily=x", "sometimes=3", "", "daily=7,daily=1"])
+def test_bad_rules_are_refused(text):
+    with pytest.raises(ValueError):
+        parse_keep(text)
+
+
+def test_every_second_of_the_kept_days_stays(store):
+    ages = [(72, 24), (48, 24), (24, 10), (14, 12), (2, 1), (1, 1)]
+    names = [backup_at(store, NOW - timedelta(hours=age), hours=hours) for age, hours in ages]
+    backup_at(store, NOW)
+    assert leaving(store, "daily=2,monthly=12")[0] == names[:1]
+    assert leaving(store, "last=1")[0] == names[:-1]  # the last one may still be written to
+
+
+def test_a_damaged_backup_displaces_no_intact_one(store):
+    names = [backup_at(store, NOW - timedelta(hours=age)) for age in (3, 2, 1, 0)]
+    store.delete([f"{names[2]}/shard-0.rdb.zst"])
+    assert leaving(store, "last=2")[0] == names[:1]
+
+
+def test_an_emptied_shard_or_database_is_a_collapse():
+    def backup(*keys):
+        shards = [ShardRecord("", "", "", [[n, n]], 0, each) for n, each in enumerate(keys)]
+        return Manifest("", "", "", "", 0, shards=shards)
+
+    full = {"0": 500}
+    assert "slots 2-2" in collapse(backup(full, full, full), backup(full, full, {}))
+    assert "database 3" in collapse(backup({"0": 500, "3": 200}), backup(full))
+    assert not collapse(backup(full, full), backup({"0": 900}))
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize("accepted_by", ["backup", "prune"])
+def test_nothing_is_removed_after_a_collapse_until_it_is_accepted(server, store, capfd, accepted_by):
+    assert back_up(server, store) == 0
+    call(server, "FLUSHALL")
+    assert [back_up(server, store, "--keep", "last=1") for _ in range(3)] == [3, 3, 3]
+    assert counts(store) == [10, 0, 0, 0] and "fell from 10 to 0" in capfd.readouterr().err
+    first = f"127.0.0.1:{server.port}" if accepted_by == "backup" else "prune"
+    assert main(["backup", first, store.place, "--keep", "last=9", "--allow-shrink"]) == 0
+    assert back_up(server, store, "--keep", "last=1") == 0 and counts(store) == [0]
+
+
+@pytest.mark.peers
+def test_nothing_is_removed_if_the_store_damaged_the_new_backup(server, store, tmp_path, monkeypatch):
+    back_up(server, store)
+    (good,), put = store.folders(), Store.put
+
+    def put_and_damage(self, name, data):
+        put(self, name, data)
+        snapshot = (tmp_path / name).with_name("shard-0.rdb.zst")
+        snapshot.write_bytes(snapshot.read_bytes()[:-4] + b"oops")
+
+    monkeypatch.setattr(Store, "put", put_and_damage)
+    assert back_up(server, store, "--keep", "last=1") == 1
+    assert main(["backup", "prune", store.place, "--keep", "last=1"]) == 1
+    assert good in store.folders()
+
+
+@pytest.mark.peers
+def test_a_dry_run_names_what_would_be_removed(server, store, capfd):
+    assert back_up(server, store) == back_up(server, store) == 0
+    files, names, address = store.files(), store.folders(), f"127.0.0.1:{server.port}"
+    for words, wanted in ((["prune"], names[:1]), ([address], names), (["follow", address], names)):
+        assert main(["backup", *words, store.place, "--keep", "last=1", "--dry-run"]) == 0
+        assert [
+            line[-15:] for line in capfd.readouterr().out.splitlines() if "would remove" in line
+        ] == wanted
+    assert store.files() == files
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize(
+    ("relation", "systems"), [("stranger", 2), ("clone", 2), ("replica", 1), ("successor", 1), ("named", 1)]
+)
+def test_backups_are_grouped_by_system(server, store, relation, systems):
+    options = ["--keep", "last=1"] + ["--system", "orders"] * (relation == "named")
+    with ServerProcess("redis-server", AT_ONCE) as other:
+        call(other, "MSET", *range(20))
+        back_up(server, store, *options)
+        if relation in ("clone", "replica", "successor"):
+            call(other, "REPLICAOF", "127.0.0.1", server.port)
+            wait_until(lambda: b"link_status:up" in call(other, "INFO"), 60)
+        if relation != "replica":
+            call(other, "REPLICAOF", "NO", "ONE")
+        if relation == "successor":
+            server.crash()
+        assert back_up(other, store, *options) == 0
+    assert len(read_catalog(store).systems()) == len(counts(store)) == systems
+
+
+@pytest.mark.peers
+def test_a_restarted_server_and_a_cluster_by_any_node_stay_one_system_each(server, store):
+    call(server, "SAVE")
+    back_up(server, store)
+    server.crash()
+    server.start()
+    with ClusterOfProcesses(["redis-server"], 2, 0, AT_ONCE) as cluster:
+        assert [back_up(each, store, "--keep", "last=1") for each in (server, *cluster.nodes)] == [0, 0, 0]
+    assert counts(store) == [10, 0]
+
+
+def test_one_of_several_systems_must_be_named_and_each_must_be_fresh(store):
+    old = backup_at(store, datetime.now(UTC) - timedelta(days=3), source="a:1")
+    backup_at(store, datetime.now(UTC), source="@b")
+    for name in ("", "c"):
+        with pytest.raises(StoreError, match="@b, a:1"):
+            backups_in(store, None, name)
+    assert [backup.name for backup in backups_in(store, None, "a:1")] == [old]
+    words = ["backup", "list", store.place, "--max-age", "26h"]
+    assert [main([*words, *more]) for more in ([], ["--system", "b"], ["--system", "c"])] == [3, 0, 3]
+
+
+def test_a_backup_from_the_future_does_not_hide_that_none_was_made_lately(store, capfd):
+    backup_at(store, datetime.now(UTC) + timedelta(days=900))
+    assert main(["backup", "list", "--max-age", "26h", store.place]) == 3
+    assert "begun in the future" in capfd.readouterr().err
+    backup_at(store, datetime.now(UTC) - timedelta(hours=1))
+    assert main(["backup", "list", "--max-age", "26h", store.place]) == 0
+
+
+@pytest.mark.parametrize(
+    ("pattern", "is_deleted"),
+    [("shard-1*", True), ("shard-1*", False), ("manifest*", False), ("*2a-*ab-*", True)],
+)
+def test_list_reports_damage(tmp_path, capfd, pattern, is_deleted):
+    shutil.copytree(STORES / "cluster-archive", tmp_path, dirs_exist_ok=True)
+    (path,) = tmp_path.rglob(pattern)
+    path.unlink() if is_deleted else path.write_bytes(path.read_bytes()[:50])
+    assert main(["backup", "list", str(tmp_path)]) == 3
+    assert main(["backup", "list", str(tmp_path), "--metrics"]) == 0
+    assert f'gossamer_backup_damaged{{store="{tmp_path}"}} 1.0' in capfd.readouterr().out
