@@ -12,6 +12,7 @@ from typing import Final
 
 from gossamer.ops.backup.archive import Window, archive_of, window_text
 from gossamer.ops.backup.records import Manifest, authenticated, read_catalog, snapshot_damage
+from gossamer.ops.backup.retention import before_collapse, collapse
 from gossamer.ops.common.console import complain, say
 from gossamer.ops.common.progress import duration_text, size_text
 from gossamer.ops.common.targets import without_passwords
@@ -73,6 +74,10 @@ def list_backups(store: Store, key: bytes | None, system: str, max_age_s: float 
         systems.setdefault(each.backup.system, []).append(each)
         if each.backup.begun_ms / 1000 > time.time() + CLOCKS_DIFFER_S:
             complain(f"{each.backup.name} was begun in the future: a clock was wrong; its age does not count")
+    for name in systems:
+        own = catalog.of_system(name)
+        if (reference := before_collapse(own)) is not None:
+            complain(f"warning: {name}: {collapse(reference, own[-1])} since backup {reference.name}")
     if form == "json":
         print(json.dumps([each.document() for each in entries], indent=1))
     elif form == "metrics":
