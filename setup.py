@@ -25,6 +25,7 @@ import tempfile
 import time
 from collections.abc import Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, as_completed
+from functools import partial
 from pathlib import Path
 
 from setuptools import Extension, setup
@@ -35,6 +36,7 @@ ROOT = Path(__file__).resolve().parent
 SOURCES = ROOT / "src"
 HOT_MODULES_FILE = SOURCES / "gossamer" / "base" / "build.py"
 CACHE = ROOT / "build" / "compiled" / f"{sys.implementation.cache_tag}-{platform.machine()}"
+INTRINSICS = "gossamer.base.intrinsics"
 LIBRARY = "gossamer__mypyc"
 # The one module in C: the quick way between scripts and the engine.
 DOOR = "gossamer.engine.scripts.lua_door"
@@ -153,6 +155,54 @@ def digest(*parts: bytes | str) -> str:
     return state.hexdigest()
 
 
+def register_intrinsics() -> None:
+    """Make mypyc call the C function in intrinsics.h wherever a function of intrinsics.py is called.
+
+    This uses internals of mypyc, whose version is pinned for that.
+    """
+    from mypy.nodes import ARG_POS
+    from mypyc.ir import ops, rtypes
+    from mypyc.irbuild.specialize import specialize_function
+
+    types = {
+        "None": rtypes.none_rprimitive,
+        "bool": rtypes.bool_rprimitive,
+        "i64": rtypes.int64_rprimitive,
+        "float": rtypes.float_rprimitive,
+        "bytes": rtypes.bytes_rprimitive,
+        "bytearray": rtypes.bytearray_rprimitive,
+        "BytesWriter": rtypes.bytes_writer_rprimitive,
+        "list": rtypes.list_rprimitive,
+    }
+
+    def type_of(annotation):
+        return types.get(ast.unparse(annotation).partition("[")[0], rtypes.object_rprimitive)
+
+    def translate(function, builder, call, _callee):
+        if any(kind != ARG_POS for kind in call.arg_kinds):
+            builder.error("an intrinsic takes its arguments by position", call.line)
+        arguments = [
+            builder.builder.coerce(
+                builder.accept(argument, can_borrow=True),
+                type_of(parameter.annotation),
+                call.line,
+                can_borrow=True,
+            )
+            for argument, parameter in zip(call.args, function.args.args, strict=True)
+        ]
+        if function.name == "lent":
+            return arguments[0]
+        result = type_of(function.returns)
+        error = ops.ERR_MAGIC_OVERLAPPING if result.error_overlap else ops.ERR_MAGIC
+        return builder.add(
+            ops.CallC(f"intrinsic_{function.name}", arguments, result, False, False, error, call.line)
+        )
+
+    for node in ast.parse(source_of(INTRINSICS).read_text(encoding="utf-8")).body:
+        if isinstance(node, ast.FunctionDef):
+            specialize_function(f"{INTRINSICS}.{node.name}")(partial(translate, node))
+
+
 class Unit:
     """Sources that one run of the C compiler reads, and how it treats them."""
 
@@ -216,6 +266,7 @@ class CompiledModules:
         missing = [name for name in self.modules if not source_of(name).exists()]
         if missing:
             raise SystemExit(f"HOT_MODULES names modules that do not exist: {', '.join(missing)}")
+        register_intrinsics()
         os.environ["MYPYPATH"] = str(SOURCES)
         extensions: list[Extension] = mypycify(
             [
@@ -231,6 +282,8 @@ class CompiledModules:
             multi_file=True,
             target_dir=str(self.c_dir),
         )
+        (header,) = self.c_dir.glob("__native_internal*.h")  # every module includes it
+        header.write_bytes(header.read_bytes() + source_of(INTRINSICS).with_suffix(".h").read_bytes())
         return extensions
 
     def compile(self, extensions: list[Extension]) -> None:

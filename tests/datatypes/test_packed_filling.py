@@ -1,24 +1,12 @@
-"""Filling at once is filling one by one; warming a bucket leaves the table as it is."""
+"""Filling at once is filling one by one."""
 
 import struct
 
 import pytest
 
 from gossamer.datatypes.packed_content import all_keys
-from gossamer.datatypes.packed_filling import fill_empty, warm
+from gossamer.datatypes.packed_filling import fill_empty
 from gossamer.datatypes.packed_table import PackedTable
-
-
-def test_warming_reads_the_bucket_of_a_key_that_is_there_or_not() -> None:
-    table = PackedTable(3)
-    assert warm(table, b"a") == 0
-    for number in range(1000):
-        assert table.put(b"%d" % number, b"v" * number)
-    before = list(table.buckets)
-    for number in range(2000):
-        bucket = table.buckets[table.bucket_of(hash(b"%d" % number))]
-        assert warm(table, b"%d" % number) == sum(bucket[::64])  # a byte of each cache line
-    assert table.buckets == before and table.count == 1000
 
 
 @pytest.mark.parametrize("size", [0, 1, 8, 9, 64, 65, 1000])

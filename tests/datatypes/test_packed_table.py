@@ -1,5 +1,6 @@
 """The packed table against a dict, and what only it promises: the walk, the account, the sweep, fair chance."""
 
+import operator
 from dataclasses import dataclass
 
 import pytest
@@ -7,14 +8,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossamer.base.rng import Random64
+from gossamer.datatypes.arena import charged_bytes
+from gossamer.datatypes.buckets import META_EXPIRE, META_KIND
+from gossamer.datatypes.outside import OUTSIDE_BYTES, held_bytes
 from gossamer.datatypes.packed_content import all_items, all_keys, keys_in
 from gossamer.datatypes.packed_expiry import sweep
 from gossamer.datatypes.packed_random import find_random
 from gossamer.datatypes.packed_table import (
     EMPTY_BYTES,
     ENTRIES_PER_BUCKET,
-    META_EXPIRE,
-    META_KIND,
     NEVER,
     SLOT_BYTES,
     PackedTable,
@@ -33,7 +35,7 @@ class Entry:
 def insert_or_replace(table: PackedTable, key: bytes, entry: Entry) -> None:
     table.new_extra = entry.extra
     if table.find(key):
-        table.replace_found(key, entry.kind, entry.payload, entry.expire_ms)
+        table.replace_found(entry.kind, entry.payload, entry.expire_ms)
     else:
         table.insert(key, entry.kind, entry.payload, entry.expire_ms)
 
@@ -41,7 +43,7 @@ def insert_or_replace(table: PackedTable, key: bytes, entry: Entry) -> None:
 def read(table: PackedTable, key: bytes) -> Entry | None:
     if not table.find(key):
         return None
-    extra = table.found_extra24() if table.extra else 0
+    extra = table.at_extra if table.extra else 0
     return Entry(table.at_meta & META_KIND, table.found_payload(), table.at_expire, extra)
 
 
@@ -49,8 +51,10 @@ def own_account(table: PackedTable) -> int:
     """bytes_used, added up from nothing."""
     total = EMPTY_BYTES - resident_bytes(0)
     total += sum(resident_bytes(len(bucket)) for bucket in table.buckets) + 8 * (len(table.buckets) - 1)
-    for held in table.objects:
-        total += SLOT_BYTES + (resident_bytes(len(held)) if isinstance(held, bytes) else 0)
+    if table.outside.count:
+        total += OUTSIDE_BYTES + sum(held_bytes(held) for held in table.outside.objects if held is not None)
+    if table.extra:
+        total += sum(charged_bytes(len(value)) for value in all_items(table)[1::2] if 96 < len(value) < 32768)
     return total + SLOT_BYTES * len(table.earliest)
 
 
@@ -84,7 +88,11 @@ keys = st.one_of(
 )
 payloads = st.one_of(
     st.binary(max_size=12),
-    st.sampled_from([b"p" * 511, b"p" * 512, b"p" * 513, b"p" * 5000]),
+    st.builds(
+        operator.mul,
+        st.binary(min_size=1, max_size=1),
+        st.sampled_from([4, 96, 97, 100, 101, 513, 32767, 32768]),
+    ),
 )
 entries = st.builds(
     Entry,
@@ -115,10 +123,14 @@ def test_a_table_answers_as_a_dict_and_keeps_its_invariants(steps: list[tuple], 
         key = b"filler:%d" % n
         model[key] = Entry(0, b"x", 0, 7)
         insert_or_replace(table, key, model[key])
-    for step in steps:
+    handed_out = []  # with a copy of each: no later change may show in what somebody holds
+    for number, step in enumerate(steps):
+        if number % 3 == 0:
+            handed_out += [(data, bytearray(data)) for data in [*table.buckets, *all_items(table)[-8:]]]
         apply_step(table, model, step)
         if step[0] not in ("clear", "sweep"):
             assert read(table, step[1]) == model.get(step[1])
+    assert all(data == copy for data, copy in handed_out)
     check_invariants(table)
     assert sorted(all_keys(table)) == sorted(model)
     flat = all_items(table)
@@ -282,9 +294,9 @@ def test_a_key_found_twice_in_a_row_is_where_it_was_after_every_kind_of_change()
     for change in (
         lambda: table.set_found_extra(5),
         lambda: table.set_found_expire(77),
-        lambda: table.replace_found(key, 1, b"x" * 600, 77),
-        lambda: table.replace_found(key, 2, b"2", 0),
-        lambda: table.replace_found(key, 0, b"3", 0),
+        lambda: table.replace_found(1, b"x" * 600, 77),
+        lambda: table.replace_found(2, b"2", 0),
+        lambda: table.replace_found(0, b"3", 0),
         lambda: table.put(b"new", b""),
         lambda: table.remove(b"other:3"),
         lambda: find_random(table, Random64(1)),

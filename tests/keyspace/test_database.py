@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 from gossamer.base.errors import CommandError
 from gossamer.base.limits import Limits
 from gossamer.base.rng import Random64
+from gossamer.datatypes.packed_table import EMPTY_BYTES
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.strings import BUFFER_MIN_BYTES
 from gossamer.keyspace.database import KEEP_EXPIRE, NO_EXPIRE, Database
@@ -15,7 +16,6 @@ from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.state import ACCESS_LFU, LFU_INIT_VALUE, KeyspaceState
 
 NOW_MS = 1_700_000_000_000
-EMPTY_BYTES = 128
 
 
 class Recorder(KeyspaceListener):
@@ -172,7 +172,7 @@ def test_a_string_command_on_another_type_is_refused() -> None:
         (b"large", large_set(database)),
     ):
         database.store(name, value)
-        assert database.get_if_string(name) is None
+        assert database.find(name) and database.found_type_name() != b"string"
         for ask in (database.get_string, database.get_string_write):
             with pytest.raises(CommandError):
                 ask(name)

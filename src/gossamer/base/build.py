@@ -29,6 +29,7 @@ HOT_MODULES: Final = (
 # Modules of those packages that stay interpreted: they run at start-up or for an administrator only, and are
 # mostly literals, which cost the C compiler much and gain nothing.
 COLD_MODULES: Final = (
+    "gossamer.base.intrinsics",  # compiled callers use intrinsics.h
     "gossamer.engine.observation.command_docs",
     "gossamer.config.checks",
     "gossamer.config.directives",
@@ -60,6 +61,8 @@ FAST_MODULES: Final = (
     "gossamer.commands.session",
     "gossamer.commands.sets",
     "gossamer.commands.sort",
+    "gossamer.commands.stream_arguments",
+    "gossamer.commands.stream_reads",
     "gossamer.commands.streams",
     "gossamer.commands.strings",
     "gossamer.commands.zset_combine",
@@ -77,6 +80,7 @@ FAST_MODULES: Final = (
     "gossamer.engine.gates",
     "gossamer.engine.keyspace_events",
     "gossamer.engine.lookup",
+    "gossamer.engine.memory",
     "gossamer.engine.scripts.lua",
     "gossamer.engine.pubsub",
     "gossamer.engine.scripts.run",

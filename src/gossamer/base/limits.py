@@ -15,6 +15,7 @@ POLICY_LRU: Final = 1 << 1
 POLICY_LFU: Final = 1 << 2
 POLICY_RANDOM: Final = 1 << 3
 POLICY_TTL: Final = 1 << 4
+POLICY_WRITES_TOUCH: Final = 1 << 5  # with POLICY_LRU: least recently modified
 POLICY_NOEVICTION: Final = 0
 POLICIES: Final[dict[bytes, int]] = {
     b"volatile-lru": POLICY_VOLATILE | POLICY_LRU,
@@ -24,6 +25,8 @@ POLICIES: Final[dict[bytes, int]] = {
     b"allkeys-lru": POLICY_LRU,
     b"allkeys-lfu": POLICY_LFU,
     b"allkeys-random": POLICY_RANDOM,
+    b"volatile-lrm": POLICY_VOLATILE | POLICY_LRU | POLICY_WRITES_TOUCH,
+    b"allkeys-lrm": POLICY_LRU | POLICY_WRITES_TOUCH,
     b"noeviction": POLICY_NOEVICTION,
 }
 

@@ -14,6 +14,7 @@ from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
 from gossamer.base.errors import GossamerError
+from gossamer.base.intrinsics import truncated
 from gossamer.base.shortest import shortest_digits
 
 __all__: Final = [
@@ -351,7 +352,7 @@ def is_integral_double(value: float) -> bool:
     """Whether Redis prints `value` as an integer with all its digits, and stores it so in a listpack."""
     if not -_INTEGRAL_LIMIT <= value <= _INTEGRAL_LIMIT:
         return False
-    return value == float(int(value))
+    return value == float(truncated(value))
 
 
 def format_double_17(value: float) -> bytes:
@@ -364,11 +365,11 @@ def format_double(value: float, compat: Compat) -> bytes:
     if value == 0.0:
         return b"-0" if str(value) == "-0.0" else b"0"
     if not compat.since_72:
-        if -_SMALL_INTS < value < _SMALL_INTS and value == float(int(value)):
-            return format_int(i64(int(value)))
+        if -_SMALL_INTS < value < _SMALL_INTS and value == float(truncated(value)):
+            return format_int(truncated(value))
         return b"%.17g" % value
-    if -_INTEGRAL_LIMIT <= value <= _INTEGRAL_LIMIT and value == float(int(value)):
-        return format_int(i64(int(value)))
+    if -_INTEGRAL_LIMIT <= value <= _INTEGRAL_LIMIT and value == float(truncated(value)):
+        return format_int(truncated(value))
     return format_double_shortest(value)
 
 

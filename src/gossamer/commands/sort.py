@@ -277,7 +277,7 @@ def chosen_elements(session: Session, key: bytes, request: SortRequest) -> list[
         raise CommandError(WRONGTYPE)
     if not isinstance(value, List | Set | ZSet):
         raise CommandError(WRONGTYPE)
-    if isinstance(value, ZSet) and value.packed() is not None:
+    if isinstance(value, ZSet) and value.encoding() == b"listpack":
         value.become_large()  # Redis sorts it in its large form, which then stays
         session.db.store(key, value)
     length: i64 = value.length()

@@ -6,7 +6,7 @@ object that is not part of the reply or the keyspace.
 
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import (
@@ -42,6 +42,7 @@ NEAR_ZERO: Final = 1 << 61  # the sum of two numbers nearer to zero than this fi
 
 
 @final
+@mypyc_attr(acyclic=True)
 class StringOptions:
     """The options of SET and GETEX."""
 
@@ -139,8 +140,13 @@ def set_command(session: Session, argv: list[bytes]) -> None:
         key = argv[1]
         overwrite(session, key, argv[2], NO_EXPIRE)
         session.reply.ok()
-        return
-    set_with_options(session, argv)
+    elif len(argv) == 5 and (argv[3] == b"EX" or argv[3] == b"PX"):
+        set_until(
+            session, argv[1], argv[2], parse_expire_at(argv[4], argv[3], session.state.now_ms, b"set"), True
+        )
+        session.reply.ok()
+    else:
+        set_with_options(session, argv)
 
 
 def set_with_options(session: Session, argv: list[bytes]) -> None:
@@ -185,7 +191,7 @@ def set_until(session: Session, key: bytes, value: bytes, expire_ms: i64, relati
         return
     overwrite(session, key, value, expire_ms)
     session.notify(NOTIFY_GENERIC, b"expire", key)
-    if relative:
+    if relative and session.has_feeds:
         session.propagate([b"SET", key, value, b"PXAT", format_int(expire_ms)])
 
 
@@ -241,6 +247,8 @@ def set_pairs(session: Session, argv: list[bytes]) -> None:
     n: i64 = len(argv)
     i: i64 = 1
     while i < n:
+        if i & 63 == 1 and n > 3:
+            session.db.prefetch(argv, i, 2)
         key = argv[i]
         overwrite(session, key, argv[i + 1], NO_EXPIRE)
         i += 2
@@ -251,11 +259,10 @@ def set_pairs(session: Session, argv: list[bytes]) -> None:
 
 def get(session: Session, argv: list[bytes]) -> None:
     """GET key"""
-    value = session.db.get_string(argv[1])
-    if value is None:
-        session.reply.null()
+    if session.db.find_read(argv[1]):
+        session.db.reply_found_string(session.reply)
     else:
-        session.reply.bulk(value)
+        session.reply.null()
 
 
 def mget(session: Session, argv: list[bytes]) -> None:
@@ -266,11 +273,12 @@ def mget(session: Session, argv: list[bytes]) -> None:
     reply.array(n - 1)
     i: i64 = 1
     while i < n:
-        value = db.get_if_string(argv[i])
-        if value is None:
-            reply.null()
+        if i & 31 == 1 and n > 2:
+            db.prefetch(argv, i, 1)
+        if db.find_read(argv[i]) and db.found_type_name() == b"string":
+            db.reply_found_string(reply)
         else:
-            reply.bulk(value)
+            reply.null()
         i += 1
 
 

@@ -272,7 +272,7 @@ class RangeRequest:
             self.count = size
             return
         offset: i64 = self.offset
-        if offset < 0 and compat.zrange_offset_from_end and zset.table is not None:
+        if offset < 0 and compat.zrange_offset_from_end and zset.encoding() == b"skiplist":
             offset += size  # Valkey counts a negative offset from the range's end, in the large form only
         if offset < 0 or offset >= size:
             self.count = 0

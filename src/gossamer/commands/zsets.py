@@ -271,6 +271,8 @@ def zscan(session: Session, argv: list[bytes]) -> None:
     table = zset.table
     if table is None:
         flat = listpack.entries(zset.pairs)
+        if zset.compact:
+            flat[1::2] = [format_double_17(float(text)) for text in flat[1::2]]
         cursor = 0
     else:
         cursor = scan_table_items(table, cursor, options, flat)

@@ -281,7 +281,13 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     choice("acl-pubsub-default", 1, numbered("allchannels resetchannels")),
     # Memory.
     memory("maxmemory", 0, 0, ULONG_MAX, "maxmemory_bytes"),
-    limited(choice("maxmemory-policy", POLICY_NOEVICTION, tuple(POLICIES.items())), "maxmemory_policy"),
+    limited(
+        words_only(
+            choice("maxmemory-policy", POLICY_NOEVICTION, tuple(POLICIES.items())),
+            {b"volatile-lrm": "redis_88", b"allkeys-lrm": "redis_88"},
+        ),
+        "maxmemory_policy",
+    ),
     only(integer("maxmemory-samples", 5, 1, INT_MAX, 0, "maxmemory_samples"), "!since_74"),
     only(integer("maxmemory-samples", 5, 1, 64, 0, "maxmemory_samples"), "since_74"),
     integer("maxmemory-eviction-tenacity", 10, 0, 100, 0, "maxmemory_eviction_tenacity"),

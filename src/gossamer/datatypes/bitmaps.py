@@ -14,6 +14,8 @@ from typing import Final
 from librt.strings import BytesWriter, read_i64_le, write_i64_le
 from mypy_extensions import i64, u8
 
+from gossamer.base.intrinsics import count_ones
+
 __all__: Final = [
     "BITOP_AND",
     "BITOP_AND_NOT",
@@ -36,59 +38,14 @@ BITOP_AND_NOT: Final = 3  # bits that the left string has and the right one has 
 
 NOT_FOUND: Final = -1
 
-# Masks for the counts of groups of four bits, and of bytes.
-_FOURS: Final = 0x3333333333333333
-_BYTES: Final = 0x0F0F0F0F0F0F0F0F
 _CHUNK_BYTES: Final = 1 << 15  # a result is made in pieces of this size, which stay in the cache
 
-_COUNTS: Final = bytes([bin(byte).count("1") for byte in range(256)])
 _FIRST_ONE: Final = bytes([8 - byte.bit_length() for byte in range(256)])  # 8: none
 
 
 def count_bits(data: bytes, start: i64, stop: i64) -> i64:
     """How many bits are set in the bytes from start to before stop."""
-    # Eight words are added up bit place by bit place, in binary: only what is carried to the eights is counted.
-    ones: i64 = 0
-    twos: i64 = 0
-    fours: i64 = 0
-    total: i64 = 0
-    position: i64 = start
-    while stop - position >= 64:
-        ones, first = _added(ones, read_i64_le(data, position + 56), read_i64_le(data, position))
-        ones, second = _added(ones, read_i64_le(data, position + 8), read_i64_le(data, position + 16))
-        twos, low = _added(twos, first, second)
-        ones, first = _added(ones, read_i64_le(data, position + 24), read_i64_le(data, position + 32))
-        ones, second = _added(ones, read_i64_le(data, position + 40), read_i64_le(data, position + 48))
-        twos, high = _added(twos, first, second)
-        fours, eights = _added(fours, low, high)
-        total += 8 * _bits_in(eights)
-        position += 64
-    total += 4 * _bits_in(fours) + 2 * _bits_in(twos) + _bits_in(ones)
-    while stop - position >= 8:
-        total += _bits_in(read_i64_le(data, position))
-        position += 8
-    while position < stop:
-        total += i64(_COUNTS[i64(data[position])])
-        position += 1
-    return total
-
-
-def _added(first: i64, second: i64, third: i64) -> tuple[i64, i64]:
-    """The sum of three words in each of the 64 places: the bits that stay, and those that are carried."""
-    odd: i64 = second ^ third
-    return first ^ odd, (second & third) | (first & odd)
-
-
-def _bits_in(word: i64) -> i64:
-    # The mask 0x5555... is computed, because a literal of more than 62 bits is an object to compiled code.
-    pairs: i64 = _FOURS
-    pairs ^= pairs << 1
-    word -= (word >> 1) & pairs
-    word = (word & _FOURS) + ((word >> 2) & _FOURS)
-    word = (word + (word >> 4)) & _BYTES
-    word += word >> 32
-    word += word >> 16
-    return (word + (word >> 8)) & 0xFF
+    return count_ones(data, start, stop)
 
 
 def find_bit(data: bytes, start: i64, stop: i64, bit: i64) -> i64:

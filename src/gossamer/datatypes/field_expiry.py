@@ -1,6 +1,7 @@
 """Fields of a hash that expire: what can be asked of the table that holds them.
 
-A hash with such fields is in its large form. Each expire time stands in the entry of its field, where
+A hash with such fields has a table; a small one is stored as a single bucket between commands.
+Each expire time stands in the entry of its field, where
 PackedTable has an optional place for it, so a hash without expire times needs no memory for them. Knows
 tables, no Hash.
 
@@ -12,6 +13,7 @@ from typing import Final
 
 from mypy_extensions import i64
 
+from gossamer.datatypes.buckets import merged
 from gossamer.datatypes.packed_expiry import sweep
 from gossamer.datatypes.packed_table import NEVER, PackedTable
 
@@ -106,3 +108,25 @@ def remove_due(table: PackedTable, now_ms: i64, buckets: i64, removed: list[byte
         passed: i64 = table.sweep_at - at
         buckets -= passed if passed > 0 else 1
     return more
+
+
+def as_one_bucket(table: PackedTable) -> bytes:
+    """All entries of a table that has nothing outside its buckets."""
+    whole = table.buckets[0]
+    for index in range(1, len(table.buckets)):
+        whole = merged(whole, table.buckets[index])
+    return whole
+
+
+def from_one_bucket(bucket: bytes) -> PackedTable:
+    """The reverse of as_one_bucket()."""
+    table = PackedTable(0)
+    table.set_bucket(0, bucket)
+    there: bool = table.note_first(0)
+    while there:
+        table.count += 1
+        if table.at_expire != 0:
+            table.expires_count += 1
+            table.note_expire(0, table.at_expire)
+        there = table.note_next()
+    return table

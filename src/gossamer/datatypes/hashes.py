@@ -1,11 +1,12 @@
 """Hashes: fields with values.
 
-Owns both forms and the switch between them; knows no keys and no clients.
+Owns the forms and the switches between them; knows no keys and no clients.
 
     packed   one listpack: field, value, field, value ... in the order in which the fields came
+    compact  the same listpack, of a few fields of which some are long; it is reported as the large form
     large    a PackedTable from field to value, and to the expire time of a field that has one
 
-A hash becomes large, for good, with the first field or value above `hash-max-listpack-value` bytes, with more
+A hash leaves the packed form for good with the first field or value above `hash-max-listpack-value` bytes, with more
 than `hash-max-listpack-entries` fields, or with the first field that expires.
 
 Invariants: exactly one form holds the fields; every field stands there once. A field that is due counts
@@ -15,7 +16,7 @@ Invariants: exactly one form holds the fields; every field stands there once. A 
 
 from typing import Any, Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.limits import Limits
 from gossamer.base.rng import Random64
@@ -32,7 +33,16 @@ from gossamer.datatypes.field_expiry import (
 from gossamer.datatypes.packed_content import all_items, all_keys
 from gossamer.datatypes.packed_random import find_random
 from gossamer.datatypes.packed_table import PackedTable
-from gossamer.datatypes.value import BYTES_OVERHEAD, KIND_HASH_LISTPACK, KIND_OBJECT, OBJECT_BYTES, Value
+from gossamer.datatypes.value import (
+    BYTES_OVERHEAD,
+    KIND_HASH_COMPACT,
+    KIND_HASH_LISTPACK,
+    KIND_OBJECT,
+    OBJECT_BYTES,
+    Value,
+    all_fit_compact,
+    fits_compact,
+)
 
 __all__: Final = ["Hash"]
 
@@ -41,6 +51,7 @@ MAX_LISTPACK_BYTES: Final = 1 << 30
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Hash(Value):
     """The value behind a hash key.
 
@@ -52,6 +63,9 @@ class Hash(Value):
         self.limits: Limits = limits
         self.pairs: bytes = listpack.EMPTY  # while packed
         self.table: PackedTable | None = None  # None while packed
+        self.compact: bool = False
+        self.located: bytes | None = None  # the field found last in `pairs`, and where
+        self.located_at: i64 = 0
         self.hidden_before_ms: i64 = 0  # fields that expire before this time are hidden
         self.scheduled_ms: i64 = 0  # owned by the database: when it will look for due fields; 0: never
 
@@ -67,7 +81,10 @@ class Hash(Value):
         """A hash of field, value, field, value ...; a field that is given twice counts once."""
         value = Hash(limits)
         size: i64 = len(flat)
-        if value.fits_packed(flat) and len(set(flat[::2])) == size >> 1:
+        packs = value.fits_packed(flat)
+        few: bool = size >> 1 <= limits.hash_max_listpack_entries
+        if (packs or (few and all_fit_compact(size >> 1, flat))) and len(set(flat[::2])) == size >> 1:
+            value.compact = not packs
             value.pairs = listpack.encode(flat)
             return value
         index: i64 = 0
@@ -82,7 +99,7 @@ class Hash(Value):
         return b"hash"
 
     def encoding(self) -> bytes:
-        return b"listpack" if self.table is None else b"hashtable"
+        return b"listpack" if self.table is None and not self.compact else b"hashtable"
 
     def length(self) -> i64:
         """Number of fields."""
@@ -95,13 +112,15 @@ class Hash(Value):
         return self.pairs if self.table is None else None
 
     def packed_kind(self) -> i64:
-        return KIND_HASH_LISTPACK if self.table is None else KIND_OBJECT
+        if self.table is not None:
+            return KIND_OBJECT
+        return KIND_HASH_COMPACT if self.compact else KIND_HASH_LISTPACK
 
     def memory_bytes(self) -> i64:
         table = self.table
         if table is None:
             return OBJECT_BYTES + BYTES_OVERHEAD + len(self.pairs)
-        return 4 * OBJECT_BYTES + table.bytes_used
+        return 2 * OBJECT_BYTES + table.bytes_used
 
     def hand_over(self, lists: list[list[Any]]) -> None:
         if self.table is not None:
@@ -110,16 +129,23 @@ class Hash(Value):
     def copy(self) -> "Hash":
         """An independent hash with the same fields."""
         table = self.table
+        value = Hash.from_packed(self.pairs, self.limits)
         if table is None:
-            return Hash.from_packed(self.pairs, self.limits)
-        value = Hash(self.limits)
-        if table.expires_count != 0:
+            value.compact = self.compact
+        elif table.expires_count != 0:
             copy_entries(table, value.become_large())
         else:
             fill(value.become_large(), all_items(table))
         return value
 
     # -- fields -------------------------------------------------------------------------------------------
+
+    def locate(self, field: bytes) -> i64:
+        """The position of a field in `pairs`, or -1. A command that reads a field and then sets it searches once."""
+        if field is not self.located:
+            self.located_at = listpack.find(self.pairs, listpack.first(self.pairs), field, 1)
+            self.located = field if self.located_at >= 0 else None
+        return self.located_at
 
     def get(self, field: bytes) -> bytes | None:
         """The value of a field."""
@@ -129,7 +155,7 @@ class Hash(Value):
                 return None
             return table.get(field)
         pairs = self.pairs
-        position = listpack.find(pairs, listpack.first(pairs), field, 1)
+        position = self.locate(field)
         if position < 0:
             return None
         return listpack.element_at(pairs, position + listpack.entry_bytes(pairs, position))
@@ -147,18 +173,18 @@ class Hash(Value):
             limits = self.limits
             pairs = self.pairs
             longest: i64 = limits.hash_max_listpack_value
-            if (
-                len(field) <= longest
-                and len(value) <= longest
-                and len(pairs) + len(field) + len(value) <= MAX_LISTPACK_BYTES
-            ):
-                position = listpack.find(pairs, listpack.first(pairs), field, 1)
+            if len(field) > longest or len(value) > longest:
+                self.compact = True
+            size: i64 = len(pairs) + len(field) + len(value)
+            count: i64 = listpack.count(pairs) >> 1
+            if fits_compact(count + 1, size) if self.compact else size <= MAX_LISTPACK_BYTES:
+                position = self.locate(field)
                 if position >= 0:
                     position += listpack.entry_bytes(pairs, position)
                     if not listpack.equals_at(pairs, position, value):
                         self.pairs = listpack.replace_at(pairs, position, value)
                     return False
-                if listpack.count(pairs) >> 1 < limits.hash_max_listpack_entries:
+                if count < limits.hash_max_listpack_entries:
                     self.pairs = listpack.append_many(pairs, [field, value])
                     return True
             table = self.become_large()
@@ -181,6 +207,7 @@ class Hash(Value):
         position = listpack.find(self.pairs, listpack.first(self.pairs), field, 1)
         if position < 0:
             return False
+        self.located = None
         self.pairs = listpack.delete_at(self.pairs, position, 2)
         return True
 
@@ -353,6 +380,7 @@ class Hash(Value):
         table = PackedTable(0)
         fill(table, listpack.entries(self.pairs))
         self.pairs = listpack.EMPTY
+        self.located = None
         self.table = table
         return table
 

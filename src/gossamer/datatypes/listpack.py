@@ -33,14 +33,12 @@ from librt.strings import (
 from mypy_extensions import i16, i32, i64, u8
 
 from gossamer.base.errors import CorruptError
+from gossamer.base.intrinsics import same_bytes, spliced
 from gossamer.base.numbers import format_int, parse_int64
 
 HEADER_BYTES: Final = 6
 COUNT_UNKNOWN: Final = 65535
 EMPTY: Final = b"\x07\x00\x00\x00\x00\x00\xff"
-
-# Above this length two strings are compared by slicing, below it byte by byte without an allocation.
-SLICE_COMPARE_BYTES: Final = 24
 
 
 # ---------------------------------------------------------------------------------------------- integers
@@ -179,7 +177,7 @@ def finish(writer: BytesWriter, element_count: i64) -> bytes:
 def _count_after(lp: bytes, change: i64) -> i64:
     """The count for the header after `change` elements more; an unknown count stays unknown."""
     known: i64 = header_count(lp)
-    if known == COUNT_UNKNOWN:
+    if known == COUNT_UNKNOWN or known + change > COUNT_UNKNOWN:
         return COUNT_UNKNOWN
     return known + change
 
@@ -193,43 +191,38 @@ def encode(elements: list[bytes]) -> bytes:
     return finish(writer, len(elements))
 
 
-def append(lp: bytes, element: bytes) -> bytes:
+def _changed(lp: bytes, start: i64, end: i64, piece: BytesWriter, added: i64) -> bytes:
+    """The listpack with other entries in place of a range, and so `added` elements more."""
+    size: i64 = len(lp) - (end - start) + len(piece)
+    return spliced(lp, start, end, piece, HEADER_BYTES, size | _count_after(lp, added) << 32)
+
+
+def _with_element(lp: bytes, start: i64, end: i64, element: bytes) -> bytes:
     writer = BytesWriter()
-    writer.write(lp)
-    writer.truncate(len(lp) - 1)
     write_element(writer, element)
-    return finish(writer, _count_after(lp, 1))
+    return _changed(lp, start, end, writer, 1 if start == end else 0)
+
+
+def append(lp: bytes, element: bytes) -> bytes:
+    return _with_element(lp, len(lp) - 1, len(lp) - 1, element)
 
 
 def append_many(lp: bytes, elements: list[bytes]) -> bytes:
-    writer = BytesWriter()
-    writer.write(lp)
-    writer.truncate(len(lp) - 1)
-    for element in elements:
-        write_element(writer, element)
-    return finish(writer, _count_after(lp, len(elements)))
+    return insert_at(lp, -1, elements)
 
 
 def prepend(lp: bytes, element: bytes) -> bytes:
-    writer = BytesWriter()
-    writer.write(b"\x00\x00\x00\x00\x00\x00")
-    write_element(writer, element)
-    writer.write(lp[HEADER_BYTES:])
-    _set_header(writer, len(writer), _count_after(lp, 1))
-    return writer.getvalue()
+    return _with_element(lp, HEADER_BYTES, HEADER_BYTES, element)
 
 
 def insert_at(lp: bytes, pos: i64, elements: list[bytes]) -> bytes:
     """Insert `elements`, in their order, before the entry at `pos` (-1: at the end)."""
     if pos < 0:
-        return append_many(lp, elements)
+        pos = len(lp) - 1
     writer = BytesWriter()
-    writer.write(lp[:pos])
     for element in elements:
         write_element(writer, element)
-    rest = lp[pos:]  # not through the writer, which would copy it once more
-    _set_header(writer, len(writer) + len(rest), _count_after(lp, len(elements)))
-    return writer.getvalue() + rest
+    return _changed(lp, pos, pos, writer, len(elements))
 
 
 def concatenate(lp: bytes, other: bytes) -> bytes:
@@ -246,12 +239,7 @@ def concatenate(lp: bytes, other: bytes) -> bytes:
 
 
 def replace_at(lp: bytes, pos: i64, element: bytes) -> bytes:
-    writer = BytesWriter()
-    writer.write(lp[:pos])
-    write_element(writer, element)
-    writer.write(lp[pos + entry_bytes(lp, pos) :])
-    _set_header(writer, len(writer), header_count(lp))
-    return writer.getvalue()
+    return _with_element(lp, pos, pos + entry_bytes(lp, pos), element)
 
 
 def delete_at(lp: bytes, pos: i64, n: i64) -> bytes:
@@ -264,11 +252,9 @@ def delete_at(lp: bytes, pos: i64, n: i64) -> bytes:
     while removed < n and stop < end:
         stop += entry_bytes(lp, stop)
         removed += 1
-    writer = BytesWriter()
-    writer.write(lp[:pos])
-    writer.write(lp[stop:])
-    _set_header(writer, len(writer), _count_after(lp, -removed))
-    return writer.getvalue()
+    return spliced(
+        lp, pos, stop, b"", HEADER_BYTES, (end + 1 - (stop - pos)) | _count_after(lp, -removed) << 32
+    )
 
 
 # ----------------------------------------------------------------------------------------------- reading
@@ -443,43 +429,32 @@ def entries(lp: bytes) -> list[bytes]:
     return result
 
 
-def _same_string(lp: bytes, start: i64, element: bytes, size: i64) -> bool:
-    if size > SLICE_COMPARE_BYTES:
-        return lp[start : start + size] == element
-    index: i64 = 0
-    while index < size:
-        if lp[start + index] != element[index]:
-            return False
-        index += 1
-    return True
-
-
 def find(lp: bytes, start_pos: i64, element: bytes, skip: i64) -> i64:
     """Position of the first entry equal to `element`, looking at every (`skip` + 1)th from `start_pos` on."""
     if start_pos < 0:
         return -1
     is_integer, value = parse_int64(element)
     size: i64 = len(element)
-    body: i64 = integer_bytes(value) if is_integer else _string_bytes(size)
     end: i64 = len(lp) - 1
     pos: i64 = start_pos
-    to_skip: i64 = 0
     while pos < end:
         byte: i64 = lp[pos]
-        entry: i64 = (byte & 0x3F) + 1 if 0x80 <= byte < 0xC0 else _body_bytes(lp, pos)
-        if to_skip > 0:
-            to_skip -= 1
+        if byte & 0xC0 == 0x80:
+            if byte & 0x3F == size and same_bytes(lp, pos + 1, element, 0, size):
+                return pos
+            pos += (byte & 0x3F) + 2
         else:
             if is_integer_at(lp, pos):
                 if is_integer and integer_at(lp, pos) == value:
                     return pos
-            elif not is_integer:
-                if entry == body and _same_string(lp, pos + entry - size, element, size):
-                    return pos
-            elif lp[string_start(lp, pos) : pos + entry] == element:
-                return pos  # an integer that some foreign writer stored as a string
-            to_skip = skip
-        pos += entry + _backlen_bytes(entry)
+            elif equals_at(lp, pos, element):
+                return pos
+            pos += entry_bytes(lp, pos)
+        to_skip: i64 = skip
+        while to_skip > 0 and pos < end:
+            byte = lp[pos]
+            pos += 2 if byte < 0x80 else (byte & 0x3F) + 2 if byte < 0xC0 else entry_bytes(lp, pos)
+            to_skip -= 1
     return -1
 
 
@@ -511,7 +486,7 @@ def equals_at(lp: bytes, pos: i64, element: bytes) -> bool:
         return is_integer and integer_at(lp, pos) == value
     start: i64 = string_start(lp, pos)
     size: i64 = len(element)
-    return string_end(lp, pos) - start == size and _same_string(lp, start, element, size)
+    return string_end(lp, pos) - start == size and same_bytes(lp, start, element, 0, size)
 
 
 # -------------------------------------------------------------------------------------------- validation

@@ -1,15 +1,14 @@
 """Entries of a listpack as bulk strings of a reply, without an object per element.
 
-Owns the one loop behind LRANGE, HGETALL, SMEMBERS, ZRANGE ... of packed values: short strings are moved eight
-bytes at a time from the listpack into the reply buffer.
-Knows the two formats and nothing else. Interpreted, the same loop is correct but not fast.
+Owns the one loop behind LRANGE, HGETALL, SMEMBERS, ZRANGE ... of packed values. Knows the two formats and nothing else.
 """
 
 from typing import Final
 
-from librt.strings import BytesWriter, read_i64_le, write_i16_le, write_i32_le, write_i64_le
-from mypy_extensions import i16, i32, i64, u8
+from librt.strings import BytesWriter, write_i16_le, write_i32_le
+from mypy_extensions import i16, i32, i64
 
+from gossamer.base.intrinsics import write_span
 from gossamer.base.numbers import decimal_bytes, format_int, write_decimal
 from gossamer.datatypes import listpack
 
@@ -19,7 +18,6 @@ _HEAD_START: Final = (
     0x0D303024  # "$00\r", likewise with the tens in the second byte and the ones in the third
 )
 _READY_MADE: Final = 10000  # below this, format_int looks the text up
-_COPY_BYTES: Final = 64  # longer strings are written as a slice
 
 
 def write_head(out: BytesWriter, size: i64) -> None:
@@ -61,22 +59,7 @@ def write_entry(out: BytesWriter, lp: bytes, pos: i64) -> None:
     start: i64 = pos + 1 if byte < 0xC0 else listpack.string_start(lp, pos)
     stop: i64 = start + (byte & 0x3F) if byte < 0xC0 else listpack.string_end(lp, pos)
     write_head(out, stop - start)
-    if stop - start > _COPY_BYTES:
-        out.write(lp[start:stop])
-        write_i16_le(out, i16(_CRLF))
-        return
-    while start + 8 <= stop:
-        write_i64_le(out, read_i64_le(lp, start))
-        start += 8
-    rest: i64 = stop - start
-    if start + 8 <= len(lp):
-        # One store writes the rest; the bytes that it wrote too much are cut off again.
-        write_i64_le(out, read_i64_le(lp, start))
-        out.truncate(len(out) - (8 - rest))
-        start = stop
-    while start < stop:
-        out.append(u8(lp[start]))
-        start += 1
+    write_span(out, lp, start, stop)
     write_i16_le(out, i16(_CRLF))
 
 

@@ -14,24 +14,17 @@ node, and the rules of a quicklist do not limit how full that node is.
 
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
+from gossamer.datatypes.list_nodes import Node, exceeds, limit_bytes, limit_count, packed_node, raw_node
 from gossamer.datatypes.listpack_replies import write_run
-from gossamer.datatypes.quicklist import (
-    Node,
-    Quicklist,
-    exceeds,
-    limit_bytes,
-    limit_count,
-    packed_node,
-    raw_node,
-)
+from gossamer.datatypes.quicklist import Quicklist
 from gossamer.datatypes.value import BYTES_OVERHEAD, KIND_LIST_LISTPACK, KIND_OBJECT, OBJECT_BYTES, Value
 from gossamer.resp.writer import ReplyWriter
 
-PACKED_MAX_BYTES: Final = 1024
+PACKED_MAX_BYTES: Final = 4000  # below the smallest limit of a node
 ENTRY_OVERHEAD_MAX_BYTES: Final = 10
 
 PLAIN: Final = 1  # containers of a node in RDB
@@ -39,6 +32,7 @@ PACKED: Final = 2
 
 
 @final
+@mypyc_attr(acyclic=True)
 class List(Value):
     """A list. Indexes count from 0 and must be in range; commands resolve negative ones.
 
@@ -302,12 +296,14 @@ class List(Value):
         result: list[int] = []
         backwards: bool = rank < 0
         to_skip: i64 = -rank - 1 if backwards else rank - 1
-        nodes = self.sealed_nodes()
+        quick = self.quick
+        nodes: i64 = 1 if quick is None else quick.node_count()
         total: i64 = self.length()
         compared: i64 = 0
         done: i64 = 0
-        while done < len(nodes):
-            node = nodes[len(nodes) - 1 - done if backwards else done]
+        while done < nodes:
+            at: i64 = nodes - 1 - done if backwards else done
+            node = packed_node(self.lp) if quick is None else quick.whole_node(quick.first + at)
             done += 1
             data = node.data
             pos: i64 = 0

@@ -6,12 +6,12 @@ stands in one table leaves few buckets in which it can stand in the other.
 
 from typing import Final
 
-from librt.strings import read_i16_le
 from mypy_extensions import i64
 
-from gossamer.base.spans import same_bytes
+from gossamer.base.intrinsics import detached, lent, same_bytes
+from gossamer.datatypes.buckets import DIRECTORY_SLOT_BYTES, META_KEY_OBJECT, entry_bytes, key_start
 from gossamer.datatypes.packed_content import all_keys
-from gossamer.datatypes.packed_table import HEADER_BYTES, META_EXPIRE, META_KEY_OBJECT, PackedTable
+from gossamer.datatypes.packed_table import PackedTable
 
 SIZES_APART_MAX: Final = (
     4  # beyond this, hashing a key is less work than reading all buckets that may have it
@@ -48,42 +48,36 @@ def collect_common(
     small: PackedTable, index: i64, large: PackedTable, first: i64, step: i64, common: list[bytes]
 ) -> None:
     """Append the keys of one bucket that are in the other table's buckets `first`, `first + step` ..."""
-    bucket: bytes = small.buckets[index]
-    size: i64 = len(bucket)
+    bucket = detached(small.buckets[index])
     count: i64 = len(large.buckets)
-    position: i64 = 0
-    while position < size:
-        meta: i64 = i64(bucket[position + 3])
-        if meta & META_KEY_OBJECT:
-            key = small.key_at(bucket, position)
+    slot: i64 = 0
+    entry: i64 = len(bucket)
+    while slot < entry:
+        entry -= entry_bytes(bucket, slot)
+        if bucket[entry + 1] & META_KEY_OBJECT:
+            key = small.key_at(bucket, entry)
             if large.find(key):
                 common.append(key)
         else:
-            start: i64 = position + HEADER_BYTES
-            if meta & META_EXPIRE:
-                start += 8
-            tag: i64 = i64(bucket[position])
-            length: i64 = i64(bucket[position + 4])
+            start = key_start(bucket, entry, 0)
+            length: i64 = bucket[entry]
             at: i64 = first
             while at < count:
-                if bucket_has(large.buckets[at], tag, bucket, start, length):
+                if bucket_has(lent(large.buckets[at]), bucket[slot], bucket, start, length):
                     common.append(bucket[start : start + length])
                     break
                 at += step
-        position += i64(read_i16_le(bucket, position + 1))
+        slot += DIRECTORY_SLOT_BYTES
 
 
 def bucket_has(bucket: bytes, tag: i64, data: bytes, start: i64, length: i64) -> bool:
     """Whether a bucket has an entry whose key is data[start:start+length]."""
-    size: i64 = len(bucket)
-    position: i64 = 0
-    while position < size:
-        if i64(bucket[position]) == tag and i64(bucket[position + 4]) == length:
-            meta: i64 = i64(bucket[position + 3])
-            at: i64 = position + HEADER_BYTES
-            if meta & META_EXPIRE:
-                at += 8
-            if not meta & META_KEY_OBJECT and same_bytes(bucket, at, data, start, length):
+    slot: i64 = 0
+    entry: i64 = len(bucket)
+    while slot < entry:
+        entry -= entry_bytes(bucket, slot)
+        if bucket[slot] == tag and bucket[entry] == length and not bucket[entry + 1] & META_KEY_OBJECT:
+            if same_bytes(bucket, key_start(bucket, entry, 0), data, start, length):
                 return True
-        position += i64(read_i16_le(bucket, position + 1))
+        slot += DIRECTORY_SLOT_BYTES
     return False

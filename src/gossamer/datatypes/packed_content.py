@@ -1,44 +1,47 @@
 """The whole content of a packed table as lists: its keys, or keys and payloads in turn.
 
-Shares the layout of packed_table.py. The order is that of the buckets; callers must not rely on it.
+Shares the layout of buckets.py. The order is that of the buckets; callers must not rely on it.
 """
 
-from librt.strings import read_i16_le, read_i32_le
 from mypy_extensions import i64
 
-from gossamer.datatypes.packed_table import HEADER_BYTES, META_EXPIRE, META_OBJECT, PackedTable
+from gossamer.base.intrinsics import cut, detached
+from gossamer.datatypes.buckets import (
+    DIRECTORY_SLOT_BYTES,
+    META_OUTSIDE,
+    entry_bytes,
+    key_start,
+    reference_before,
+)
+from gossamer.datatypes.packed_table import PackedTable
 
 
 def keys_in(table: PackedTable, index: i64, keys: list[bytes]) -> None:
     """Append the keys of bucket `index`."""
-    bucket: bytes = table.buckets[index]
-    size: i64 = len(bucket)
-    position: i64 = 0
-    while position < size:
-        keys.append(table.key_at(bucket, position))
-        position += i64(read_i16_le(bucket, position + 1))
+    bucket = detached(table.buckets[index])
+    slot: i64 = 0
+    entry: i64 = len(bucket)
+    while slot < entry:
+        entry -= entry_bytes(bucket, slot)
+        keys.append(table.key_at(bucket, entry))
+        slot += DIRECTORY_SLOT_BYTES
 
 
 def items_in(table: PackedTable, index: i64, flat: list[bytes]) -> None:
     """Append key and payload (bytes) of each entry of bucket `index`, in turn."""
-    bucket: bytes = table.buckets[index]
-    size: i64 = len(bucket)
-    position: i64 = 0
-    while position < size:
-        end: i64 = position + i64(read_i16_le(bucket, position + 1))
-        meta: i64 = i64(bucket[position + 3])
-        start: i64 = position + HEADER_BYTES + table.extra
-        if meta & META_EXPIRE:
-            start += 8
-        key_end: i64 = start + i64(bucket[position + 4])
-        flat.append(table.key_at(bucket, position))
-        if meta & META_OBJECT:
-            held = table.objects[i64(read_i32_le(bucket, key_end))]
-            assert isinstance(held, bytes)
-            flat.append(held)
+    bucket = detached(table.buckets[index])
+    slot: i64 = 0
+    end: i64 = len(bucket)
+    while slot < end:
+        entry: i64 = end - entry_bytes(bucket, slot)
+        meta: i64 = bucket[entry + 1]
+        flat.append(table.key_at(bucket, entry))
+        if meta & META_OUTSIDE:
+            flat.append(table.outside_payload(meta, reference_before(bucket, end)))
         else:
-            flat.append(bucket[key_end:end])
-        position = end
+            flat.append(cut(bucket, key_start(bucket, entry, table.extra) + bucket[entry], end))
+        end = entry
+        slot += DIRECTORY_SLOT_BYTES
 
 
 def all_keys(table: PackedTable) -> list[bytes]:

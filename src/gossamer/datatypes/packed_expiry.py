@@ -5,10 +5,9 @@ a sweep) of all. So a sweep reads only buckets with a due entry, and a table wit
 nothing.
 """
 
-from librt.strings import read_i16_le, read_i64_le
 from mypy_extensions import i64
 
-from gossamer.datatypes.packed_table import HEADER_BYTES, META_EXPIRE, NEVER, PackedTable
+from gossamer.datatypes.packed_table import NEVER, PackedTable
 
 
 def sweep(table: PackedTable, now_ms: i64, buckets: i64, keys: list[bytes]) -> bool:
@@ -48,18 +47,16 @@ def sweep(table: PackedTable, now_ms: i64, buckets: i64, keys: list[bytes]) -> b
 
 def take_expired(table: PackedTable, index: i64, now_ms: i64, keys: list[bytes]) -> i64:
     """Append the keys of bucket `index` that are due; answer the earliest expire time of the others."""
-    bucket: bytes = table.buckets[index]
-    size: i64 = len(bucket)
     earliest: i64 = NEVER
-    position: i64 = 0
-    while position < size:
-        if i64(bucket[position + 3]) & META_EXPIRE:
-            expire: i64 = read_i64_le(bucket, position + HEADER_BYTES + table.extra)
+    there: bool = table.note_first(index)
+    while there:
+        expire: i64 = table.at_expire
+        if expire != 0:
             if expire < now_ms:
-                keys.append(table.key_at(bucket, position))
+                keys.append(table.found_key())
             elif expire < earliest:
                 earliest = expire
-        position += i64(read_i16_le(bucket, position + 1))
+        there = table.note_next()
     table.earliest[index] = earliest
     return earliest
 
@@ -72,13 +69,12 @@ def average_expire_ms(table: PackedTable, wanted_buckets: i64) -> i64:
     while index < i64(len(table.earliest)) and wanted_buckets > 0:
         if table.earliest[index] != NEVER:
             wanted_buckets -= 1
-            bucket: bytes = table.buckets[index]
-            position: i64 = 0
-            while position < i64(len(bucket)):
-                if i64(bucket[position + 3]) & META_EXPIRE:
-                    total += float(read_i64_le(bucket, position + HEADER_BYTES + table.extra))
+            there: bool = table.note_first(index)
+            while there:
+                if table.at_expire != 0:
+                    total += float(table.at_expire)
                     count += 1
-                position += i64(read_i16_le(bucket, position + 1))
+                there = table.note_next()
         index += 1
     return i64(total / float(count)) if count else NEVER
 

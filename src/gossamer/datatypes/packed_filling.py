@@ -1,38 +1,23 @@
-"""Filling a table fast: with keys that are all at hand, or one by one.
+"""Filling a table at once, with keys that are all at hand."""
 
-Adding a key to a large table is mostly a wait for the memory of its bucket.
-
-A processor can wait for many places of memory at a time, but only if it is asked for them together. So a
-caller with many keys to add first warms the buckets of some, then adds those.
-"""
-
-from typing import Final
-
-from librt.strings import read_i64_le, write_i64_le
+from librt.strings import BytesWriter, read_i64_le, write_i64_le
 from librt.vecs import vec
 from mypy_extensions import i64
 
-from gossamer.datatypes.packed_table import ENTRIES_PER_BUCKET, PackedTable, resident_bytes
-
-_LINE_BYTES: Final = 64
-
-
-def warm(table: PackedTable, key: bytes) -> i64:
-    """Read a byte of each cache line of the bucket that a key belongs to; the values do not matter."""
-    bucket: bytes = table.buckets[table.bucket_of(hash(key))]
-    size: i64 = len(bucket)
-    position: i64 = 0
-    total: i64 = 0
-    while position < size:
-        total += i64(bucket[position])
-        position += _LINE_BYTES
-    return total
+from gossamer.base.intrinsics import hash_of, write_number
+from gossamer.datatypes.buckets import (
+    DIRECTORY_SLOT_BYTES,
+    ENTRY_HEAD_BYTES,
+    TAG_SHIFT,
+)
+from gossamer.datatypes.packed_table import ENTRIES_PER_BUCKET, KEY_EMBED_MAX_BYTES, PackedTable
+from gossamer.datatypes.value import resident_bytes
 
 
 def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
     """Add distinct keys to an empty table; the payload of each is its eight bytes of `words`.
 
-    Every bucket is written once. The table is then the same as if the keys had been added in turn.
+    Every bucket is written once.
     """
     size: i64 = len(keys)
     count: i64 = (size + ENTRIES_PER_BUCKET - 1) // ENTRIES_PER_BUCKET
@@ -51,22 +36,35 @@ def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
     following = vec[i64]([0] * size)
     i: i64 = size - 1
     while i >= 0:
-        hashed: i64 = hash(keys[i])
+        hashed: i64 = hash_of(keys[i])
         hashes[i] = hashed
         index = table.bucket_of(hashed)
         following[i] = first[index]
         first[index] = i
         i -= 1
-    writer = table.writer
-    index = 0
-    while index < count:
-        writer.truncate(0)
+    out = BytesWriter()
+    long_keys: list[int] = []
+    for index in range(count):
+        out.truncate(0)
         i = first[index]
-        while i >= 0:
-            table.at_tag = (hashes[i] >> 48) & 0xFF
-            table.write_entry_head(writer, keys[i], 0, 8, 0)
-            write_i64_le(writer, read_i64_le(words, 8 * i))
-            i = following[i]
-        table.set_bucket(index, writer.getvalue())
-        index += 1
-    table.count = size
+        last: i64 = -1
+        while i >= 0:  # the directory; the chain is turned round for the entries
+            after: i64 = following[i]
+            length: i64 = len(keys[i])
+            if length > KEY_EMBED_MAX_BYTES:
+                long_keys.append(i)
+            else:
+                length += ENTRY_HEAD_BYTES + 8
+                write_number(out, DIRECTORY_SLOT_BYTES, hashes[i] >> TAG_SHIFT & 0xFF | length << 8)
+                following[i] = last
+                last = i
+            i = after
+        while last >= 0:
+            write_number(out, ENTRY_HEAD_BYTES, len(keys[last]))
+            out.write(keys[last])
+            write_i64_le(out, read_i64_le(words, 8 * last))
+            last = following[last]
+        table.set_bucket(index, out.getvalue())
+    table.count = size - len(long_keys)
+    for number in long_keys:
+        table.put(keys[number], words[8 * number : 8 * number + 8])

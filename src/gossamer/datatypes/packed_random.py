@@ -5,10 +5,11 @@ Shares the layout of packed_table.py: linear hashing leaves some buckets that co
 
 from math import sqrt
 
-from librt.strings import read_i16_le
 from mypy_extensions import i64
 
+from gossamer.base.intrinsics import lent
 from gossamer.base.rng import Random64
+from gossamer.datatypes.buckets import DIRECTORY_SLOT_BYTES, entry_bytes
 from gossamer.datatypes.packed_table import PackedTable
 
 
@@ -20,7 +21,7 @@ def find_random(table: PackedTable, rng: Random64) -> None:
     exceptions are entries beyond the places of their bucket, about one in 100,000.
     """
     if len(table.buckets) == 1:
-        note_nth(table, 0, rng.below(table.count))
+        note_nth(table, 0, lent(table.buckets[0]), rng.below(table.count))
         return
     mask: i64 = table.mask
     split: i64 = table.split
@@ -36,24 +37,16 @@ def find_random(table: PackedTable, rng: Random64) -> None:
         else:
             index &= mask
             nth = rng.below(2 * places)
-        bucket: bytes = table.buckets[index]
-        size: i64 = len(bucket)
-        position: i64 = 0
-        while nth > 0 and position < size:
-            position += i64(read_i16_le(bucket, position + 1))
-            nth -= 1
-        if position < size:
-            table.at_bucket = index
-            table.note_position(bucket, position)
+        if note_nth(table, index, lent(table.buckets[index]), nth):
             return
 
 
-def note_nth(table: PackedTable, index: i64, nth: i64) -> None:
-    """Leave the nth entry of bucket `index`, which must exist, in the at_ fields."""
-    bucket: bytes = table.buckets[index]
-    position: i64 = 0
-    while nth > 0:
-        position += i64(read_i16_le(bucket, position + 1))
+def note_nth(table: PackedTable, index: i64, bucket: bytes, nth: i64) -> bool:
+    """Leave the nth entry of bucket `index` in the at_ fields; False where it has fewer."""
+    slot: i64 = 0
+    end: i64 = len(bucket)
+    while nth > 0 and slot < end:
+        end -= entry_bytes(bucket, slot)
+        slot += DIRECTORY_SLOT_BYTES
         nth -= 1
-    table.at_bucket = index
-    table.note_position(bucket, position)
+    return table.note_slot(index, slot, end)

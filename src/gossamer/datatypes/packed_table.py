@@ -1,17 +1,8 @@
-"""A hash table of byte keys in packed, immutable buckets that grows one bucket at a time.
+"""A hash table of byte keys in packed buckets that grows one bucket at a time.
 
-It owns the entries of a database, of a large hash, set and the dictionary of a sorted set. It knows nothing
-of what a payload means. About eight entries stand back to back in one immutable `bytes` per bucket:
-
-    offset  0      1..2     3      4      5..        then          then
-            tag    length   meta   klen   extra      expire        key              payload
-            u8     u16 LE   u8     u8     n bytes    i64 LE, ms    klen bytes       to the entry's end
-
-    meta    bits 0-3 kind, the owner's    bit 4 payload is an i32 slot of `objects`
-            bit 5 key is an i32 slot      bit 6 the expire field is there
-
-    worked example (extra = 0): key b"ab", payload b"1", hash tag 0x7f
-            7f 08 00 00 02 61 62 31
+It owns the entries of a database, of a large hash, set and the dictionary of a sorted set. It knows nothing of what a
+payload means. A short payload is in its bucket (buckets.py), a long one is an object (outside.py); a database keeps
+those in between in an arena (arena.py).
 
 The number of buckets follows linear hashing: bucket `split` is the next to be divided, a key belongs to
 `hash & mask`, or to `hash & (2 * mask + 1)` where that bucket was divided already. So no operation ever
@@ -19,44 +10,68 @@ touches more than a few buckets: there is no rehash pause, and a cursor that wal
 bit-reversed order visits every key that stays in the table throughout, whatever grows or shrinks meanwhile
 (the guarantee of SCAN).
 
-Invariants: `count` entries in all; every entry is in the bucket its hash names; a bucket is replaced, never
-changed; `earliest[i]` (once any entry has an expire time) is at most the smallest expire time in bucket i.
+Invariants: `count` entries in all; every entry is in the bucket its hash names; reading takes no reference to a
+bucket or payload, so their pages stay shared with a forked child;
+`earliest[i]` (once any entry has an expire time) is at most the smallest expire time in bucket i.
 """
 
 from typing import Any, Final, final
 
-from librt.strings import BytesWriter, read_i16_le, read_i32_le, read_i64_le, write_i32_le, write_i64_le
+from librt.strings import BytesWriter, read_i64_le, write_i64_le
 from librt.vecs import append as vec_append
 from librt.vecs import pop as vec_pop
 from librt.vecs import vec
-from mypy_extensions import i32, i64, u8
+from mypy_extensions import i64, mypyc_attr
 
-from gossamer.base.spans import same_bytes
+from gossamer.base.intrinsics import (
+    cut,
+    hash_of,
+    lent,
+    load,
+    same_bytes,
+    splice_item,
+    spliced,
+    store_in_item,
+    write_number,
+    write_span,
+)
+from gossamer.datatypes.arena import VALUE_MAX_BYTES, Arena, charged_bytes
+from gossamer.datatypes.buckets import (
+    DIRECTORY_SLOT_BYTES,
+    ENTRY_HEAD_BYTES,
+    EXPIRE_BYTES,
+    META_ARENA,
+    META_EXPIRE,
+    META_KEY_OBJECT,
+    META_KIND,
+    META_OBJECT,
+    META_OUTSIDE,
+    REFERENCE_BYTES,
+    TAG_SHIFT,
+    entry_bytes,
+    key_start,
+    merged,
+    reference_before,
+    reference_bytes,
+)
+from gossamer.datatypes.outside import OUTSIDE_BYTES, SLOT_BYTES, Outside, held_bytes
+from gossamer.datatypes.value import resident_bytes
 
-META_KIND: Final = 0x0F
-META_OBJECT: Final = 0x10
-META_KEY_OBJECT: Final = 0x20
-META_EXPIRE: Final = 0x40
-
-HEADER_BYTES: Final = 5
 ENTRIES_PER_BUCKET: Final = 8
 MIN_ENTRIES_PER_BUCKET: Final = 3
 KEY_EMBED_MAX_BYTES: Final = 254
 PAYLOAD_EMBED_MAX_BYTES: Final = 512
-BYTEWISE_MAX_BYTES: Final = 16  # of a payload that is overwritten byte by byte
+ARENA_FROM_BYTES: Final = 97
+ACCESS_BYTES: Final = 3  # the extra bytes of a database's table; other tables have none
 NEVER: Final = 0x7FFFFFFFFFFFFFFF
-EMPTY_BYTES: Final = 128  # of a table without entries
-SLOT_BYTES: Final = 8
-
-
-def resident_bytes(length: i64) -> i64:
-    """Resident bytes of a `bytes` object of that length, as the allocator rounds them."""
-    return (length + 33 + 15) & -16
+EMPTY_BYTES: Final = 384  # of a table without entries: the object, its list, one bucket
+_NO_OUTSIDE: Final = Outside()  # of every table that has nothing outside; never filled
 
 
 @final
+@mypyc_attr(acyclic=True)
 class PackedTable:
-    """bytes -> (kind, extra bytes, expire time in ms, payload); see the module's layout.
+    """bytes -> (kind, extra bytes, expire time in ms, payload).
 
     It is large because what was found last is kept in its attributes, so that a look-up makes no object.
     """
@@ -68,8 +83,8 @@ class PackedTable:
         self.buckets: list[bytes] = [b""]
         self.mask: i64 = 0
         self.split: i64 = 0
-        self.objects: list[object] = []
-        self.free_slots: vec[i64] = vec[i64]()
+        self.outside: Outside = _NO_OUTSIDE
+        self.arena: Arena | None = None  # made when it is needed
         self.earliest: vec[i64] = vec[i64]()
         self.earliest_of_all: i64 = NEVER  # at most the smallest of earliest, unless a sweep is under way
         self.sweep_at: i64 = 0  # the bucket at which a sweep goes on; 0: none is under way
@@ -77,17 +92,16 @@ class PackedTable:
         self.tracks_expires: bool = False
         self.expires_count: i64 = 0
         self.bytes_used: i64 = EMPTY_BYTES
-        self.writer: BytesWriter = BytesWriter()
-        self.writer2: BytesWriter = BytesWriter()
-        # Where the last find() ended: valid until the next change of the table. `at_key` is the very object
+        # Where the last find() ended: valid until an entry is added or removed. `at_key` is the very object
         # that was found there, so that looking a key up again before it is written costs nothing.
         self.at_key: bytes | None = None
         self.at_tag: i64 = 0  # of the key that was looked for
         self.at_bucket: i64 = 0
+        self.at_slot: i64 = 0  # after a miss: the end of the directory
         self.at_entry: i64 = 0
         self.at_end: i64 = 0
         self.at_meta: i64 = 0
-        self.at_extra: i64 = 0
+        self.at_extra: i64 = 0  # the extra bytes as a number
         self.at_expire: i64 = 0  # ms, 0 where the entry has none
         self.at_payload: i64 = 0
 
@@ -103,60 +117,95 @@ class PackedTable:
         """Find the entry of `key` and leave its position in the at_ fields; False where there is none."""
         if key is self.at_key:
             return True
-        hashed: i64 = hash(key)
+        hashed: i64 = hash_of(key)
         index: i64 = hashed & self.mask
         if index < self.split:
             index = hashed & (2 * self.mask + 1)
         self.at_bucket = index
-        bucket: bytes = self.buckets[index]
-        tag: i64 = (hashed >> 48) & 0xFF
-        self.at_tag = tag
-        key_bytes: i64 = len(key)
-        size: i64 = len(bucket)
-        position: i64 = 0
-        while position < size:
-            end: i64 = position + i64(read_i16_le(bucket, position + 1))
-            if i64(bucket[position]) == tag:
-                meta: i64 = i64(bucket[position + 3])
-                extra: i64 = position + HEADER_BYTES
-                start: i64 = extra + self.extra
-                if meta & META_EXPIRE:
-                    start += 8
-                if meta & META_KEY_OBJECT:
-                    if key_bytes > KEY_EMBED_MAX_BYTES:
-                        stored = self.objects[i64(read_i32_le(bucket, start))]
-                        if stored == key:
-                            self.note_entry(bucket, position, end, meta, extra, start + 4)
-                            self.at_key = key
-                            return True
-                elif i64(bucket[position + 4]) == key_bytes and same_bytes(bucket, start, key, 0, key_bytes):
-                    self.note_entry(bucket, position, end, meta, extra, start + key_bytes)
+        self.at_tag = hashed >> TAG_SHIFT & 0xFF
+        return self.search(lent(self.buckets[index]), key)
+
+    def search(self, bucket: bytes, key: bytes) -> bool:
+        tag: i64 = self.at_tag
+        slot: i64 = 0
+        end: i64 = len(bucket)
+        while slot < end:
+            high: i64 = bucket[slot + 2]
+            low: i64 = bucket[slot + 1]
+            entry: i64 = end - (low | high << 8)
+            if bucket[slot] == tag:
+                self.note_entry(bucket, slot, entry, end)
+                size: i64 = len(key)
+                if self.at_meta & META_KEY_OBJECT:
+                    same = self.key_at(bucket, entry) == key
+                else:
+                    same = bucket[entry] == size and same_bytes(bucket, self.at_payload - size, key, 0, size)
+                if same:
                     self.at_key = key
                     return True
-            position = end
+            end = entry
+            slot += DIRECTORY_SLOT_BYTES
+        self.at_slot = slot
         self.at_key = None
         return False
 
-    def note_entry(self, bucket: bytes, entry: i64, end: i64, meta: i64, extra: i64, payload: i64) -> None:
+    def note_entry(self, bucket: bytes, slot: i64, entry: i64, end: i64) -> None:
+        key: i64 = entry + ENTRY_HEAD_BYTES + self.extra
+        head = load(bucket, entry, key - entry)
+        self.at_slot = slot
         self.at_entry = entry
         self.at_end = end
-        self.at_meta = meta
-        self.at_extra = extra
-        self.at_expire = read_i64_le(bucket, extra + self.extra) if meta & META_EXPIRE else 0
-        self.at_payload = payload
+        self.at_meta = head >> 8 & 0xFF
+        self.at_extra = head >> 16
+        self.at_expire = 0
+        if self.at_meta & META_EXPIRE:
+            self.at_expire = read_i64_le(bucket, key)
+            key += EXPIRE_BYTES
+        self.at_payload = key + (head & 0xFF)
+
+    def found_reference(self) -> i64:
+        return load(self.buckets[self.at_bucket], self.at_payload, REFERENCE_BYTES)
 
     def found_payload(self) -> bytes:
         """The payload of the entry found last, which must be bytes."""
-        bucket: bytes = self.buckets[self.at_bucket]
+        if self.at_meta & META_OUTSIDE:
+            return self.outside_payload(self.at_meta, self.found_reference())
+        return cut(self.buckets[self.at_bucket], self.at_payload, self.at_end)
+
+    def outside_payload(self, meta: i64, reference: i64) -> bytes:
+        return self.own_arena().get(reference) if meta & META_ARENA else self.outside.string(reference)
+
+    def found_length(self) -> i64:
+        """len(found_payload()), without the copy."""
+        if self.at_meta & META_ARENA:
+            return self.own_arena().length(self.found_reference())
         if self.at_meta & META_OBJECT:
-            held = self.objects[i64(read_i32_le(bucket, self.at_payload))]
-            assert isinstance(held, bytes)
-            return held
-        return bucket[self.at_payload : self.at_end]
+            return self.outside.length(self.found_reference())
+        return self.at_end - self.at_payload
+
+    def found_part(self, start: i64, stop: i64) -> bytes:
+        """found_payload()[start:stop] for offsets from 0 on, without a copy of the rest."""
+        stop = min(stop, self.found_length())
+        if start >= stop:
+            return b""
+        if self.at_meta & META_ARENA:
+            return self.own_arena().part(self.found_reference(), start, stop)
+        if self.at_meta & META_OBJECT:
+            return cut(self.outside.strings[self.found_reference()], start, stop)
+        return cut(self.buckets[self.at_bucket], self.at_payload + start, self.at_payload + stop)
+
+    def write_found(self, out: BytesWriter) -> None:
+        """out.write(found_payload()), without the copy."""
+        if self.at_meta & META_ARENA:
+            self.own_arena().write(self.found_reference(), out)
+        elif self.at_meta & META_OBJECT:
+            self.outside.write(self.found_reference(), out)
+        else:
+            write_span(out, self.buckets[self.at_bucket], self.at_payload, self.at_end)
 
     def found_object(self) -> object:
         """The object of the entry found last, whose meta has META_OBJECT."""
-        return self.objects[i64(read_i32_le(self.buckets[self.at_bucket], self.at_payload))]
+        return self.outside.objects[self.found_reference()]
 
     def get(self, key: bytes) -> bytes | None:
         """The payload of `key`."""
@@ -170,195 +219,141 @@ class PackedTable:
     def put(self, key: bytes, payload: bytes) -> bool:
         """Set the payload of `key`, keeping its expire time; True where the key is new."""
         if self.find(key):
-            self.replace_found(key, self.at_meta & META_KIND, payload, self.at_expire)
+            self.replace_found(self.at_meta & META_KIND, payload, self.at_expire)
             return False
         self.insert(key, 0, payload, 0)
         return True
 
+    def placement(self, size: i64) -> i64:
+        """Where a payload belongs: META_ARENA, META_OBJECT, or 0 for the bucket."""
+        if self.extra == ACCESS_BYTES and ARENA_FROM_BYTES <= size <= VALUE_MAX_BYTES:
+            return META_ARENA
+        return META_OBJECT if size > PAYLOAD_EMBED_MAX_BYTES else 0
+
     def insert(self, key: bytes, kind: i64, payload: bytes, expire_ms: i64) -> None:
-        """Add a key that find() has just not found. Its extra bytes are the low bytes of `new_extra`."""
-        if len(payload) > PAYLOAD_EMBED_MAX_BYTES:
-            self.insert_object(key, kind, payload, expire_ms)
-            return
-        self.start_entry_at_end(key, kind, i64(len(payload)), expire_ms)
-        self.writer.write(payload)
-        self.finish_insert(expire_ms)
+        """Add a key that find() has just not found. Its extra bytes are `new_extra`."""
+        where = self.placement(len(payload))
+        if where:
+            self.insert_entry(key, kind | where, b"", self.keep(where, payload), expire_ms)
+        else:
+            self.insert_entry(key, kind, payload, 0, expire_ms)
 
     def insert_object(self, key: bytes, kind: i64, held: object, expire_ms: i64) -> i64:
-        """Add a key whose payload is held by reference; answer the slot."""
-        slot: i64 = self.hold(held)
-        self.start_entry_at_end(key, kind | META_OBJECT, 4, expire_ms)
-        write_i32_le(self.writer, i32(slot))
-        self.finish_insert(expire_ms)
-        return slot
+        """Add a key whose payload is held by reference; returns the object's number."""
+        number: i64 = self.hold(held)
+        self.insert_entry(key, kind | META_OBJECT, b"", number, expire_ms)
+        return number
 
-    def start_entry_at_end(self, key: bytes, meta: i64, payload_bytes: i64, expire_ms: i64) -> None:
-        writer = self.writer
-        writer.truncate(0)
-        writer.write(self.buckets[self.at_bucket])
-        self.write_entry_head(writer, key, meta, payload_bytes, expire_ms)
-
-    def write_entry_head(
-        self, writer: BytesWriter, key: bytes, meta: i64, payload_bytes: i64, expire_ms: i64
-    ) -> None:
+    def insert_entry(self, key: bytes, meta: i64, payload: bytes, reference: i64, expire_ms: i64) -> None:
+        """Add an entry with a payload or, if `meta` says so, a reference."""
+        assert self.at_key is None, "the last search found nothing"
+        index: i64 = self.at_bucket
         key_bytes: i64 = len(key)
-        slot: i64 = -1
         if key_bytes > KEY_EMBED_MAX_BYTES:
-            slot = self.hold(key)
-            key_bytes = 4
+            key = reference_bytes(self.hold(key))
+            key_bytes = REFERENCE_BYTES
             meta |= META_KEY_OBJECT
-        length: i64 = HEADER_BYTES + self.extra + key_bytes + payload_bytes
+        head_bytes: i64 = ENTRY_HEAD_BYTES + self.extra
+        length: i64 = head_bytes + key_bytes + (REFERENCE_BYTES if meta & META_OUTSIDE else len(payload))
         if expire_ms != 0:
             meta |= META_EXPIRE
-            length += 8
-        writer.append(u8(self.at_tag))
-        writer.append(u8(length & 0xFF))
-        writer.append(u8((length >> 8) & 0xFF))
-        writer.append(u8(meta & 0xFF))
-        writer.append(u8(key_bytes & 0xFF))
-        extra: i64 = self.new_extra
-        i: i64 = 0
-        while i < self.extra:
-            writer.append(u8(extra & 0xFF))
-            extra >>= 8
-            i += 1
+            length += EXPIRE_BYTES
+        out = BytesWriter()
+        write_number(out, DIRECTORY_SLOT_BYTES, self.at_tag | length << 8)
+        write_number(out, head_bytes, key_bytes | meta << 8 | self.new_extra << 16)
         if expire_ms != 0:
-            write_i64_le(writer, expire_ms)
-        if slot >= 0:
-            write_i32_le(writer, i32(slot))
-        else:
-            writer.write(key)
-
-    def finish_insert(self, expire_ms: i64) -> None:
-        index: i64 = self.at_bucket
-        self.set_bucket(index, self.writer.getvalue())
-        self.count += 1
-        if expire_ms != 0:
+            write_i64_le(out, expire_ms)
             self.expires_count += 1
             self.note_expire(index, expire_ms)
-        if self.count > i64(len(self.buckets)) * ENTRIES_PER_BUCKET:
+        out.write(key)
+        if meta & META_OUTSIDE:
+            write_number(out, REFERENCE_BYTES, reference)
+        else:
+            out.write(payload)
+        self.set_bucket(index, spliced(self.buckets[index], self.at_slot, self.at_slot, out, 0, 0))
+        self.count += 1
+        if self.count > len(self.buckets) * ENTRIES_PER_BUCKET:
             self.grow()
 
-    def replace_found(self, key: bytes, kind: i64, payload: bytes, expire_ms: i64) -> None:
-        """Give the entry found last a new kind, payload, expire time, and the extra bytes of `new_extra`."""
-        size: i64 = len(payload)
-        if size > PAYLOAD_EMBED_MAX_BYTES:
-            self.replace_found_object(key, kind, payload, expire_ms)
-            return
-        bucket: bytes = self.buckets[self.at_bucket]
-        writer = self.writer
-        if (
-            size == self.at_end - self.at_payload
-            and expire_ms == self.at_expire
-            and not self.at_meta & META_OBJECT
-        ):
-            writer.truncate(0)
-            writer.write(bucket)
-            self.at_meta = (self.at_meta & ~META_KIND) | kind
-            writer[self.at_entry + 3] = u8(self.at_meta & 0xFF)
-            self.write_extra_at(self.at_extra)
-            position: i64 = self.at_payload
-            if size > BYTEWISE_MAX_BYTES or self.at_end == i64(len(bucket)):
-                writer.truncate(position)
-                writer.write(payload)
-                if self.at_end < i64(len(bucket)):
-                    writer.write(bucket[self.at_end :])
-            else:
-                for i in range(size):
-                    writer[position + i] = payload[i]
-            self.buckets[self.at_bucket] = writer.getvalue()
-            return
-        self.start_replacement(key, kind, size, expire_ms)
-        writer.write(payload)
-        self.finish_replacement(expire_ms)
+    def replace_found(self, kind: i64, payload: bytes, expire_ms: i64) -> None:
+        """Give the entry found last a new kind, payload, expire time, and the extra bytes `new_extra`."""
+        where = self.placement(len(payload))
+        if where & self.at_meta & META_ARENA:
+            self.bytes_used += self.own_arena().replace(self.found_reference(), payload)
+        elif where:
+            self.set_found_reference(self.keep(where, payload))
+        else:
+            self.release_payload()
+            self.splice_found(self.at_payload, self.at_end, payload)
+        self.set_found_head(kind | where, expire_ms)
 
-    def replace_found_object(self, key: bytes, kind: i64, held: object, expire_ms: i64) -> i64:
-        """As replace_found, for a payload held by reference; answer the slot."""
-        self.start_replacement(key, kind | META_OBJECT, 4, expire_ms)
-        slot: i64 = self.hold(held)
-        write_i32_le(self.writer, i32(slot))
-        self.finish_replacement(expire_ms)
-        return slot
+    def replace_found_object(self, kind: i64, held: object, expire_ms: i64) -> i64:
+        """As replace_found, for a payload held by reference; returns the object's number."""
+        number: i64 = self.hold(held)
+        self.set_found_reference(number)
+        self.set_found_head(kind | META_OBJECT, expire_ms)
+        return number
 
-    def start_replacement(self, key: bytes, meta: i64, payload_bytes: i64, expire_ms: i64) -> None:
-        """Write the bucket without the entry found last, then that entry's new head at the end."""
-        bucket: bytes = self.buckets[self.at_bucket]
-        self.release_found(bucket)
-        writer = self.writer
-        writer.truncate(0)
-        writer.write(bucket)  # and cut: that costs less than an object for the first part
-        writer.truncate(self.at_entry)
-        if self.at_end < i64(len(bucket)):
-            writer.write(bucket[self.at_end :])
-        self.write_entry_head(writer, key, meta, payload_bytes, expire_ms)
+    def set_found_reference(self, reference: i64) -> None:
+        self.release_payload()
+        self.splice_found(self.at_payload, self.at_end, reference_bytes(reference))
 
-    def write_extra_at(self, position: i64) -> None:
-        """Write the low bytes of `new_extra` into the bucket that the writer holds."""
-        writer = self.writer
-        value: i64 = self.new_extra
-        end: i64 = position + self.extra
-        while position < end:
-            writer[position] = u8(value & 0xFF)
-            value >>= 8
-            position += 1
+    def set_found_head(self, meta: i64, expire_ms: i64) -> None:
+        meta |= self.at_meta & (META_KEY_OBJECT | META_EXPIRE)
+        if meta != self.at_meta:
+            self.set_found_meta(meta)
+        if self.new_extra != self.at_extra:
+            self.set_found_extra(self.new_extra)
+        self.set_found_expire(expire_ms)
 
-    def finish_replacement(self, expire_ms: i64) -> None:
-        if self.at_expire != 0:
-            self.expires_count -= 1
-        self.set_bucket(self.at_bucket, self.writer.getvalue())
-        if expire_ms != 0:
-            self.expires_count += 1
-            self.note_expire(self.at_bucket, expire_ms)
+    def set_found_meta(self, meta: i64) -> None:
+        self.at_meta = meta
+        store_in_item(self.buckets, self.at_bucket, self.at_entry + 1, 1, meta)
+
+    def splice_found(self, start: i64, end: i64, piece: bytes) -> None:
+        """Replace a range within the entry found last."""
+        index: i64 = self.at_bucket
+        splice_item(self.buckets, index, start, end, piece)
+        growth: i64 = len(piece) - (end - start)
+        if growth != 0:
+            size: i64 = len(self.buckets[index])
+            self.bytes_used += resident_bytes(size) - resident_bytes(size - growth)
+            self.at_end += growth
+            store_in_item(self.buckets, index, self.at_slot + 1, 2, self.at_end - self.at_entry)
 
     def set_found_expire(self, expire_ms: i64) -> None:
-        """Change only the expire time (0: none) of the entry found last; slots stay as they are."""
+        """Change only the expire time (0: none) of the entry found last."""
         if expire_ms == self.at_expire:
             return
-        bucket: bytes = self.buckets[self.at_bucket]
-        entry: i64 = self.at_entry
-        body: i64 = self.at_extra + self.extra
-        meta: i64 = self.at_meta & ~META_EXPIRE
-        length: i64 = self.at_end - entry
-        if self.at_expire != 0:
-            body += 8
-            length -= 8
+        at: i64 = self.at_entry + ENTRY_HEAD_BYTES + self.extra
+        if expire_ms == 0 or self.at_expire == 0:
+            change: i64 = 1 if expire_ms != 0 else -1
+            if change > 0:
+                self.splice_found(at, at, b"\0\0\0\0\0\0\0\0")
+            else:
+                self.splice_found(at, at + EXPIRE_BYTES, b"")
+            self.at_payload += change * EXPIRE_BYTES
+            self.expires_count += change
+            self.set_found_meta(self.at_meta ^ META_EXPIRE)
+        self.at_expire = expire_ms
         if expire_ms != 0:
-            meta |= META_EXPIRE
-            length += 8
-        writer = self.writer
-        writer.truncate(0)
-        writer.write(bucket[:entry])
-        writer.write(bucket[self.at_end :])
-        writer.append(u8(bucket[entry]))
-        writer.append(u8(length & 0xFF))
-        writer.append(u8((length >> 8) & 0xFF))
-        writer.append(u8(meta & 0xFF))
-        writer.write(bucket[entry + 4 : self.at_extra + self.extra])
-        if expire_ms != 0:
-            write_i64_le(writer, expire_ms)
-        writer.write(bucket[body : self.at_end])
-        self.finish_replacement(expire_ms)
+            store_in_item(self.buckets, self.at_bucket, at, EXPIRE_BYTES, expire_ms)
+            self.note_expire(self.at_bucket, expire_ms)
 
     def set_found_extra(self, value: i64) -> None:
-        """Write the low bytes of value into the extra bytes of the entry found last."""
-        writer = self.writer
-        writer.truncate(0)
-        writer.write(self.buckets[self.at_bucket])
-        self.new_extra = value
-        self.write_extra_at(self.at_extra)
-        self.buckets[self.at_bucket] = writer.getvalue()
+        """Change only the extra bytes of the entry found last."""
+        assert self.extra == ACCESS_BYTES
+        self.at_extra = value
+        store_in_item(self.buckets, self.at_bucket, self.at_entry + ENTRY_HEAD_BYTES, ACCESS_BYTES, value)
 
     def remove_found(self) -> None:
         """Remove the entry found last."""
-        bucket: bytes = self.buckets[self.at_bucket]
-        self.release_found(bucket)
-        if self.at_entry == 0:
-            rest = bucket[self.at_end :]
-        elif self.at_end == i64(len(bucket)):
-            rest = bucket[: self.at_entry]
-        else:
-            rest = bucket[: self.at_entry] + bucket[self.at_end :]
-        self.set_bucket(self.at_bucket, rest)
+        index: i64 = self.at_bucket
+        self.release_payload()
+        if self.at_meta & META_KEY_OBJECT:
+            self.release(reference_before(self.buckets[index], self.at_payload))
+        between = cut(self.buckets[index], self.at_slot + DIRECTORY_SLOT_BYTES, self.at_entry)
+        self.set_bucket(index, spliced(self.buckets[index], self.at_slot, self.at_end, between, 0, 0))
         self.count -= 1
         if self.at_expire != 0:
             self.expires_count -= 1
@@ -378,8 +373,8 @@ class PackedTable:
         self.buckets = [b""]
         self.mask = 0
         self.split = 0
-        self.objects = []
-        self.free_slots = vec[i64]()
+        self.outside = _NO_OUTSIDE
+        self.arena = None
         self.earliest = vec[i64]()
         self.earliest_of_all = NEVER
         self.sweep_at = 0
@@ -391,7 +386,7 @@ class PackedTable:
     def reserve(self, entries: i64) -> None:
         """Make all buckets for so many entries, if the table is still new: loading need not grow it."""
         buckets: i64 = entries // ENTRIES_PER_BUCKET
-        if self.count > 0 or len(self.buckets) > 1 or buckets < 2:
+        if self.count > 0 or len(self.buckets) > 1 or self.tracks_expires or buckets < 2:
             return
         mask: i64 = 1
         while 2 * mask + 2 <= buckets:
@@ -405,39 +400,45 @@ class PackedTable:
     def hand_over(self, lists: list[list[Any]]) -> None:
         """Append the long lists of the table, and become empty: the lists are then freed piece by piece."""
         lists.append(self.buckets)
-        lists.append(self.objects)
+        if self.outside.count > 0:
+            lists.append(self.outside.objects)
+        if self.arena is not None:
+            self.arena.hand_over(lists)
         self.clear()
 
     # -- objects held beside the buckets ------------------------------------------------------------------
 
+    def own_arena(self) -> Arena:
+        if self.arena is None:
+            self.arena = Arena()
+        return self.arena
+
+    def keep(self, where: i64, payload: bytes) -> i64:
+        if where == META_OBJECT:
+            return self.hold(payload)
+        self.bytes_used += charged_bytes(len(payload))
+        return self.own_arena().add(payload)
+
     def hold(self, held: object) -> i64:
-        if isinstance(held, bytes):
-            self.bytes_used += resident_bytes(len(held))
-        if len(self.free_slots) > 0:
-            self.free_slots, slot = vec_pop(self.free_slots)
-            self.objects[slot] = held
-            return slot
-        self.bytes_used += SLOT_BYTES
-        self.objects.append(held)
-        return i64(len(self.objects)) - 1
+        if self.outside is _NO_OUTSIDE:
+            self.outside = Outside()
+            self.bytes_used += OUTSIDE_BYTES
+        self.bytes_used += held_bytes(held)
+        return self.outside.add(held)
 
-    def release(self, slot: i64) -> None:
-        held = self.objects[slot]
-        if isinstance(held, bytes):
-            self.bytes_used -= resident_bytes(len(held))
-        self.objects[slot] = None
-        self.free_slots = vec_append(self.free_slots, slot)
-        if i64(len(self.free_slots)) == i64(len(self.objects)):
-            self.bytes_used -= SLOT_BYTES * i64(len(self.objects))
-            self.objects = []
-            self.free_slots = vec[i64]()
+    def release(self, number: i64) -> None:
+        self.bytes_used -= held_bytes(self.outside.objects[number])
+        self.outside.remove(number)
+        if self.outside.count == 0:
+            self.outside = _NO_OUTSIDE
+            self.bytes_used -= OUTSIDE_BYTES
 
-    def release_found(self, bucket: bytes) -> None:
-        meta: i64 = self.at_meta
-        if meta & META_OBJECT:
-            self.release(i64(read_i32_le(bucket, self.at_payload)))
-        if meta & META_KEY_OBJECT:
-            self.release(i64(read_i32_le(bucket, self.at_payload - 4)))
+    def release_payload(self) -> None:
+        if self.at_meta & META_ARENA:
+            self.bytes_used -= charged_bytes(self.found_length())
+            self.own_arena().remove(self.found_reference())
+        elif self.at_meta & META_OBJECT:
+            self.release(self.found_reference())
 
     # -- growing and shrinking ----------------------------------------------------------------------------
 
@@ -448,36 +449,34 @@ class PackedTable:
         self.buckets[index] = data
         self.at_key = None
 
-    def key_at(self, bucket: bytes, position: i64) -> bytes:
-        """The key of the entry at that position of a bucket."""
-        meta: i64 = i64(bucket[position + 3])
-        start: i64 = position + HEADER_BYTES + self.extra
-        if meta & META_EXPIRE:
-            start += 8
-        if meta & META_KEY_OBJECT:
-            held = self.objects[i64(read_i32_le(bucket, start))]
-            assert isinstance(held, bytes)
-            return held
-        return bucket[start : start + i64(bucket[position + 4])]
+    def key_at(self, bucket: bytes, entry: i64) -> bytes:
+        """The key of the entry at that offset of a bucket."""
+        start = key_start(bucket, entry, self.extra)
+        if bucket[entry + 1] & META_KEY_OBJECT:
+            return self.outside.string(load(bucket, start, REFERENCE_BYTES))
+        return cut(bucket, start, start + bucket[entry])
 
     def grow(self) -> None:
         """Divide bucket `split` into itself and a new last bucket."""
         bit: i64 = self.mask + 1
         bucket: bytes = self.buckets[self.split]
-        stay = self.writer
-        leave = self.writer2
-        stay.truncate(0)
-        leave.truncate(0)
-        size: i64 = len(bucket)
-        position: i64 = 0
-        while position < size:
-            end: i64 = position + i64(read_i16_le(bucket, position + 1))
-            hashed: i64 = hash(self.key_at(bucket, position))
-            if hashed & bit:
-                leave.write(bucket[position:end])
-            else:
-                stay.write(bucket[position:end])
-            position = end
+        stay = BytesWriter()
+        leave = BytesWriter()
+        targets: list[BytesWriter] = []
+        slot: i64 = 0
+        entry: i64 = len(bucket)
+        while slot < entry:
+            entry -= entry_bytes(bucket, slot)
+            hashed: i64 = hash_of(self.key_at(bucket, entry))
+            target = leave if hashed & bit else stay
+            targets.append(target)
+            write_span(target, bucket, slot, slot + DIRECTORY_SLOT_BYTES)
+            slot += DIRECTORY_SLOT_BYTES
+        for target in reversed(targets):
+            slot -= DIRECTORY_SLOT_BYTES
+            end: i64 = entry + entry_bytes(bucket, slot)
+            write_span(target, bucket, entry, end)
+            entry = end
         self.bytes_used += resident_bytes(0) + 8
         self.buckets.append(b"")
         self.set_bucket(self.split, stay.getvalue())
@@ -499,7 +498,7 @@ class PackedTable:
         last = self.buckets.pop()
         self.bytes_used -= resident_bytes(len(last)) + 8
         if last:
-            self.set_bucket(self.split, self.buckets[self.split] + last)
+            self.set_bucket(self.split, merged(self.buckets[self.split], last))
         if self.tracks_expires:
             self.earliest, moved = vec_pop(self.earliest)
             self.bytes_used -= SLOT_BYTES
@@ -554,35 +553,22 @@ class PackedTable:
 
     def note_first(self, index: i64) -> bool:
         """Leave the first entry of bucket `index` in the at_ fields; False where it is empty."""
-        self.at_bucket = index
-        self.at_end = 0
-        return self.note_next()
+        return self.note_slot(index, 0, len(lent(self.buckets[index])))
 
     def note_next(self) -> bool:
         """Move the at_ fields on to the next entry of the same bucket; False at its end."""
-        bucket: bytes = self.buckets[self.at_bucket]
-        if self.at_end >= i64(len(bucket)):
-            return False
-        self.note_position(bucket, self.at_end)
-        return True
+        return self.note_slot(self.at_bucket, self.at_slot + DIRECTORY_SLOT_BYTES, self.at_entry)
 
-    def note_position(self, bucket: bytes, position: i64) -> None:
-        """Leave the entry at that position of bucket `at_bucket` in the at_ fields."""
+    def note_slot(self, index: i64, slot: i64, end: i64) -> bool:
+        """Leave the entry with that slot and end in the at_ fields; False behind the directory."""
+        if slot >= end:
+            return False
         self.at_key = None
-        meta: i64 = i64(bucket[position + 3])
-        extra: i64 = position + HEADER_BYTES
-        payload: i64 = extra + self.extra + i64(bucket[position + 4])
-        if meta & META_EXPIRE:
-            payload += 8
-        self.note_entry(
-            bucket, position, position + i64(read_i16_le(bucket, position + 1)), meta, extra, payload
-        )
+        self.at_bucket = index
+        entry: i64 = end - load(self.buckets[index], slot + 1, 2)
+        self.note_entry(lent(self.buckets[index]), slot, entry, end)
+        return True
 
     def found_key(self) -> bytes:
         """The key of the entry found last."""
-        return self.key_at(self.buckets[self.at_bucket], self.at_entry)
-
-    def found_extra24(self) -> i64:
-        """The three extra bytes of the entry found last, as an unsigned number."""
-        # Read from the byte before (the length of the key): the entry may end with its extra bytes.
-        return (i64(read_i32_le(self.buckets[self.at_bucket], self.at_extra - 1)) >> 8) & 0xFFFFFF
+        return self.key_at(lent(self.buckets[self.at_bucket]), self.at_entry)

@@ -19,79 +19,35 @@ nothing is open at an end whose node is raw; `nodes[:first]` is room for new fir
 from typing import Final, final
 
 from librt.strings import BytesWriter
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
+from gossamer.base.intrinsics import detached, lent
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
+from gossamer.datatypes.list_nodes import (
+    ENTRY_OVERHEAD_BYTES,
+    LISTPACK_OVERHEAD_BYTES,
+    NODE_BYTES,
+    OPEN_ELEMENT_BYTES,
+    OPEN_MAX,
+    QUICKLIST_BYTES,
+    SAFETY_LIMIT_BYTES,
+    ZIPLIST_OVERHEAD_BYTES,
+    Node,
+    copies,
+    limit_bytes,
+    limit_count,
+    most_open,
+    packed_node,
+    raw_node,
+)
 from gossamer.datatypes.listpack_replies import write_bulk, write_run
-
-OPEN_MAX: Final = 64
-OPEN_MAX_OF_SMALL: Final = 32
-SMALL_NODE_BYTES: Final = 2048
-SAFETY_LIMIT_BYTES: Final = 8192  # of a node that is limited by count
-COUNT_LIMIT_MAX: Final = 32767
-ENTRY_OVERHEAD_BYTES: Final = 8  # what a new entry is expected to take beside its content
-LISTPACK_OVERHEAD_BYTES: Final = 7
-ZIPLIST_OVERHEAD_BYTES: Final = 11
-
-# What CPython takes: a Node with its slot in `nodes` and the header of its bytes; an open element; the rest.
-NODE_BYTES: Final = 64 + 8 + 48
-OPEN_ELEMENT_BYTES: Final = 8 + 48
-QUICKLIST_BYTES: Final = 96 + 3 * 72
-
-
-def limit_bytes(limits: Limits) -> i64:
-    """The most bytes in a node by `list-max-listpack-size`; -1 if the limit is a count."""
-    fill: i64 = limits.list_max_listpack_size
-    if fill >= 0:
-        return -1
-    return 65536 if fill < -5 else 2048 << -fill
-
-
-def limit_count(limits: Limits) -> i64:
-    """The most elements in a node by `list-max-listpack-size`; -1 if the limit is in bytes."""
-    fill: i64 = limits.list_max_listpack_size
-    if fill < 0:
-        return -1
-    return 1 if fill == 0 else min(fill, COUNT_LIMIT_MAX)
-
-
-def exceeds(limits: Limits, size: i64, count: i64) -> bool:
-    """Whether a node of that size and count would be over the limit."""
-    most_bytes: i64 = limit_bytes(limits)
-    if most_bytes >= 0:
-        return size > most_bytes
-    return size > SAFETY_LIMIT_BYTES or count > limit_count(limits)
-
-
-@final
-class Node:
-    """Neighbouring elements; `count` and `size` (as a whole listpack) include those that stand open."""
-
-    def __init__(self, data: bytes, count: i64, size: i64, raw: bool) -> None:
-        self.data: bytes = data
-        self.count: i64 = count
-        self.size: i64 = size
-        self.raw: bool = raw
-
-
-def most_open(node: Node) -> i64:
-    """How many elements may stand open at an end: fewer in a small node, where they weigh more."""
-    return OPEN_MAX if node.size >= SMALL_NODE_BYTES else OPEN_MAX_OF_SMALL
-
 
 _ROOM: Final = Node(b"", 0, 0, False)  # fills nodes[:first]; never read
 
 
-def packed_node(lp: bytes) -> Node:
-    return Node(lp, listpack.count(lp), len(lp), False)
-
-
-def raw_node(element: bytes) -> Node:
-    return Node(element, 1, len(element), True)
-
-
 @final
+@mypyc_attr(acyclic=True)
 class Quicklist:
     """Elements in nodes. Indexes are counted from the first element and must be in range.
 
@@ -384,23 +340,23 @@ class Quicklist:
     def get(self, index: i64) -> bytes:
         fronts: i64 = len(self.front)
         if index < fronts:
-            return self.front[fronts - 1 - index]
+            return detached(self.front[fronts - 1 - index])
         back_start: i64 = self.length - len(self.back)
         if index >= back_start:
-            return self.back[index - back_start]
+            return detached(self.back[index - back_start])
         at, offset = self.locate(index)
         node = self.nodes[at]
         if node.raw:
-            return node.data
+            return detached(node.data)
         if at == self.first:
             offset -= fronts
-        return listpack.element_at(node.data, listpack.seek(node.data, offset))
+        return listpack.element_at(lent(node.data), listpack.seek(lent(node.data), offset))
 
     def write_range(self, out: BytesWriter, start: i64, n: i64) -> None:
         """The `n` elements from `start` on as bulk strings, without a head."""
         fronts: i64 = len(self.front)
         while start < fronts and n > 0:
-            write_bulk(out, self.front[fronts - 1 - start])
+            write_bulk(out, lent(self.front[fronts - 1 - start]))
             start += 1
             n -= 1
         back_start: i64 = self.length - len(self.back)
@@ -413,32 +369,42 @@ class Quicklist:
             while sealed > 0:
                 node = self.nodes[at]
                 if node.raw:
-                    write_bulk(out, node.data)
+                    write_bulk(out, lent(node.data))
                     sealed -= 1
                 else:
-                    sealed -= write_run(out, node.data, listpack.seek(node.data, offset), sealed)
+                    sealed -= write_run(out, lent(node.data), listpack.seek(lent(node.data), offset), sealed)
                 offset = 0
                 at += 1
             start = back_start
         while n > 0:
-            write_bulk(out, self.back[start - back_start])
+            write_bulk(out, lent(self.back[start - back_start]))
             start += 1
             n -= 1
 
     def elements(self) -> list[bytes]:
         """All elements in order."""
-        result = self.front[:]
+        result = copies(self.front)
         result.reverse()
         at: i64 = self.first
         while at < len(self.nodes):
             node = self.nodes[at]
             if node.raw:
-                result.append(node.data)
+                result.append(detached(node.data))
             else:
-                result.extend(listpack.entries(node.data))
+                result.extend(listpack.entries(lent(node.data)))
             at += 1
-        result.extend(self.back)
+        result.extend(copies(self.back))
         return result
+
+    def whole_node(self, at: i64) -> Node:
+        """A copy of the node at `at` with its open elements in it."""
+        node = self.nodes[at]
+        data = detached(node.data)
+        if at == self.first and self.front:
+            data = listpack.insert_at(data, listpack.first(data), copies(self.front)[::-1])
+        if at == len(self.nodes) - 1 and self.back:
+            data = listpack.append_many(data, copies(self.back))
+        return Node(data, node.count, node.size, node.raw)
 
     def copy(self) -> "Quicklist":
         """An independent list of the same elements."""

@@ -8,6 +8,7 @@ from typing import final
 from librt.strings import read_f64_le
 from mypy_extensions import i64
 
+from gossamer.base.intrinsics import detached, lent
 from gossamer.datatypes.geo import Shape
 from gossamer.datatypes.score_index import (
     BEFORE_SCORE,
@@ -41,14 +42,14 @@ class ScoreCursor:
         last: i64 = len(self.pages)
         while last - first > 1:
             middle = (first + last) >> 1
-            if read_f64_le(self.pages[middle].chunks[0], 0) < low:
+            if read_f64_le(lent(self.pages[middle].chunks[0]), 0) < low:
                 first = middle
             else:
                 last = middle
         page = self.pages[first]
         self.number = first
         self.at = page.chunk_for_cut(BEFORE_SCORE, low, b"")
-        self.chunk = page.chunks[self.at]
+        self.chunk = detached(page.chunks[self.at])
         size: i64 = len(self.chunk)
         while self.next_entry < size and read_f64_le(self.chunk, self.next_entry) < low:
             self.next_entry = entry_end(self.chunk, self.next_entry)
@@ -83,7 +84,7 @@ class ScoreCursor:
         while self.number < len(self.pages):
             page = self.pages[self.number]
             if self.at < len(page.chunks):
-                self.chunk = page.chunks[self.at]
+                self.chunk = detached(page.chunks[self.at])
                 return True
             self.number += 1
             self.at = 0

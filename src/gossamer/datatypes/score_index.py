@@ -22,7 +22,9 @@ from typing import Any, Final, final
 
 from librt.strings import BytesWriter, read_f64_le, read_i64_be, read_i64_le, write_f64_le, write_i64_le
 from librt.vecs import append, pop, vec
-from mypy_extensions import i64, u8
+from mypy_extensions import i64, mypyc_attr, u8
+
+from gossamer.base.intrinsics import detached, lent, spliced
 
 __all__: Final = [
     "AFTER_MEMBER",
@@ -109,11 +111,8 @@ def write_entry(out: BytesWriter, score: float, member: bytes) -> None:
 def with_entry(chunk: bytes, position: i64, score: float, member: bytes) -> bytes:
     """The chunk with one entry more, at that position."""
     out = BytesWriter()
-    out.write(chunk)  # and cut: that costs less than an object for the first part
-    out.truncate(position)
     write_entry(out, score, member)
-    out.write(chunk[position:])
-    return out.getvalue()
+    return spliced(chunk, position, position, out, 0, 0)
 
 
 def seek_entry(chunk: bytes, score: float, member: bytes) -> i64:
@@ -143,6 +142,7 @@ def is_before_cut(chunk: bytes, position: i64, kind: i64, score: float, member: 
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Page:
     """Neighbouring chunks with their first scores and entry counts."""
 
@@ -190,7 +190,9 @@ class Page:
         while high - low > 1:
             middle = (low + high) >> 1
             first = scores[middle]
-            if first < score or (first == score and compare_member(self.chunks[middle], 0, member) <= 0):
+            if first < score or (
+                first == score and compare_member(lent(self.chunks[middle]), 0, member) <= 0
+            ):
                 low = middle
             else:
                 high = middle
@@ -210,7 +212,7 @@ class Page:
             return low
         while high - low > 1:
             middle = (low + high) >> 1
-            if is_before_cut(self.chunks[middle], 0, kind, score, member):
+            if is_before_cut(lent(self.chunks[middle]), 0, kind, score, member):
                 low = middle
             else:
                 high = middle
@@ -240,6 +242,7 @@ class Page:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class ScoreIndex:
     """All entries in order, reachable by (score, member) and by rank (0 is the lowest)."""
 
@@ -351,7 +354,7 @@ class ScoreIndex:
         number = self._page_for(score, member)
         page = self.pages[number]
         at = page.chunk_for(score, member)
-        chunk = page.chunks[at]
+        chunk = detached(page.chunks[at])
         position: i64 = 0
         size: i64 = len(chunk)
         rank = self._entries_before_page(number) + page.entries_before(at)
@@ -373,13 +376,13 @@ class ScoreIndex:
             return 0
         while high - low > 1:
             middle = (low + high) >> 1
-            if is_before_cut(self.pages[middle].chunks[0], 0, kind, score, member):
+            if is_before_cut(lent(self.pages[middle].chunks[0]), 0, kind, score, member):
                 low = middle
             else:
                 high = middle
         page = self.pages[low]
         at = page.chunk_for_cut(kind, score, member)
-        chunk = page.chunks[at]
+        chunk = detached(page.chunks[at])
         rank = self._entries_before_page(low) + page.entries_before(at)
         position: i64 = 0
         size: i64 = len(chunk)
@@ -400,7 +403,7 @@ class ScoreIndex:
             while start >= i64(page.counts[at]):
                 start -= i64(page.counts[at])
                 at += 1
-            chunk = page.chunks[at]
+            chunk = detached(page.chunks[at])
             position: i64 = 0
             size: i64 = len(chunk)
             while position < size and count > 0:
@@ -432,7 +435,7 @@ class ScoreIndex:
             while start >= i64(page.counts[at]):
                 start -= i64(page.counts[at])
                 at += 1
-            chunk = page.chunks[at]
+            chunk = detached(page.chunks[at])
             position: i64 = 0
             size: i64 = len(chunk)
             while position < size and count > 0:
@@ -487,7 +490,7 @@ class ScoreIndex:
             middle = (low + high) >> 1
             page = self.pages[middle]
             first = page.scores[0]
-            if first < score or (first == score and compare_member(page.chunks[0], 0, member) <= 0):
+            if first < score or (first == score and compare_member(lent(page.chunks[0]), 0, member) <= 0):
                 low = middle
             else:
                 high = middle
@@ -529,12 +532,7 @@ class ScoreIndex:
         if count == 0:
             self._drop_chunk(number, at)
             return
-        if begin == 0:
-            page.set_chunk(at, chunk[end:], count)
-        elif end == len(chunk):
-            page.set_chunk(at, chunk[:begin], count)
-        else:
-            page.set_chunk(at, chunk[:begin] + chunk[end:], count)
+        page.set_chunk(at, spliced(chunk, begin, end, b"", 0, 0), count)
         if count < SMALL_CHUNK_ENTRIES:
             if not self._join_chunks(number, at):
                 self._join_chunks(number, at - 1)

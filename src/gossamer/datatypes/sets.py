@@ -1,9 +1,10 @@
 """Sets: distinct members without order.
 
-Owns the three forms and the switches between them; knows no keys and no clients.
+Owns the forms and the switches between them; knows no keys and no clients.
 
     intset     only integers, ascending, up to `set-max-intset-entries`
     listpack   up to `set-max-listpack-entries` members of up to `set-max-listpack-value` bytes (since 7.2)
+    compact    a listpack of a few members that Redis would keep in a hash table; it is reported as the large form
     large      a PackedTable whose payloads are empty
 
 A set that left a form never returns to it by losing members. A new set starts as an intset if its first
@@ -14,7 +15,7 @@ Invariants: exactly one form holds the members; every member stands there once.
 
 from typing import Any, Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.limits import Limits
 from gossamer.base.numbers import format_int, is_int64, to_int64
@@ -26,10 +27,12 @@ from gossamer.datatypes.packed_table import PackedTable
 from gossamer.datatypes.value import (
     BYTES_OVERHEAD,
     KIND_OBJECT,
+    KIND_SET_COMPACT,
     KIND_SET_INTSET,
     KIND_SET_LISTPACK,
     OBJECT_BYTES,
     Value,
+    fits_compact,
 )
 
 __all__: Final = ["Set"]
@@ -43,6 +46,7 @@ _INTEGER_BYTES: Final = 20  # the longest text of an integer
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Set(Value):
     """The value behind a set key. A fresh one is an empty intset.
 
@@ -54,6 +58,7 @@ class Set(Value):
         self.limits: Limits = limits
         self.data: bytes = intset.EMPTY  # intset or listpack, while packed
         self.is_intset: bool = True
+        self.compact: bool = False
         self.table: PackedTable | None = None  # None while packed
 
     @staticmethod
@@ -95,7 +100,7 @@ class Set(Value):
         value = Set(limits)
         if not limits.compat.since_72:
             if not is_int64(member):
-                value.become_large()
+                value.become_compact()
         elif expected <= limits.set_max_intset_entries and is_int64(member):
             pass
         elif expected <= limits.set_max_listpack_entries:
@@ -111,7 +116,7 @@ class Set(Value):
         return b"set"
 
     def encoding(self) -> bytes:
-        if self.table is not None:
+        if self.table is not None or self.compact:
             return b"hashtable"
         return b"intset" if self.is_intset else b"listpack"
 
@@ -128,13 +133,15 @@ class Set(Value):
     def packed_kind(self) -> i64:
         if self.table is not None:
             return KIND_OBJECT
+        if self.compact:
+            return KIND_SET_COMPACT
         return KIND_SET_INTSET if self.is_intset else KIND_SET_LISTPACK
 
     def memory_bytes(self) -> i64:
         table = self.table
         if table is None:
             return OBJECT_BYTES + BYTES_OVERHEAD + len(self.data)
-        return 4 * OBJECT_BYTES + table.bytes_used
+        return OBJECT_BYTES + table.bytes_used
 
     def hand_over(self, lists: list[list[Any]]) -> None:
         if self.table is not None:
@@ -146,6 +153,7 @@ class Set(Value):
         if table is None:
             value = Set.from_intset(self.data, self.limits)
             value.is_intset = self.is_intset
+            value.compact = self.compact
             return value
         value = Set(self.limits)
         fill(value.become_large(), all_keys(table))
@@ -182,12 +190,9 @@ class Set(Value):
             else:
                 if listpack.find(data, listpack.first(data), member, 0) >= 0:
                     return False
-                limits = self.limits
-                if (
-                    listpack.count(data) < limits.set_max_listpack_entries
-                    and len(member) <= limits.set_max_listpack_value
-                    and len(data) + len(member) <= MAX_LISTPACK_BYTES
-                ):
+                if len(member) > self.limits.set_max_listpack_value:
+                    self.compact = True
+                if self.has_room(listpack.count(data), len(data) + len(member)):
                     self.data = listpack.append(data, member)
                     return True
             table = self.table
@@ -306,13 +311,14 @@ class Set(Value):
         taken: list[bytes] = []
         size: i64 = self.length()
         remaining: i64 = size - count
-        if self.table is not None and remaining * MOVE_FACTOR > count:
+        is_large: bool = self.table is not None or self.compact
+        if is_large and remaining * MOVE_FACTOR > count:
             while count > 0:
                 taken.append(self.pop(rng))
                 count -= 1
             return taken
         members = self.members()
-        if self.table is not None:
+        if is_large:
             kept = rng.distinct_below(size, remaining)
             self.become_empty(members[kept[0]])
             for index in kept:
@@ -332,6 +338,7 @@ class Set(Value):
     def become_empty(self, first: bytes) -> None:
         """Become an empty set again, for the few members that remain of a large one."""
         self.table = None
+        self.compact = False
         if self.limits.compat.since_72:
             self.data = listpack.EMPTY
             self.is_intset = False
@@ -339,13 +346,25 @@ class Set(Value):
             self.data = intset.EMPTY
             self.is_intset = True
             if not is_int64(first):
-                self.become_large()
+                self.become_compact()
 
     # -- the switches -------------------------------------------------------------------------------------
 
     def intset_bound(self) -> i64:
         bound: i64 = self.limits.set_max_intset_entries
         return bound if bound < MAX_INTSET_ENTRIES else MAX_INTSET_ENTRIES
+
+    def has_room(self, count: i64, size: i64) -> bool:
+        """Whether a listpack of `count` members may take one more, and then have that size."""
+        if count >= self.limits.set_max_listpack_entries:
+            return False
+        return fits_compact(count + 1, size) if self.compact else size <= MAX_LISTPACK_BYTES
+
+    def become_compact(self) -> None:
+        """Of an empty set."""
+        self.data = listpack.EMPTY
+        self.is_intset = False
+        self.compact = True
 
     def fits_listpack(self, members: list[bytes]) -> bool:
         """Whether these members, some of them no integers, are within the thresholds of a listpack."""
@@ -374,12 +393,8 @@ class Set(Value):
             lowest: i64 = len(format_int(intset.get(data, 0)))
             highest: i64 = len(format_int(intset.get(data, count - 1)))
             longest = max(size, max(lowest, highest))
-        if (
-            not limits.compat.since_72
-            or count >= limits.set_max_listpack_entries
-            or longest > limits.set_max_listpack_value
-            or count * _INTEGER_BYTES + size > MAX_LISTPACK_BYTES
-        ):
+        self.compact = not limits.compat.since_72 or longest > limits.set_max_listpack_value
+        if not self.has_room(count, count * _INTEGER_BYTES + size):
             self.become_large()
             return False
         self.data = listpack.encode(self.members())
@@ -414,6 +429,7 @@ class Set(Value):
         self.data = intset.encode(numbers)
         self.is_intset = True
         self.table = None
+        self.compact = False
 
     def become_large(self) -> PackedTable:
         """Move everything into the large form."""

@@ -1,11 +1,11 @@
 """What every value that is not a string has in common. A string is plain `bytes`.
 
-Invariant: `packed()` is the exact RDB/DUMP byte form (listpack or intset) as long as it is not None.
+Invariant: `packed()` is the exact RDB/DUMP byte form (listpack or intset) unless it is None or the kind is compact.
 """
 
 from typing import Any, Final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 # How a value stands in a database entry (the low four bits of its meta byte).
 KIND_STRING: Final = 0  # plain bytes; the encoding follows from the content
@@ -17,13 +17,40 @@ KIND_HASH_LISTPACK: Final = 5
 KIND_SET_INTSET: Final = 6
 KIND_SET_LISTPACK: Final = 7
 KIND_ZSET_LISTPACK: Final = 8
+# Compact: a listpack where Redis has a hash table, because an element is long. Only the stored form differs: the
+# encoding is reported, and the value is saved, as the large form.
+KIND_HASH_COMPACT: Final = 9
+KIND_SET_COMPACT: Final = 10
+KIND_ZSET_COMPACT: Final = 11
+KIND_HASH_TIMED: Final = 12  # a small hash with expiring fields, as one bucket of its table
 KIND_LAST_STRING: Final = KIND_STRING_RAW
 
 # Fixed costs, in bytes, of CPython objects as the allocator rounds them; used by memory_bytes().
 OBJECT_BYTES: Final = 64  # a native instance with its fields
 BYTES_OVERHEAD: Final = 33 + 7  # header of a bytes object and the mean of the rounding to 16
 
+# The bounds of the compact form: a command searches and copies all of it.
+COMPACT_MAX_ENTRIES: Final = 64
+COMPACT_MAX_BYTES: Final = 16384
 
+
+def fits_compact(entries: i64, size: i64) -> bool:
+    return entries <= COMPACT_MAX_ENTRIES and size <= COMPACT_MAX_BYTES
+
+
+def all_fit_compact(entries: i64, elements: list[bytes]) -> bool:
+    size: i64 = 0
+    for element in elements:
+        size += len(element)
+    return fits_compact(entries, size)
+
+
+def resident_bytes(length: i64) -> i64:
+    """Resident bytes of a `bytes` object of that length, as the allocator rounds them."""
+    return (length + 33 + 15) & -16
+
+
+@mypyc_attr(acyclic=True)
 class Value:
     """A list, hash, set, sorted set or stream."""
 

@@ -1,9 +1,10 @@
 """Sorted sets: members with scores, ordered by score and then by the member's bytes.
 
-Owns both forms and the switch between them; knows no keys and no clients.
+Owns the forms and the switches between them; knows no keys and no clients.
 
     packed   one listpack: member, score, member, score ... in order; a score that is a whole number stands
              there as an integer, any other as the text that the server of `limits.compat` prints
+    compact  the same listpack, of a few members of which some are long; it is reported as the large form
     large    a PackedTable (member -> score, f64 little-endian) and a ScoreIndex (the order)
 
 Every range is a range of ranks here (0 is the lowest): `cut` turns a score or a member into a rank.
@@ -16,9 +17,10 @@ import math
 from typing import Any, Final, final
 
 from librt.strings import BytesWriter, read_f64_le, write_f64_le
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.compat import Compat
+from gossamer.base.intrinsics import lent, truncated
 from gossamer.base.limits import Limits
 from gossamer.base.numbers import format_double, format_double_17, format_int, is_integral_double
 from gossamer.datatypes import listpack
@@ -32,7 +34,16 @@ from gossamer.datatypes.score_index import (
     BEFORE_SCORE,
     ScoreIndex,
 )
-from gossamer.datatypes.value import BYTES_OVERHEAD, KIND_OBJECT, KIND_ZSET_LISTPACK, OBJECT_BYTES, Value
+from gossamer.datatypes.value import (
+    BYTES_OVERHEAD,
+    KIND_OBJECT,
+    KIND_ZSET_COMPACT,
+    KIND_ZSET_LISTPACK,
+    OBJECT_BYTES,
+    Value,
+    all_fit_compact,
+    fits_compact,
+)
 
 __all__: Final = [
     "ADD_GREATER",
@@ -82,7 +93,7 @@ EMPTY_INDEX: Final = ScoreIndex()  # stands in every packed sorted set; never fi
 def packed_score_text(score: float, compat: Compat) -> bytes:
     """A score as the server of that `compat` spells it for a listpack; zero has no sign there."""
     if is_integral_double(score):
-        return format_int(i64(int(score)))
+        return format_int(truncated(score))
     if not compat.since_72:
         return format_double_17(score)
     return format_double(score, compat)
@@ -101,8 +112,12 @@ def is_packed_pair_before(pairs: bytes, position: i64, score: float, member: byt
 
 
 @final
+@mypyc_attr(acyclic=True)
 class ZSet(Value):
-    """The value behind a sorted-set key."""
+    """The value behind a sorted-set key.
+
+    It is large because every operation of the commands stands here, for each form.
+    """
 
     def __init__(self, limits: Limits) -> None:
         super().__init__()
@@ -110,6 +125,7 @@ class ZSet(Value):
         self.pairs: bytes = listpack.EMPTY  # while packed
         self.table: PackedTable | None = None  # None while packed
         self.index: ScoreIndex = EMPTY_INDEX
+        self.compact: bool = False
         self.last_score: float = 0.0  # the score of the member that add() dealt with last
 
     @staticmethod
@@ -129,8 +145,10 @@ class ZSet(Value):
         """A sorted set of members and their scores, packed where the thresholds allow it."""
         members, scores = in_order(score_of)
         value = ZSet(limits)
-        if value.fits_packed(members):
-            value.pairs = encode_pairs(members, scores, limits.compat)
+        value.compact = not value.fits_packed(members)
+        few: bool = len(members) <= limits.zset_max_listpack_entries
+        if not value.compact or (few and all_fit_compact(len(members), members)):
+            value.pairs = encode_pairs(members, scores, value)
         else:
             value.fill_large(members, scores)
         return value
@@ -141,7 +159,7 @@ class ZSet(Value):
         return b"zset"
 
     def encoding(self) -> bytes:
-        return b"listpack" if self.table is None else b"skiplist"
+        return b"listpack" if self.table is None and not self.compact else b"skiplist"
 
     def length(self) -> i64:
         if self.table is None:
@@ -152,13 +170,15 @@ class ZSet(Value):
         return self.pairs if self.table is None else None
 
     def packed_kind(self) -> i64:
-        return KIND_ZSET_LISTPACK if self.table is None else KIND_OBJECT
+        if self.table is not None:
+            return KIND_OBJECT
+        return KIND_ZSET_COMPACT if self.compact else KIND_ZSET_LISTPACK
 
     def memory_bytes(self) -> i64:
         table = self.table
         if table is None:
             return OBJECT_BYTES + BYTES_OVERHEAD + len(self.pairs)
-        return 4 * OBJECT_BYTES + table.bytes_used + self.index.memory_bytes()
+        return 3 * OBJECT_BYTES + table.bytes_used + self.index.memory_bytes()
 
     def hand_over(self, lists: list[list[Any]]) -> None:
         if self.table is not None:
@@ -168,7 +188,9 @@ class ZSet(Value):
     def copy(self) -> "ZSet":
         """An independent sorted set with the same members."""
         if self.table is None:
-            return ZSet.from_packed(self.pairs, self.limits)
+            twin = ZSet.from_packed(self.pairs, self.limits)
+            twin.compact = self.compact
+            return twin
         members: list[bytes] = []
         scores: list[float] = []
         self.collect(0, self.length(), members, scores)
@@ -188,7 +210,7 @@ class ZSet(Value):
             return packed_score_at(self.pairs, listpack.next_position(self.pairs, position))
         if not table.find(member):
             return NO_SCORE
-        return read_f64_le(table.buckets[table.at_bucket], table.at_payload)
+        return read_f64_le(lent(table.buckets[table.at_bucket]), table.at_payload)
 
     def rank(self, member: bytes) -> i64:
         """The rank of a member from the lowest score, -1 when it is not there."""
@@ -221,7 +243,7 @@ class ZSet(Value):
             self.insert(member, score)
             return DID_ADD
         if table is not None:
-            old = read_f64_le(table.buckets[table.at_bucket], table.at_payload)
+            old = read_f64_le(lent(table.buckets[table.at_bucket]), table.at_payload)
         else:
             old = packed_score_at(self.pairs, listpack.next_position(self.pairs, position))
         self.last_score = old
@@ -239,7 +261,7 @@ class ZSet(Value):
         if table is not None:
             self.index.remove(old, member)
             self.index.insert(score, member)
-            table.replace_found(member, 0, score_bytes(score), 0)
+            table.replace_found(0, score_bytes(score), 0)
         else:
             self.pairs = listpack.delete_at(self.pairs, position, 2)
             self.insert_packed(member, score)
@@ -250,11 +272,12 @@ class ZSet(Value):
         table = self.table
         if table is None:
             limits = self.limits
-            if (
-                len(member) <= limits.zset_max_listpack_value
-                and self.length() < limits.zset_max_listpack_entries
-                and len(self.pairs) + len(member) <= MAX_LISTPACK_BYTES
-            ):
+            if len(member) > limits.zset_max_listpack_value:
+                self.compact = True
+            count = self.length()
+            size: i64 = len(self.pairs) + len(member)
+            fits: bool = fits_compact(count + 1, size) if self.compact else size <= MAX_LISTPACK_BYTES
+            if fits and count < limits.zset_max_listpack_entries:
                 self.insert_packed(member, score)
                 return
             table = self.become_large()
@@ -273,7 +296,7 @@ class ZSet(Value):
             return True
         if not table.find(member):
             return False
-        self.index.remove(read_f64_le(table.buckets[table.at_bucket], table.at_payload), member)
+        self.index.remove(read_f64_le(lent(table.buckets[table.at_bucket]), table.at_payload), member)
         table.remove_found()
         return True
 
@@ -356,9 +379,14 @@ class ZSet(Value):
             total += len(member)
         return total <= MAX_LISTPACK_BYTES
 
+    def score_text(self, score: float) -> bytes:
+        if self.compact and score == 0.0 and math.copysign(1.0, score) < 0.0:
+            return b"-0"  # the large form keeps the sign
+        return packed_score_text(score, self.limits.compat)
+
     def insert_packed(self, member: bytes, score: float) -> None:
         pairs = self.pairs
-        text = packed_score_text(score, self.limits.compat)
+        text = self.score_text(score)
         position = listpack.first(pairs)
         while position >= 0 and is_packed_pair_before(pairs, position, score, member):
             position = next_pair(pairs, position)
@@ -453,12 +481,12 @@ def next_pair(pairs: bytes, position: i64) -> i64:
     return position if position < len(pairs) - 1 else -1
 
 
-def encode_pairs(members: list[bytes], scores: list[float], compat: Compat) -> bytes:
+def encode_pairs(members: list[bytes], scores: list[float], zset: ZSet) -> bytes:
     elements: list[bytes] = []
     size: i64 = len(members)
     i: i64 = 0
     while i < size:
         elements.append(members[i])
-        elements.append(packed_score_text(scores[i], compat))
+        elements.append(zset.score_text(scores[i]))
         i += 1
     return listpack.encode(elements)

@@ -68,6 +68,7 @@ class Calls:
         outer = turn.running
         turn.running = client
         client.last_command = command
+        client.has_feeds = len(self.effects.feeds) > 0
         function = command.function
         assert function is not None
         if self.gates.closed & GATE_MONITORS and command.name in RUNNING_SCRIPTS:

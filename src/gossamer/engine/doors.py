@@ -60,6 +60,9 @@ class EngineHooks:
         """Evict until the limit is met; False where it cannot be."""
         return True
 
+    def purge_memory(self) -> None:
+        """Return freed memory to the operating system."""
+
     def disk_error(self) -> bytes | None:
         """The MISCONF reply that refuses writes now, or None."""
         return None

@@ -45,7 +45,7 @@ from gossamer.engine.client_memory import ClientMemory, request_bytes
 from gossamer.engine.debug.settings import DebugSettings
 from gossamer.engine.doors import Doors
 from gossamer.engine.effects import Effects
-from gossamer.engine.gates import GATE_BUSY, GATE_IMPORTING, GATE_LOADING, GATE_UNTOUCHED, Gates
+from gossamer.engine.gates import GATE_BUSY, GATE_IMPORTING, GATE_LOADING, GATE_MEMORY, GATE_UNTOUCHED, Gates
 from gossamer.engine.keyspace_events import KeyspaceEvents
 from gossamer.engine.lookup import CommandTable
 from gossamer.engine.observation.command_log import wire_bytes
@@ -349,7 +349,7 @@ class Engine:
         if n != arity and (arity > 0 or n < -arity):
             self.refuse(client, command, for_command(command, wrong_arity(command.full_name)))
             return
-        if (client.gate | self.gates.closed) != 0:
+        if client.gate != 0 or (self.gates.closed != 0 and not self.is_only_memory_limited(client)):
             answer = self.admission.answer(client, command, argv)
             if answer is not None:
                 self.act_on(answer, client, command, argv)
@@ -365,6 +365,12 @@ class Engine:
             self.waiting.begin(client, command, argv)
         if self.waiting.rooms.ready and self.turn.depth == 0:
             self.waiting.serve_ready()
+
+    def is_only_memory_limited(self, client: Client) -> bool:
+        """The case of a cache: `maxmemory` is the only gate, and it is met after evicting."""
+        if self.gates.closed != GATE_MEMORY or client.brings_own_data or client.is_replica or client.monitor:
+            return False
+        return self.doors.cluster is None and self.doors.hooks.free_memory()
 
     def answer_unknown(self, client: Client, argv: list[bytes]) -> None:
         """A request that names no command."""

@@ -6,8 +6,8 @@ clients.
 
 Invariants: a Value with `ref >= 0` is held in slot `ref` of the slab and its `accounted` bytes are part of
 `used_bytes()`; a Value decoded from an entry (`ref == -1`) is a copy that must be stored again after a
-change; no empty list, hash, set or sorted set is ever stored; a key has one entry, also while it is due; a hash
-with expiring fields is held, and `field_expiry` knows of it.
+change; no empty list, hash, set or sorted set is ever stored; a key has one entry, also while it is due;
+`timed_hashes` knows of every hash with expiring fields.
 
 The access field (three bytes): LRU: the second of the last access, modulo 2^24; LFU: minutes << 8 | counter.
 """
@@ -17,17 +17,16 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.base.intrinsics import lent
+from gossamer.base.limits import POLICY_WRITES_TOUCH
 from gossamer.base.numbers import parse_int64, parse_int64_within
+from gossamer.datatypes.buckets import META_KIND, META_OUTSIDE
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.lists import List
-from gossamer.datatypes.packed_table import (
-    META_KIND,
-    META_OBJECT,
-    PAYLOAD_EMBED_MAX_BYTES,
-)
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.strings import BUFFER_MIN_BYTES, StringBuffer, overwritten
 from gossamer.datatypes.value import (
+    KIND_HASH_TIMED,
     KIND_LAST_STRING,
     KIND_OBJECT,
     KIND_STRING,
@@ -36,7 +35,7 @@ from gossamer.datatypes.value import (
 )
 from gossamer.datatypes.zsets import ZSet
 from gossamer.keyspace.access import lfu_touched
-from gossamer.keyspace.entries import embstr_max_bytes, string_encoding
+from gossamer.keyspace.entries import decode_packed, embstr_max_bytes, string_encoding
 from gossamer.keyspace.events import (
     NOTIFY_KEY_MISS,
     NOTIFY_NEW,
@@ -45,6 +44,7 @@ from gossamer.keyspace.field_expiry import FieldExpiry
 from gossamer.keyspace.state import ACCESS_LRU, KeyspaceState
 from gossamer.keyspace.storage import Storage
 from gossamer.resp.errors import WRONGTYPE
+from gossamer.resp.writer import ReplyWriter
 
 NO_EXPIRE: Final = 0
 KEEP_EXPIRE: Final = -1
@@ -84,9 +84,9 @@ class Database(Storage):
     def touch_found(self) -> None:
         """Renew the access field of the entry found last."""
         state = self.state
-        if not state.touches:
+        if not state.touches or state.has_child:
             return
-        old: i64 = self.table.found_extra24()
+        old: i64 = self.table.at_extra
         new: i64 = state.access_now
         if state.access_mode != ACCESS_LRU:
             new = lfu_touched(old, new >> 8, state.limits, state.rng)
@@ -99,14 +99,15 @@ class Database(Storage):
         if state.touches and state.access_mode == ACCESS_LRU:
             self.table.new_extra = state.access_now
         else:
-            self.table.new_extra = self.table.found_extra24()
+            self.table.new_extra = self.table.at_extra
 
     def find_read(self, key: bytes) -> bool:
         """find() for a read: counts the hit or miss, renews the access field."""
         state = self.state
         if self.find(key):
             state.hits += 1
-            self.touch_found()
+            if not state.limits.maxmemory_policy & POLICY_WRITES_TOUCH:
+                self.touch_found()
             return True
         state.misses += 1
         if state.notify_mask & NOTIFY_KEY_MISS:
@@ -129,13 +130,12 @@ class Database(Storage):
         if self.find(key):
             self.touch_found()
             return True
-        if not self.state.removes_expired():
-            self.remove_hidden(key)
+        self.remove_hidden(key)
         return False
 
     def remove_hidden(self, key: bytes) -> None:
         """Remove an expired key that find() hid, before a command creates the key anew."""
-        if self.locate(key):
+        if self.table.at_key is key:
             self.expire_found(key)
             self.table.find(key)
 
@@ -167,13 +167,15 @@ class Database(Storage):
             return self.found_buffer().value()
         return self.table.found_payload()
 
-    def get_if_string(self, key: bytes) -> bytes | None:
-        """The string at key for reading; None also where the key is of another type (MGET)."""
-        if not self.find_read(key):
-            return None
-        if self.table.at_meta & META_KIND > KIND_LAST_STRING:
-            return self.found_buffer().value() if self.found_type_name() == b"string" else None
-        return self.table.found_payload()
+    def reply_found_string(self, reply: ReplyWriter) -> None:
+        """Copy the string found last straight into a reply; raises WRONGTYPE."""
+        table = self.table
+        if table.at_meta & META_KIND > KIND_LAST_STRING:
+            reply.bulk(self.found_buffer().value())
+            return
+        reply.begin_bulk(table.found_length())
+        table.write_found(reply.out)
+        reply.end_bulk()
 
     def get_string_write(self, key: bytes) -> bytes | None:
         """The string at key, about to be changed; raises WRONGTYPE."""
@@ -200,27 +202,25 @@ class Database(Storage):
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
             return parse_int64(self.found_buffer().value())
-        if table.at_meta & META_OBJECT:
+        if table.at_meta & META_OUTSIDE:
             return parse_int64(table.found_payload())
-        return parse_int64_within(table.buckets[table.at_bucket], table.at_payload, table.at_end)
+        return parse_int64_within(lent(table.buckets[table.at_bucket]), table.at_payload, table.at_end)
 
     def found_string_length(self) -> i64:
         """The length of the string found last; raises WRONGTYPE."""
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
             return self.found_buffer().length()
-        if table.at_meta & META_OBJECT:
-            return len(table.found_payload())
-        return table.at_end - table.at_payload
+        return table.found_length()
 
     def found_string_cut(self, start: i64, stop: i64) -> bytes:
         """The bytes from start to before stop of the string found last; raises WRONGTYPE."""
         if self.table.at_meta & META_KIND > KIND_LAST_STRING:
             return self.found_buffer().cut(start, stop)
-        return self.table.found_payload()[start:stop]
+        return self.table.found_part(start, stop)
 
     def found_plain_string(self) -> bytes | None:
-        """The string found last without a copy; None where it is long and changed in place. Raises WRONGTYPE."""
+        """The string found last; None where it is long and changed in place. Raises WRONGTYPE."""
         if self.table.at_meta & META_KIND > KIND_LAST_STRING:
             self.found_buffer()
             return None
@@ -271,8 +271,7 @@ class Database(Storage):
     def insert_string(self, key: bytes, kind: i64, value: bytes, expire_ms: i64) -> None:
         """Add a string under a key that find() has just not found."""
         state = self.state
-        if not state.removes_expired():
-            self.remove_hidden(key)
+        self.remove_hidden(key)
         table = self.table
         table.new_extra = state.access_now
         table.insert(key, kind, value, expire_ms)
@@ -285,14 +284,13 @@ class Database(Storage):
         if expire_ms == KEEP_EXPIRE:
             expire_ms = table.at_expire
         self.keep_access()
-        if table.at_meta & META_KIND == KIND_OBJECT:
-            self.discard_found_value()
-        table.replace_found(key, kind, value, expire_ms)
+        self.discard_found_value()
+        table.replace_found(kind, value, expire_ms)
 
     def make_found_raw(self, key: bytes) -> None:
         """Let the string found last report the encoding raw, as a command does that changes it in place."""
         table = self.table
-        if table.at_meta & (META_KIND | META_OBJECT) < KIND_STRING_RAW:
+        if table.at_meta & (META_KIND | META_OUTSIDE) < KIND_STRING_RAW:
             self.replace_found_string(key, KIND_STRING_RAW, table.found_payload(), table.at_expire)
             table.find(key)
 
@@ -328,7 +326,7 @@ class Database(Storage):
             return self.found_buffer()
         buffer = StringBuffer(table.found_payload())
         self.keep_access()
-        self.note_held(key, buffer, table.replace_found_object(key, KIND_OBJECT, buffer, table.at_expire))
+        self.note_held(key, buffer, table.replace_found_object(KIND_OBJECT, buffer, table.at_expire))
         return buffer
 
     def store(self, key: bytes, value: Value) -> None:
@@ -342,8 +340,6 @@ class Database(Storage):
             if isinstance(value, Hash):
                 self.timed_hashes.schedule(key, value)
             return
-        packed = value.packed() if value.ref < 0 else None
-        embed: bool = packed is not None and len(packed) <= PAYLOAD_EMBED_MAX_BYTES
         there: bool = self.find(key)
         table = self.table
         if there:
@@ -355,23 +351,14 @@ class Database(Storage):
                 return
             assert value.ref < 0, "a held value belongs to one key"
             self.keep_access()
-            if table.at_meta & META_KIND == KIND_OBJECT:
-                self.discard_found_value()
-            if embed and packed is not None:
-                table.replace_found(key, value.packed_kind(), packed, expire_ms)
-            else:
-                self.note_held(key, value, table.replace_found_object(key, KIND_OBJECT, value, expire_ms))
+            self.replace_found_value(key, value, expire_ms)
             return
         assert value.ref < 0, "a held value belongs to one key"
-        if not self.state.removes_expired():
-            self.remove_hidden(key)
+        self.remove_hidden(key)
         table.new_extra = self.state.access_now
         if expire_ms < 0:
             expire_ms = 0
-        if embed and packed is not None:
-            table.insert(key, value.packed_kind(), packed, expire_ms)
-        else:
-            self.note_held(key, value, table.insert_object(key, KIND_OBJECT, value, expire_ms))
+        self.insert_value(key, value, expire_ms)
         if self.state.notify_mask & NOTIFY_NEW:
             self.state.notify(NOTIFY_NEW, b"new", key, self.index)
 
@@ -412,24 +399,25 @@ class Database(Storage):
         state = self.state
         kind: i64 = table.at_meta & META_KIND
         expire_ms: i64 = table.at_expire
-        access: i64 = state.access_now if keep else table.found_extra24()
+        access: i64 = state.access_now if keep else table.at_extra
         held: Value | None = None
         payload: bytes = b""
         if kind == KIND_OBJECT:
             found = table.found_object()
             assert isinstance(found, Value)
             held = found.copy() if keep else found
+        elif kind == KIND_HASH_TIMED:
+            held = decode_packed(kind, table.found_payload(), state)
         else:
             payload = table.found_payload()
         if not keep:
             self.remove_found()
         there = target.find(new_key)
         assert not there
-        if not state.removes_expired():
-            target.remove_hidden(new_key)
+        target.remove_hidden(new_key)
         target.table.new_extra = access
         if held is not None:
-            target.note_held(new_key, held, target.table.insert_object(new_key, kind, held, expire_ms))
+            target.insert_value(new_key, held, expire_ms)
         else:
             target.table.insert(new_key, kind, payload, expire_ms)
         if state.notify_mask & NOTIFY_NEW:
@@ -452,7 +440,7 @@ class Database(Storage):
 
     def access_field(self, key: bytes) -> i64:
         """The 24-bit access field of a live key, -1 where there is none."""
-        return self.table.found_extra24() if self.find(key) else -1
+        return self.table.at_extra if self.find(key) else -1
 
     def set_access_field(self, key: bytes, value: i64) -> None:
         """Write the access field of a live key (loading, RESTORE, COPY)."""

@@ -6,23 +6,32 @@ from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
 from gossamer.base.numbers import is_int64
+from gossamer.datatypes.arena import VALUE_MAX_BYTES
+from gossamer.datatypes.field_expiry import as_one_bucket, from_one_bucket
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.lists import List
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.value import (
+    KIND_HASH_COMPACT,
     KIND_HASH_LISTPACK,
+    KIND_HASH_TIMED,
     KIND_LIST_LISTPACK,
+    KIND_OBJECT,
+    KIND_SET_COMPACT,
     KIND_SET_INTSET,
     KIND_SET_LISTPACK,
     KIND_STRING_EMBSTR,
     KIND_STRING_RAW,
+    KIND_ZSET_COMPACT,
     KIND_ZSET_LISTPACK,
     Value,
+    fits_compact,
 )
 from gossamer.datatypes.zsets import ZSet
 from gossamer.keyspace.state import KeyspaceState
 
-_PACKED_TYPE_NAMES: Final = (b"list", b"hash", b"set", b"set", b"zset")  # by kind, from KIND_LIST_LISTPACK on
+# By kind, from KIND_LIST_LISTPACK on.
+_PACKED_TYPE_NAMES: Final = (b"list", b"hash", b"set", b"set", b"zset", b"hash", b"set", b"zset", b"hash")
 
 
 def packed_type_name(kind: i64) -> bytes:
@@ -52,13 +61,36 @@ def string_encoding(value: bytes, kind: i64, embstr_max: i64) -> bytes:
 def decode_packed(kind: i64, packed: bytes, state: KeyspaceState) -> Value:
     """A Value over the packed bytes of an entry."""
     limits = state.limits
-    if kind == KIND_HASH_LISTPACK:
-        return Hash.from_packed(packed, limits)
+    if kind == KIND_HASH_LISTPACK or kind == KIND_HASH_COMPACT:
+        fields = Hash.from_packed(packed, limits)
+        fields.compact = kind == KIND_HASH_COMPACT
+        return fields
     if kind == KIND_LIST_LISTPACK:
         return List.from_packed(packed, limits)
-    if kind == KIND_ZSET_LISTPACK:
-        return ZSet.from_packed(packed, limits)
+    if kind == KIND_ZSET_LISTPACK or kind == KIND_ZSET_COMPACT:
+        zset = ZSet.from_packed(packed, limits)
+        zset.compact = kind == KIND_ZSET_COMPACT
+        return zset
     if kind == KIND_SET_INTSET:
         return Set.from_intset(packed, limits)
-    assert kind == KIND_SET_LISTPACK
-    return Set.from_listpack(packed, limits)
+    if kind == KIND_HASH_TIMED:
+        fields = Hash(limits)
+        fields.table = from_one_bucket(packed)
+        fields.scheduled_ms = fields.next_check_ms()
+        return fields
+    assert kind == KIND_SET_LISTPACK or kind == KIND_SET_COMPACT
+    members = Set.from_listpack(packed, limits)
+    members.compact = kind == KIND_SET_COMPACT
+    return members
+
+
+def encode_packed(value: Value) -> tuple[i64, bytes]:
+    """The kind and the bytes of a value's entry; KIND_OBJECT for a value that must be held."""
+    packed = value.packed()
+    if packed is not None and len(packed) <= VALUE_MAX_BYTES:
+        return value.packed_kind(), packed
+    table = value.table if isinstance(value, Hash) else None
+    if table is not None and table.expires_count > 0 and table.outside.count == 0:
+        if fits_compact(table.count, table.bytes_used):
+            return KIND_HASH_TIMED, as_one_bucket(table)
+    return KIND_OBJECT, b""

@@ -1,4 +1,4 @@
-"""maxmemory: which keys are evicted when memory is short, under each of the eight policies.
+"""maxmemory: which keys are evicted when memory is short, under each policy.
 
 As in Redis, a few sampled keys of each database compete for places in a pool of sixteen candidates that lives
 on from one eviction to the next, which comes close to true LRU or LFU without any order being kept. A sample
@@ -9,7 +9,7 @@ Invariant: the listener hears of every evicted key (replicas get a DEL).
 
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.clock import Clock
 from gossamer.base.limits import (
@@ -35,6 +35,7 @@ _TENACITY_STEP: Final = 1.15
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Candidate:
     """A key that may be evicted; the one with the highest score goes first."""
 
@@ -174,7 +175,7 @@ class Evictor:
             known = pool[i]
             if known.score < score:
                 at = i + 1
-            if known.key == key and known.db_index == database.index:
+            elif known.score == score and known.key == key and known.db_index == database.index:
                 return
             i += 1
         pool.insert(at, Candidate(score, key, database.index))
@@ -237,9 +238,9 @@ class Evictor:
         table = database.table
         state = self.keyspace.state
         if policy & POLICY_LRU:
-            return lru_idle_seconds(table.found_extra24(), state.now_ms)
+            return lru_idle_seconds(table.at_extra, state.now_ms)
         if policy & POLICY_LFU:
-            return 255 - lfu_decayed(table.found_extra24(), (state.now_ms // 60000) & 0xFFFF, self.limits)
+            return 255 - lfu_decayed(table.at_extra, (state.now_ms // 60000) & 0xFFFF, self.limits)
         if policy & POLICY_TTL:
             return NEVER - table.at_expire
         return 0

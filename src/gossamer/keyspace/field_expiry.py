@@ -10,8 +10,6 @@ from mypy_extensions import i64
 
 from gossamer.datatypes.field_expiry import remove_due
 from gossamer.datatypes.hashes import Hash
-from gossamer.datatypes.packed_table import META_KIND
-from gossamer.datatypes.value import KIND_OBJECT
 from gossamer.keyspace.events import NOTIFY_GENERIC, NOTIFY_HASH
 from gossamer.keyspace.storage import Storage
 
@@ -55,6 +53,10 @@ class FieldExpiry:
         if is_empty:
             if database.locate(key):
                 database.discard_found()
+        elif value.ref < 0:
+            database.locate(key)
+            database.table.new_extra = database.table.at_extra
+            database.replace_found_value(key, value, database.table.at_expire)
         else:
             database.account(value)
             value.scheduled_ms = 0
@@ -87,8 +89,7 @@ class FieldExpiry:
     def expire_at(self, key: bytes, buckets: i64) -> None:
         """expire_fields() for a key that `hashes` says must be looked at."""
         there: bool = self.database.locate(key)
-        table = self.database.table
-        assert there and table.at_meta & META_KIND == KIND_OBJECT, "what is scheduled is held"
-        held = table.found_object()
+        assert there, "what is scheduled is stored"
+        held = self.database.found_value()
         assert isinstance(held, Hash), "what is scheduled is a hash"
         self.expire_fields(key, held, buckets)

@@ -16,8 +16,10 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
+from gossamer.datatypes.arena import charged_bytes
+from gossamer.datatypes.buckets import META_ARENA, META_KIND, META_OBJECT
 from gossamer.datatypes.packed_content import keys_in
-from gossamer.datatypes.packed_table import META_KIND, META_OBJECT, PackedTable
+from gossamer.datatypes.packed_table import ACCESS_BYTES, PackedTable
 from gossamer.datatypes.value import Value
 
 GROUP_BITS: Final = 4
@@ -25,7 +27,6 @@ GROUP_SLOTS: Final = 1 << GROUP_BITS
 GROUP_COUNT: Final = SLOT_COUNT >> GROUP_BITS
 GROUP_KEYS_MAX: Final = 4096
 CURSOR_BITS: Final = 10  # the group's, in the lower bits of a SCAN cursor
-EXTRA_BYTES: Final = 3
 
 
 @final
@@ -33,7 +34,7 @@ class SlotTables:
     """The tables of one database."""
 
     def __init__(self) -> None:
-        self.nothing: PackedTable = PackedTable(EXTRA_BYTES)
+        self.nothing: PackedTable = PackedTable(ACCESS_BYTES)
         self.tables: list[PackedTable] = [self.nothing] * SLOT_COUNT
         # The table that a group shares, else `nothing`: this short list stays in the cache of the processor.
         self.shared: list[PackedTable] = [self.nothing] * GROUP_COUNT
@@ -87,10 +88,14 @@ class SlotTables:
                 self.tables[index] = table
         return self.enter(table)
 
+    def peek(self, slot: i64) -> PackedTable:
+        """The table of a slot, to read."""
+        table = self.shared[slot >> GROUP_BITS]
+        return self.tables[slot] if table is self.nothing else table
+
     def new_table(self) -> PackedTable:
-        table = PackedTable(EXTRA_BYTES)
-        table.writer = self.nothing.writer  # used within one call at a time
-        table.writer2 = self.nothing.writer2
+        table = PackedTable(ACCESS_BYTES)
+        table.arena = self.nothing.own_arena()  # one for all: each size class has a page that is not full
         self.all.append(table)
         self.bytes += table.bytes_used
         return table
@@ -228,12 +233,15 @@ def move_found(old: PackedTable, key: bytes, table: PackedTable) -> None:
     """Copy the entry found last into another table, where its key is not."""
     there: bool = table.find(key)
     assert not there
-    table.new_extra = old.found_extra24()
+    table.new_extra = old.at_extra
     kind: i64 = old.at_meta & META_KIND
     if old.at_meta & META_OBJECT:
         held = old.found_object()
         slot: i64 = table.insert_object(key, kind, held, old.at_expire)
         if isinstance(held, Value):
             held.ref = slot
+    elif old.at_meta & META_ARENA:
+        table.bytes_used += charged_bytes(old.found_length())
+        table.insert_entry(key, kind | META_ARENA, b"", old.found_reference(), old.at_expire)
     else:
         table.insert(key, kind, old.found_payload(), old.at_expire)

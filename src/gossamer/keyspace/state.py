@@ -14,6 +14,7 @@ from gossamer.base.limits import Limits
 from gossamer.base.rng import Random64
 from gossamer.keyspace.events import NOTIFY_HASH, NOTIFY_SUBKEYS, KeyspaceListener
 from gossamer.keyspace.lazyfree import LazyFree
+from gossamer.keyspace.prefetch import Prefetcher
 
 ACCESS_LRU: Final = 0
 ACCESS_LFU: Final = 1
@@ -37,6 +38,8 @@ class KeyspaceState:
         self.access_mode: i64 = ACCESS_LRU
         self.access_now: i64 = 0  # LRU: seconds, 24 bits; LFU: minutes (16 bits) << 8 | counter of a new key
         self.notify_mask: i64 = 0
+        self.has_child: bool = False  # reads then leave the access field alone, or they would copy pages
+        self.prefetcher: Prefetcher | None = None  # made when a database is large enough for it
         self.touches: bool = True  # reads renew the access field (off for CLIENT NO-TOUCH)
         # A due key is removed when it is met. Off on a replica and while loading, where the primary decides:
         # then due keys are hidden, or (so that the primary's own stream finds them) still there.

@@ -5,7 +5,7 @@ accounts. Small values stand in the bucket of their key, others in the table's s
 ask for, nor when access fields are renewed: that is the Database's, which extends this.
 
 Invariants: a Value with `ref >= 0` is held in slot `ref` of the slab and its `accounted` bytes are part of
-`used_bytes()`; a hash with expiring fields is held, and `timed_hashes` knows of it.
+`used_bytes()`; `timed_hashes` knows of every hash with expiring fields.
 """
 
 from typing import Final
@@ -13,30 +13,38 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.crc16 import key_slot
+from gossamer.datatypes.arena import charged_bytes
+from gossamer.datatypes.buckets import (
+    DIRECTORY_SLOT_BYTES,
+    META_ARENA,
+    META_KEY_OBJECT,
+    META_KIND,
+    META_OBJECT,
+)
 from gossamer.datatypes.hashes import Hash
+from gossamer.datatypes.outside import held_bytes
 from gossamer.datatypes.packed_content import all_keys, keys_in
 from gossamer.datatypes.packed_expiry import average_expire_ms, live_keys_in
-from gossamer.datatypes.packed_filling import warm
 from gossamer.datatypes.packed_random import find_random
-from gossamer.datatypes.packed_table import (
-    META_KIND,
-    PackedTable,
-)
+from gossamer.datatypes.packed_table import ACCESS_BYTES, PackedTable
 from gossamer.datatypes.strings import StringBuffer
 from gossamer.datatypes.value import (
+    KIND_HASH_TIMED,
     KIND_LAST_STRING,
     KIND_OBJECT,
     Value,
 )
-from gossamer.keyspace.entries import decode_packed, packed_type_name
+from gossamer.keyspace.entries import decode_packed, encode_packed, packed_type_name
 from gossamer.keyspace.events import (
     NOTIFY_EXPIRED,
 )
 from gossamer.keyspace.lazyfree import COUNTED_EFFORT, LARGE_BYTES
+from gossamer.keyspace.prefetch import BATCH_KEYS, PREFETCH_MIN_BYTES, Prefetcher
 from gossamer.keyspace.slot_tables import SlotTables
 from gossamer.keyspace.state import KeyspaceState
 from gossamer.keyspace.timed_hashes import TimedHashes
 
+BUCKET_SHARE_BYTES: Final = 6  # a key's part of its bucket's header and list slot
 AVERAGE_TTL_BUCKETS: Final = 100
 
 
@@ -49,7 +57,9 @@ class Storage:
     def __init__(self, index: i64, state: KeyspaceState) -> None:
         self.index: i64 = index
         self.state: KeyspaceState = state
-        self.table: PackedTable = PackedTable(3)  # of a cluster's node: the one that the last key is in
+        self.table: PackedTable = PackedTable(
+            ACCESS_BYTES
+        )  # of a cluster's node: the one that the last key is in
         self.by_slot: SlotTables | None = None
         self.values_bytes: i64 = 0  # of the Values in the slab
         self.timed_hashes: TimedHashes = TimedHashes()  # that have expiring fields
@@ -114,6 +124,46 @@ class Storage:
         """The expire time of the entry found last (Unix ms), 0 where it has none."""
         return self.table.at_expire
 
+    def found_bytes(self) -> i64:
+        """Resident bytes of the entry found last, with its key and value (MEMORY USAGE)."""
+        table = self.table
+        size: i64 = BUCKET_SHARE_BYTES + DIRECTORY_SLOT_BYTES + table.at_end - table.at_entry
+        if table.at_meta & META_KEY_OBJECT:
+            size += held_bytes(table.found_key())
+        if table.at_meta & META_ARENA:
+            size += charged_bytes(table.found_length())
+        elif table.at_meta & META_OBJECT:
+            held = table.found_object()
+            size += held_bytes(held) + (held.memory_bytes() if isinstance(held, Value) else 0)
+        return size
+
+    def insert_value(self, key: bytes, value: Value, expire_ms: i64) -> None:
+        """Add a value that is not held, under a key that was just not found."""
+        kind, packed = encode_packed(value)
+        if kind == KIND_OBJECT:
+            self.note_held(key, value, self.table.insert_object(key, kind, value, expire_ms))
+        else:
+            self.table.insert(key, kind, packed, expire_ms)
+            if kind == KIND_HASH_TIMED:
+                self.schedule_anew(key, value)
+
+    def replace_found_value(self, key: bytes, value: Value, expire_ms: i64) -> None:
+        """Put a value that is not held in place of that of the entry found last."""
+        kind, packed = encode_packed(value)
+        if kind == KIND_OBJECT or kind != self.table.at_meta & META_KIND:
+            self.discard_found_value()
+        if kind == KIND_OBJECT:
+            self.note_held(key, value, self.table.replace_found_object(kind, value, expire_ms))
+        else:
+            self.table.replace_found(kind, packed, expire_ms)
+            if kind == KIND_HASH_TIMED:
+                self.schedule_anew(key, value)
+
+    def schedule_anew(self, key: bytes, value: Value) -> None:
+        if isinstance(value, Hash):
+            value.scheduled_ms = 0
+            self.timed_hashes.schedule(key, value)
+
     def account(self, value: Value) -> None:
         """Charge for the present size of a held Value."""
         now_bytes: i64 = value.memory_bytes()
@@ -126,8 +176,7 @@ class Storage:
         self.values_bytes += value.accounted
         if value.accounted >= LARGE_BYTES:
             self.state.lazyfree.make_room(value.accounted)
-        if isinstance(value, Hash):
-            self.timed_hashes.schedule(key, value)
+        self.schedule_anew(key, value)
 
     def forget_found_value(self) -> Value:
         """Stop accounting for the held Value of the entry found last; the caller drops or moves the entry."""
@@ -151,12 +200,13 @@ class Storage:
         """Remove the entry found last."""
         if self.table.at_meta & META_KIND == KIND_OBJECT:
             self.forget_found_value()
+        else:
+            self.discard_found_value()
         self.table.remove_found()
 
     def discard_found(self) -> None:
         """Remove the entry found last and free its value, a large one piecemeal."""
-        if self.table.at_meta & META_KIND == KIND_OBJECT:
-            self.discard_found_value()
+        self.discard_found_value()
         self.table.remove_found()
 
     def discard_found_timed(self, event: bytes) -> None:
@@ -170,7 +220,12 @@ class Storage:
         self.state.listener.on_removal_timed(event, stopwatch.now_us() - started_us)
 
     def discard_found_value(self) -> None:
-        """Free the held Value of the entry found last, which is about to be removed or replaced."""
+        """Let go of the value of the entry found last, which is about to be removed or replaced."""
+        kind: i64 = self.table.at_meta & META_KIND
+        if kind != KIND_OBJECT:
+            if kind == KIND_HASH_TIMED:
+                self.timed_hashes.forget(self.table.found_key())
+            return
         large: bool = self.found_accounted() >= LARGE_BYTES
         value = self.forget_found_value()
         if large:
@@ -201,9 +256,34 @@ class Storage:
         if self.by_slot is None:
             self.table.reserve(keys)
 
-    def warm(self, key: bytes) -> i64:
-        """Have the processor fetch the place of a key that is stored soon; a number that the compiler cannot drop."""
-        return 0 if self.by_slot is not None else warm(self.table, key)
+    def prefetcher(self) -> Prefetcher | None:
+        """None where prefetching does not pay."""
+        by_slot = self.by_slot
+        if (self.table.bytes_used if by_slot is None else by_slot.bytes) < PREFETCH_MIN_BYTES:
+            return None
+        if self.state.prefetcher is None:
+            self.state.prefetcher = Prefetcher()
+        return self.state.prefetcher
+
+    def prefetch(self, keys: list[bytes], start: i64, step: i64) -> None:
+        """Announce look-ups of the first 32 of keys[start::step]."""
+        prefetcher = self.prefetcher()
+        if prefetcher is not None:
+            while start < len(keys) and prefetcher.count < BATCH_KEYS:
+                prefetcher.add(self.table, self.by_slot, keys[start])
+                start += step
+            prefetcher.finish()
+
+    def prefetch_requests(self, first: list[bytes], requests: list[list[bytes]]) -> None:
+        """Announce requests. The first argument of nearly all is a key, and a wrong guess does no harm."""
+        prefetcher = self.prefetcher()
+        if prefetcher is not None:
+            if len(first) > 1:
+                prefetcher.add(self.table, self.by_slot, first[1])
+            for argv in requests:
+                if len(argv) > 1:
+                    prefetcher.add(self.table, self.by_slot, argv[1])
+            prefetcher.finish()
 
     # -- walking ------------------------------------------------------------------------------------------------
 

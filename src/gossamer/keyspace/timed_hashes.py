@@ -1,6 +1,6 @@
 """The hashes of one database that have expiring fields, and when each must next be searched for due ones.
 
-Invariant: every held hash with expiring fields stands in `hashes` with a time at or before which none is due.
+Invariant: every hash with expiring fields stands in `hashes` with a time at or before which none is due.
 """
 
 from typing import final
@@ -34,7 +34,7 @@ class TimedHashes:
         self.hashes, other.hashes = other.hashes, self.hashes
 
     def schedule(self, key: bytes, value: Hash) -> None:
-        """Remember when a held hash that was made or changed must next be searched for due fields."""
+        """Remember when a hash that was made or changed must next be searched for due fields."""
         check_ms: i64 = value.next_check_ms()
         if check_ms == value.scheduled_ms or 0 < value.scheduled_ms < check_ms:
             return
@@ -51,6 +51,9 @@ class TimedHashes:
 
     def unschedule(self, key: bytes, value: Hash) -> None:
         value.scheduled_ms = 0
+        self.forget(key)
+
+    def forget(self, key: bytes) -> None:
         if self.hashes is not None:
             self.hashes.remove(key)
             if self.hashes.count == 0:

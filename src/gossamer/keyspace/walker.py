@@ -8,10 +8,13 @@ from typing import final
 
 from mypy_extensions import i64
 
-from gossamer.datatypes.packed_table import META_KIND, PAYLOAD_EMBED_MAX_BYTES, PackedTable
+from gossamer.base.intrinsics import lent
+from gossamer.datatypes.buckets import DIRECTORY_SLOT_BYTES, META_KIND
+from gossamer.datatypes.packed_table import PackedTable
 from gossamer.datatypes.strings import StringBuffer
-from gossamer.datatypes.value import KIND_LAST_STRING, KIND_OBJECT, KIND_STRING, Value
+from gossamer.datatypes.value import KIND_HASH_COMPACT, KIND_LAST_STRING, KIND_OBJECT, KIND_STRING, Value
 from gossamer.keyspace.database import Database
+from gossamer.keyspace.entries import decode_packed
 
 
 @final
@@ -26,7 +29,7 @@ class Walker:
         self.database: Database = database
         self.tables: list[PackedTable] = database.tables()  # that are still to be walked, the next one last
         self.bucket: i64 = -1
-        self.position: i64 = 0
+        self.slot: i64 = 0
         self.end: i64 = 0
         self.key: bytes = b""
         self.kind: i64 = KIND_STRING
@@ -39,7 +42,7 @@ class Walker:
         if not self.tables:
             return False
         table = self.tables[-1]
-        while self.position >= self.end:
+        while self.slot >= self.end:
             self.bucket += 1
             if self.bucket >= len(table.buckets):
                 self.tables.pop()
@@ -47,14 +50,14 @@ class Walker:
                     return False
                 table = self.tables[-1]
                 self.bucket = 0
-            self.position = 0
-            self.end = len(table.buckets[self.bucket])
-        table.at_bucket = self.bucket
-        table.note_position(table.buckets[self.bucket], self.position)
-        self.position = table.at_end
+            self.slot = 0
+            self.end = len(lent(table.buckets[self.bucket]))
+        table.note_slot(self.bucket, self.slot, self.end)
+        self.slot += DIRECTORY_SLOT_BYTES
+        self.end = table.at_entry
         self.key = table.found_key()
         self.expire_ms = table.at_expire
-        self.access = table.found_extra24()
+        self.access = table.at_extra
         kind: i64 = table.at_meta & META_KIND
         self.value = None
         if kind == KIND_OBJECT:
@@ -67,9 +70,23 @@ class Walker:
             self.value = held
             self.kind = KIND_OBJECT
             return True
+        if kind >= KIND_HASH_COMPACT:
+            self.value = decode_packed(kind, table.found_payload(), self.database.state)
+            self.kind = KIND_OBJECT
+            return True
         self.kind = KIND_STRING if kind <= KIND_LAST_STRING else kind
         self.payload = table.found_payload()
         return True
+
+    def whole_value(self) -> bytes | Value:
+        """The value of the entry as a command would get it."""
+        if self.value is not None:
+            return self.value
+        return (
+            self.payload
+            if self.kind == KIND_STRING
+            else decode_packed(self.kind, self.payload, self.database.state)
+        )
 
 
 def load_entry(database: Database, key: bytes, value: bytes | Value, expire_ms: i64, access: i64) -> bool:
@@ -84,9 +101,5 @@ def load_entry(database: Database, key: bytes, value: bytes | Value, expire_ms: 
     if isinstance(value, bytes):
         table.insert(key, KIND_STRING, value, expire_ms)
         return True
-    packed = value.packed()
-    if packed is not None and len(packed) <= PAYLOAD_EMBED_MAX_BYTES:
-        table.insert(key, value.packed_kind(), packed, expire_ms)
-    else:
-        database.note_held(key, value, table.insert_object(key, KIND_OBJECT, value, expire_ms))
+    database.insert_value(key, value, expire_ms)
     return True

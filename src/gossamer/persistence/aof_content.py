@@ -42,13 +42,8 @@ def write_database_commands(sink: Callable[[bytes], None], out: BytesWriter, dat
     walker = Walker(database)
     while walker.next():
         key = walker.key
-        value = walker.value
         expire_ms: i64 = walker.expire_ms
-        if value is None:
-            held = database.found_value()
-        else:
-            held = value
-        write_value_commands(out, key, held)
+        write_value_commands(out, key, walker.whole_value())
         if expire_ms != 0:
             write_request(out, [b"PEXPIREAT", key, b"%d" % expire_ms])
         if len(out) >= PIECE_BYTES:

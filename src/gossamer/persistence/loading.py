@@ -41,7 +41,6 @@ class KeyspaceTarget(LoadTarget):
         self.keeps_old: bool = keeps_old  # a key that is there already is passed over, not refused
         self.most_keys: i64 = 0  # no more than the file can hold, whatever it announces
         self.functions: list[bytes] = []
-        self.warmth: i64 = 0  # of no meaning: what was read to have it near
         self.keys: list[bytes] = []  # those that wait, and what belongs to each
         self.values: list[bytes | Value] = []
         self.numbers: vec[i64] = vec[i64]([0] * (NUMBERS * AT_ONCE))
@@ -87,9 +86,7 @@ class KeyspaceTarget(LoadTarget):
         keys = self.keys
         numbers = self.numbers
         n: i64 = len(keys)
-        for i in range(n):
-            database = databases[numbers[i * NUMBERS]]
-            self.warmth ^= database.warm(keys[i])
+        databases[numbers[0]].prefetch(keys, 0, 1)
         at: i64 = 0
         for i in range(n):
             new: bool = load_entry(

@@ -101,7 +101,7 @@ class SnapshotContent:
     def version_for_values(self, version: int) -> int:
         for database in self.keyspace.databases:
             for table in database.tables():
-                for held in table.objects:
+                for held in table.outside.objects:
                     if version == VERSION_LAST:
                         return version
                     if isinstance(held, Value) and held.type_name() != b"string":

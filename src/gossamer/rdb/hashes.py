@@ -169,7 +169,11 @@ def hash_type(value: Hash, version: i64) -> i64:
     """The form in which a hash is written."""
     if value.expiring() > 0:
         return TYPE_HASH_2 if version == VERSION_VALKEY else TYPE_HASH_METADATA
-    return TYPE_HASH if value.packed() is None or version < VERSION_WITH_LISTPACKS else TYPE_HASH_LISTPACK
+    return (
+        TYPE_HASH
+        if value.packed() is None or value.compact or version < VERSION_WITH_LISTPACKS
+        else TYPE_HASH_LISTPACK
+    )
 
 
 def write_hash_listpack(output: Output, packed: bytes) -> None:
@@ -184,7 +188,10 @@ def write_hash(output: Output, value: Hash) -> None:
     """The value, without its type byte."""
     table = value.table
     if table is None:
-        write_hash_listpack(output, value.pairs)
+        if value.compact:
+            write_plain(output, value.pairs, 2)
+        else:
+            write_hash_listpack(output, value.pairs)
         return
     if table.expires_count > 0:
         _write_expiring(output, table)

@@ -18,8 +18,8 @@ from gossamer.base.compat import Compat
 from gossamer.base.digests import Digest
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
+from gossamer.datatypes.list_nodes import exceeds
 from gossamer.datatypes.lists import PACKED_MAX_BYTES, List
-from gossamer.datatypes.quicklist import exceeds
 from gossamer.datatypes.value import Value
 from gossamer.rdb.format import (
     QUICKLIST_NODE_PACKED,
@@ -97,20 +97,22 @@ def write_single_node(output: Output, packed: bytes) -> None:
 
 def write_list(output: Output, value: List) -> None:
     """The value, without its type byte."""
-    if value.quick is None:
+    quick = value.quick
+    if quick is None:
         write_single_node(output, value.lp)
         return
     plain_nodes = value.limits.compat.plain_list_nodes
-    nodes = value.sealed_nodes()
     if output.version < VERSION_WITH_LISTPACKS:
         output.length(value.length())
-        for node in nodes:
+        for at in range(quick.first, len(quick.nodes)):
+            node = quick.whole_node(at)
             for element in [node.data] if node.raw else listpack.entries(node.data):
                 output.string(element)
             output.flush_if_large()
         return
-    output.length(len(nodes))
-    for node in nodes:
+    output.length(quick.node_count())
+    for at in range(quick.first, len(quick.nodes)):
+        node = quick.whole_node(at)
         if node.raw and plain_nodes:
             output.length(QUICKLIST_NODE_PLAIN)
             output.string(node.data)

@@ -73,7 +73,7 @@ def _read_plain(source: Input, limits: Limits) -> Set:
 
 def set_type(value: Set, version: i64) -> i64:
     """The form in which a set is written."""
-    if value.table is not None:
+    if value.table is not None or value.compact:
         return TYPE_SET
     if value.is_intset:
         return TYPE_SET_INTSET
@@ -94,6 +94,8 @@ def write_set(output: Output, value: Set) -> None:
     if table is None:
         if value.is_intset:
             output.string(value.data)
+        elif value.compact:
+            write_plain(output, value.data, 1)
         else:
             write_set_listpack(output, value.data)
         return

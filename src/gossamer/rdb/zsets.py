@@ -112,7 +112,7 @@ def _parse_score(source: Input, text: bytes) -> float:
 
 def zset_type(value: ZSet, version: i64) -> i64:
     """The form in which a sorted set is written."""
-    return TYPE_ZSET_2 if value.packed() is None else packed_zset_type(version)
+    return TYPE_ZSET_2 if value.packed() is None or value.compact else packed_zset_type(version)
 
 
 def packed_zset_type(version: i64) -> i64:
@@ -129,7 +129,7 @@ def write_zset_listpack(output: Output, packed: bytes) -> None:
 
 def write_zset(output: Output, value: ZSet) -> None:
     """The value, without its type byte; highest score first, as Redis has it."""
-    if value.table is None:
+    if value.table is None and not value.compact:
         write_zset_listpack(output, value.pairs)
         return
     rest: i64 = value.length()

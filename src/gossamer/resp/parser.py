@@ -1,12 +1,10 @@
 """Requests: bytes from a client, split anywhere, become argument lists.
 
 Owns the request side of RESP (Redis: "Serialization protocol specification", inline commands included) and its
-limits. It keeps what is incomplete and never looks at a byte twice; a declared length allocates nothing: a long
+limits. It keeps what is incomplete and takes linear time; a declared length allocates nothing: a long
 argument is collected in the pieces in which it arrives.
 
-Most clients send one command again and again, many for one key. So a parser remembers how the last request
-began and what its key was. Where they come again, they cost a comparison and no new object, and the key is
-hashed already.
+Ordinary requests that have arrived whole are read ahead by batches.py; they count as consumed only when taken.
 
     *2\\r\\n$4\\r\\nLLEN\\r\\n$1\\r\\nx\\r\\n   ->  [b"LLEN", b"x"]
     LLEN "x"\\r\\n                        ->  [b"LLEN", b"x"]
@@ -17,26 +15,19 @@ many are to come (0: between requests); while `missing > 0` the argument being r
 
 from typing import Final, final
 
-from librt.strings import read_i32_le, read_i64_le
 from mypy_extensions import i64
 
 from gossamer.base.errors import ProtocolError
 from gossamer.base.limits import Limits
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.base.quoting import split_arguments
-from gossamer.base.spans import same_bytes
+from gossamer.resp.batches import Batch
 
 INLINE_MAX_BYTES: Final = 64 * 1024
 LARGE_ARGUMENT_BYTES: Final = 32 * 1024
 MAX_ARGUMENTS: Final = 0x7FFFFFFF
 UNAUTHENTICATED_MAX_ARGUMENTS: Final = 10
 UNAUTHENTICATED_MAX_BULK_BYTES: Final = 16384
-REMEMBERED_KEY_MAX_BYTES: Final = 64
-
-# A head is what a request begins with, from its count to the end of its command's name: *2 $3 GET, each with CR LF. One
-# with a count below ten and a name of three to nine letters is compared in three words, which overlap.
-HEAD_BYTES: Final = 10  # beside the name
-HEAD_MIDDLE: Final = 5  # where the second word begins
 
 _INCOMPLETE: Final = -(1 << 60)
 _MALFORMED: Final = _INCOMPLETE - 1
@@ -45,15 +36,6 @@ _MALFORMED: Final = _INCOMPLETE - 1
 def read_length(data: bytes, start: i64) -> tuple[i64, i64]:
     """The number at `start` up to CR LF, and the position behind it; or _INCOMPLETE or _MALFORMED."""
     size: i64 = len(data)
-    if start + 4 <= size:
-        # Nearly all have one or two digits: those are read at once.
-        word: i64 = i64(read_i32_le(data, start))
-        first: i64 = (word & 0xFF) - 48
-        second: i64 = (word >> 8) & 0xFF
-        if 0 <= first <= 9 and second == 13:
-            return first, start + 3
-        if 0 < first <= 9 and 48 <= second <= 57 and (word >> 16) & 0xFF == 13:
-            return first * 10 + (second - 48), start + 4
     value: i64 = 0
     i: i64 = start
     while i < size:
@@ -115,15 +97,7 @@ class RequestParser:
         self.waiting_bytes: i64 = 0
         self.line_seen: i64 = 0  # bytes at `position` that are known to hold no end of an inline request
         self.line_endless: bool = False  # no later end counts either, since a NUL stands before it
-
-        # The last short head as its three words (head_bytes 0: there was none), and what it says.
-        self.head_bytes: i64 = 0
-        self.head_start: i64 = 0
-        self.head_middle: i64 = 0
-        self.head_end: i64 = 0
-        self.head_name: bytes = b""
-        self.head_remaining: i64 = 0
-        self.key: bytes = b""  # what stood behind the last name, unless it was long
+        self.batch: Batch = Batch()
 
     def buffered_bytes(self) -> i64:
         """Bytes held for requests that are not complete or not taken yet (client-query-buffer-limit)."""
@@ -151,6 +125,7 @@ class RequestParser:
 
     def take_waiting(self) -> None:
         """Join an incomplete request and what has arrived behind it."""
+        self.batch.drop()
         self.waiting.insert(0, self.buffer[self.position :])
         self.buffer = b"".join(self.waiting)
         self.position = 0
@@ -165,11 +140,23 @@ class RequestParser:
         """The next complete request, never empty; None until more bytes are fed. Raises ProtocolError."""
         if self.waiting:
             self.take_waiting()
+        batch = self.batch
+        if not self.authenticated:
+            batch.drop()
+        elif batch.taken == batch.count and self.remaining == 0 and not self.argv:
+            batch.read(self.buffer, self.position)
+        if batch.taken < batch.count:
+            self.position = batch.ends[batch.taken]
+            return batch.take()
+        return self.next_by_steps()
+
+    def next_by_steps(self) -> list[bytes] | None:
         while self.missing == 0:
-            start: i64 = -1  # of a request that begins unlike the last one
-            if self.remaining == 0 and not self.argv and not self.start_alike():
-                start = self.position
-                if start >= i64(len(self.buffer)):
+            if self.remaining == 0 and not self.argv:
+                start: i64 = self.position
+                if start >= len(self.buffer):
+                    self.buffer = b""  # an idle client keeps nothing
+                    self.position = 0
                     return None
                 if self.buffer[start] != 42:
                     argv = self.next_inline()
@@ -184,46 +171,10 @@ class RequestParser:
             if not self.read_arguments():
                 return None
             argv = self.argv
-            if start >= 0:
-                self.remember_head(start, argv)
             self.argv = []
             self.argv_bytes = 0
             return argv
         return None
-
-    def start_alike(self) -> bool:
-        """Take the count and the name of a request that begins as the last one did; False where it does not."""
-        size: i64 = self.head_bytes
-        at: i64 = self.position
-        buffer = self.buffer
-        if size == 0 or at + size > i64(len(buffer)):
-            return False
-        if (
-            read_i64_le(buffer, at) != self.head_start
-            or read_i64_le(buffer, at + size - 8) != self.head_end
-            or read_i64_le(buffer, at + HEAD_MIDDLE) != self.head_middle
-        ):
-            return False
-        self.argv.append(self.head_name)
-        self.argv_bytes = size - HEAD_BYTES
-        self.remaining = self.head_remaining
-        self.position = at + size
-        return True
-
-    def remember_head(self, start: i64, argv: list[bytes]) -> None:
-        """Remember how the request began that was read from `start` on."""
-        name = argv[0]
-        count: i64 = len(argv)
-        size: i64 = len(name) + HEAD_BYTES
-        if count > 9 or size < HEAD_BYTES + 3 or size > HEAD_BYTES + 9:
-            return
-        buffer = self.buffer
-        self.head_bytes = size
-        self.head_start = read_i64_le(buffer, start)
-        self.head_middle = read_i64_le(buffer, start + HEAD_MIDDLE)
-        self.head_end = read_i64_le(buffer, start + size - 8)
-        self.head_name = name
-        self.head_remaining = count - 1
 
     def start_request(self) -> bool:
         """Read `*<count>`; False where it is incomplete."""
@@ -247,7 +198,6 @@ class RequestParser:
         size: i64 = len(buffer)
         position: i64 = self.position
         argv = self.argv
-        key = self.key
         while self.remaining > 0:
             length: i64 = self.bulk_bytes
             if length < 0:
@@ -275,14 +225,7 @@ class RequestParser:
                 if length > LARGE_ARGUMENT_BYTES:
                     position = self.start_large_argument(position, length)
                 break
-            if length == i64(len(key)) and same_bytes(buffer, position, key, 0, length):
-                argv.append(key)
-            else:
-                argument = buffer[position:end]
-                if len(argv) == 1 and length <= REMEMBERED_KEY_MAX_BYTES:
-                    key = argument
-                    self.key = argument
-                argv.append(argument)
+            argv.append(buffer[position:end])
             self.argv_bytes += length
             position = end + 2
             self.bulk_bytes = -1
@@ -306,8 +249,11 @@ class RequestParser:
 
     def finish_large_argument(self) -> None:
         length: i64 = self.bulk_bytes
-        whole = b"".join(self.pieces)
-        self.argv.append(whole[:length])
+        last = self.pieces.pop()
+        while len(last) < 2:
+            last = self.pieces.pop() + last
+        self.pieces.append(last[:-2])
+        self.argv.append(b"".join(self.pieces))
         self.argv_bytes += length
         self.pieces = []
         self.pieces_bytes = 0

@@ -91,6 +91,16 @@ class ReplyWriter:
         out.write(value)
         write_i16_le(out, _LINE_END)
 
+    def begin_bulk(self, length: i64) -> None:
+        """The head of a bulk string whose content the caller appends to `out`."""
+        if length < _SMALL:
+            self.out.write(_BULK_HEADS[length])
+        else:
+            self.head(36, length)
+
+    def end_bulk(self) -> None:
+        write_i16_le(self.out, _LINE_END)
+
     def bulk_or_null(self, value: bytes | None) -> None:
         if value is None:
             self.null()

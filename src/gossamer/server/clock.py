@@ -8,6 +8,7 @@ from librt.time import time
 from mypy_extensions import i64
 
 from gossamer.base.clock import Clock
+from gossamer.base.intrinsics import truncated
 from gossamer.base.rng import Random64
 
 SUSPECT_US: Final = 20_000
@@ -29,15 +30,15 @@ class SystemClock(Clock):
     """
 
     def __init__(self) -> None:
-        self.start_us: i64 = i64(time() * 1000000.0)
+        self.start_us: i64 = truncated(time() * 1000000.0)
         self.start_s: float = monotonic_s()
         self.last_us: i64 = self.start_us  # what the wall clock said at the last wake_us()
 
     def now_us(self) -> i64:
-        return i64(time() * 1000000.0) - self.steps_us
+        return truncated(time() * 1000000.0) - self.steps_us
 
     def wake_us(self) -> i64:
-        unix_us: i64 = i64(time() * 1000000.0)
+        unix_us: i64 = truncated(time() * 1000000.0)
         elapsed_us: i64 = unix_us - self.last_us
         self.last_us = unix_us
         if elapsed_us < 0 or elapsed_us > SUSPECT_US:

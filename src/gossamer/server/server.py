@@ -38,6 +38,7 @@ from gossamer.server.loop import Loop, LoopHooks
 from gossamer.server.network.listening import Listening
 from gossamer.server.network.migration import SocketTargets
 from gossamer.server.network.reception import Reception
+from gossamer.server.process.allocator import Allocator
 from gossamer.server.process.children import SystemProcesses
 from gossamer.server.process.oom_score import OomScore
 from gossamer.server.process.process import Launch
@@ -93,6 +94,9 @@ class ServerEngineHooks(EngineHooks):
 
     def free_memory(self) -> bool:
         return self.server.free_memory()
+
+    def purge_memory(self) -> None:
+        self.server.allocator.purge()
 
     def disk_error(self) -> bytes | None:
         return self.server.persistence.refusal()
@@ -187,6 +191,8 @@ class Server:
         self.launch: Launch | None = None  # of a server that is a process of its own
         self.tell_supervisor: Callable[[str], bool] = nobody
         self.cron.tasks.append(self.persistence.on_cron)
+        self.allocator: Allocator = Allocator(self.memory)
+        self.cron.tasks.append(self.allocator.on_cron)
         self.replication: Replication = Replication(
             self.engine,
             self.persistence,

@@ -146,7 +146,9 @@ def debug_htstats(client: Caller, argv: list[bytes]) -> None:
 
 def debug_htstats_key(client: Caller, argv: list[bytes]) -> None:
     value = value_of(client, argv[2])
-    table = value.table if isinstance(value, (Hash, Set, ZSet)) else None
+    table = None
+    if isinstance(value, (Hash, Set, ZSet)):
+        table = value.copy().become_large() if value.table is None else value.table
     if table is None or client.db.encoding(argv[2]) not in (b"hashtable", b"skiplist"):
         raise CommandError(
             b"ERR The value stored at the specified key is not represented using an hash table"

@@ -7,19 +7,9 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.commands.table import Command, KeySpec
-from gossamer.datatypes.value import Value
 from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Caller
 from gossamer.resp.errors import SYNTAX
-
-STRING_OVERHEAD_BYTES: Final = 40
-
-
-def key_bytes(key: bytes, value: bytes | Value) -> i64:
-    """Resident bytes of a key with its value, by account."""
-    if isinstance(value, bytes):
-        return STRING_OVERHEAD_BYTES + i64(len(key)) + i64(len(value))
-    return STRING_OVERHEAD_BYTES + i64(len(key)) + value.memory_bytes()
 
 
 def memory_usage(client: Caller, argv: list[bytes]) -> None:
@@ -33,11 +23,10 @@ def memory_usage(client: Caller, argv: list[bytes]) -> None:
         if to_int64(argv[i + 1]) < 0:
             raise CommandError(SYNTAX)
         i += 2
-    value = client.db.peek(argv[2])
-    if value is None:
+    if not client.db.find(argv[2]):
         client.reply.null()
     else:
-        client.reply.integer(key_bytes(argv[2], value))
+        client.reply.integer(client.db.found_bytes())
 
 
 def memory_stats(client: Caller, argv: list[bytes]) -> None:
@@ -168,6 +157,7 @@ def memory_malloc_stats(client: Caller, argv: list[bytes]) -> None:
 
 
 def memory_purge(client: Caller, argv: list[bytes]) -> None:
+    client.engine.doors.hooks.purge_memory()
     client.reply.ok()
 
 

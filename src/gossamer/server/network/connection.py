@@ -10,9 +10,11 @@ connection never touches its socket again.
 import socket
 from typing import Final, final
 
+from librt.strings import BytesWriter
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import GossamerError, ProtocolError
+from gossamer.base.intrinsics import receive, transmit
 from gossamer.engine.access.enforcing import log_in_by_certificate
 from gossamer.engine.client import GATE_AUTHENTICATION, GATE_LARGE_REQUEST, Client, ClientDoor, is_blocked
 from gossamer.engine.engine import Engine
@@ -62,11 +64,8 @@ class Transport:
         raise NotImplementedError
 
 
-READ_BYTES: Final = 16384
+READ_BYTES: Final = 65536
 FREE_REPLY_BYTES: Final = 16384  # never too much at once: the real servers keep it within the client
-SMALL_READ_BYTES: Final = 980  # the C library keeps such blocks at hand
-TINY_READ_BYTES: Final = 470  # CPython's own allocator has these
-SMALL_READS: Final = 8  # in a row, before reads become small
 
 
 def is_closed(connection: "Connection") -> bool:
@@ -122,18 +121,17 @@ class Connection(Endpoint):
         self.unsent: SendQueue = SendQueue()
         self.tls: Transport | None = None
         self.closed: bool = False
-        self.read_bytes: i64 = READ_BYTES
-        self.small_read_bytes: i64 = TINY_READ_BYTES
-        self.small_reads: i64 = 0
         self.processing: bool = False
         client.door = ConnectionDoor(self)
 
     def on_readable(self) -> None:
+        if is_closed(self):  # by on_writable() of the same event; the descriptor may be another's by now
+            return
         asked: i64 = self.parser.wanted_bytes()
         if asked == 0:
-            asked = self.read_bytes
+            asked = READ_BYTES
         try:
-            data = self.socket.recv(asked)
+            data = receive(self.socket, self.descriptor, asked)
         except (BlockingIOError, InterruptedError):
             return
         except OSError:
@@ -150,7 +148,6 @@ class Connection(Endpoint):
         client = self.client
         client.last_interaction_us = engine.turn.now_us
         size: i64 = len(data)
-        self.adapt_reads(size)
         client.input_total_bytes += size
         client.read_events += 1
         engine.statistics.input_bytes += size
@@ -174,18 +171,6 @@ class Connection(Endpoint):
                 return
         self.process_input()
 
-    def adapt_reads(self, size: i64) -> None:
-        """Read small pieces while requests are short: allocating them is much faster."""
-        if size > SMALL_READ_BYTES or size == self.read_bytes:
-            if size == TINY_READ_BYTES:
-                self.small_read_bytes = SMALL_READ_BYTES  # for good: a read too short costs another
-            self.read_bytes = READ_BYTES
-            self.small_reads = 0
-        elif self.small_reads < SMALL_READS:
-            self.small_reads += 1
-            if self.small_reads == SMALL_READS:
-                self.read_bytes = self.small_read_bytes
-
     def process_input(self) -> None:
         """Run the requests that are complete, until the client is blocked, paused or closing."""
         client = self.client
@@ -201,6 +186,8 @@ class Connection(Endpoint):
                 argv = parser.next()
                 if argv is None:
                     break
+                if parser.batch.taken == 1 and parser.batch.count > 1:
+                    client.db.prefetch_requests(argv, parser.batch.requests)
                 engine.execute(client, argv)
                 if client.gate != 0 or is_blocked(client) or is_closed(self):
                     if is_closed(self) or client.close_after_reply or is_blocked(client):
@@ -257,15 +244,21 @@ class Connection(Endpoint):
         if size > 0:
             if size > self.engine.statistics.output_buffer_peak:
                 self.engine.statistics.output_buffer_peak = size
-            data = out.getvalue()
+            client.output_total_bytes += size
+            self.engine.statistics.output_bytes += size
+            rest = b""
+            sent: i64 = 0
+            if self.tls is None:
+                sent = self.send_now(out)
+                if sent < size:
+                    rest = out.getvalue()
+            else:
+                rest = self.tls.send(out.getvalue())
+                sent = self.send_now(rest)
             out.truncate(0)
             if size > 4 * EARLY_FLUSH_BYTES:
                 client.reply.renew()
-            client.output_total_bytes += size
-            self.engine.statistics.output_bytes += size
-            if self.tls is not None:
-                data = self.tls.send(data)
-            self.send(data)
+            self.keep_rest(rest, sent)
         if client.close_after_reply and self.unsent.size == 0:
             self.close()
 
@@ -295,22 +288,30 @@ class Connection(Endpoint):
 
     def send(self, data: bytes) -> None:
         """Give bytes to the kernel, or keep what it does not take."""
-        if self.unsent.size > 0:
-            self.unsent.put(data, 0)
-            self.check_output_limit()
-            return
+        self.keep_rest(data, self.send_now(data))
+
+    def send_now(self, data: bytes | BytesWriter) -> i64:
+        """How many bytes the kernel took; none while older ones wait."""
+        if self.unsent.size > 0 or self.closed:
+            return 0
+        sent: i64 = 0
         try:
-            sent: i64 = self.socket.send(data)
+            sent = transmit(self.socket, self.descriptor, data)
         except (BlockingIOError, InterruptedError):
-            sent = 0
+            pass
         except OSError:
             self.close()
-            return
+            return 0
         self.engine.statistics.writes_processed += 1
-        if sent < i64(len(data)):
-            self.unsent.put(data, sent)
+        return sent
+
+    def keep_rest(self, data: bytes, sent: i64) -> None:
+        if sent >= len(data) or self.closed:
+            return
+        if self.unsent.size == 0:
             self.loop.poller.set(self.descriptor, READ | WRITE, True)
-            self.check_output_limit()
+        self.unsent.put(data, sent)
+        self.check_output_limit()
 
     def on_writable(self) -> None:
         before: i64 = self.unsent.size

@@ -29,7 +29,7 @@ class TimedProcesses(Processes):
         started_us: i64 = clock.now_us()
         self.progress.begin(self.engine.keyspace.size())
         process_id: i64 = self.inner.fork(job)
-        self.progress.runs = True
+        self.note_child(True)
         if self.engine.debug.stops_after_fork:
             self.engine.doors.log.notice(
                 "The process stops until somebody continues it (DEBUG PAUSE-AFTER-FORK)."
@@ -41,10 +41,14 @@ class TimedProcesses(Processes):
         self.engine.logs.latency.note(b"fork", (now_us - started_us) // 1000, now_us // 1_000_000)
         return process_id
 
+    def note_child(self, runs: bool) -> None:
+        self.progress.runs = runs
+        self.engine.state.has_child = runs
+
     def exit_status(self, process_id: i64) -> i64 | None:
         status = self.inner.exit_status(process_id)
         if status is not None:
-            self.progress.runs = False
+            self.note_child(False)
         return status
 
     def note_written(self, keys: i64) -> None:
@@ -55,4 +59,4 @@ class TimedProcesses(Processes):
 
     def kill(self, process_id: i64) -> None:
         self.inner.kill(process_id)
-        self.progress.runs = False
+        self.note_child(False)

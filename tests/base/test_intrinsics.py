@@ -1,6 +1,6 @@
-"""Claims about `gossamer.base.spans`."""
+"""Claims about `gossamer.base.intrinsics`."""
 
-from gossamer.base.spans import same_bytes
+from gossamer.base.intrinsics import same_bytes
 
 
 def test_one_different_byte_is_found_wherever_it_stands() -> None:

@@ -1,0 +1,217 @@
+/* The compiled forms of the functions in intrinsics.py, which defines what they do. C99, POSIX, GCC or Clang.
+ *
+ * Arguments are borrowed. Errors follow mypyc: NULL for an object, 2 for None and bool, CPY_LL_INT_ERROR for i64.
+ */
+#ifndef GOSSAMER_INTRINSICS_H
+#define GOSSAMER_INTRINSICS_H
+
+#include <sys/socket.h>
+
+#include "byteswriter_extra_ops.h"
+
+#ifdef __OPTIMIZE__
+#define INTRINSIC static inline __attribute__((always_inline))
+#else
+#define INTRINSIC static inline
+#endif
+#define COPIED_MAX_BYTES 65536
+
+typedef struct { char *at; int64_t size; } ByteView;
+
+/* An object of another type has the size -1, so no range is within it. */
+INTRINSIC ByteView view_of(PyObject *o) {
+    if (likely(PyBytes_CheckExact(o))) return (ByteView){PyBytes_AS_STRING(o), Py_SIZE(o)};
+    if (PyByteArray_CheckExact(o)) return (ByteView){PyByteArray_AS_STRING(o), Py_SIZE(o)};
+    if (PyBytes_Check(o)) return (ByteView){PyBytes_AS_STRING(o), Py_SIZE(o)};
+    if (CPyBytesWriter_Check(o)) return (ByteView){((BytesWriterObject *)o)->buf, ((BytesWriterObject *)o)->len};
+    return (ByteView){NULL, -1};
+}
+
+/* Raises IndexError unless `length` bytes at `at` are within `size`. */
+INTRINSIC int is_outside(int64_t size, int64_t at, int64_t length) {
+    if (likely((at | length) >= 0 && length <= size - at)) return 0;
+    PyErr_SetString(PyExc_IndexError, "range out of bounds");
+    return 1;
+}
+
+INTRINSIC void put_number(char *to, int64_t width, uint64_t value) {
+    if (PY_LITTLE_ENDIAN && __builtin_constant_p(width)) memcpy(to, &value, width);
+    else for (; width > 0; width--, value >>= 8) *to++ = (char)value;
+}
+
+INTRINSIC PyObject *intrinsic_detached(PyObject *data) {
+    if (Py_SIZE(data) > COPIED_MAX_BYTES) return Py_NewRef(data);
+    return PyBytes_FromStringAndSize(PyBytes_AS_STRING(data), Py_SIZE(data));
+}
+
+INTRINSIC int64_t intrinsic_load(PyObject *data, int64_t at, int64_t width) {
+    ByteView v = view_of(data);
+    uint64_t value = 0;
+    if (is_outside(8, 0, width) || is_outside(v.size, at, width)) return CPY_LL_INT_ERROR;
+    if (PY_LITTLE_ENDIAN && likely(width > 0 && at + 8 <= v.size)) {
+        memcpy(&value, v.at + at, 8);
+        return value & (UINT64_MAX >> (64 - 8 * width));
+    }
+    while (width-- > 0) value = value << 8 | (unsigned char)v.at[at + width];
+    return value;
+}
+
+INTRINSIC PyObject *intrinsic_cut(PyObject *data, int64_t start, int64_t end) {
+    ByteView v = view_of(data);
+    return is_outside(v.size, start, end - start) ? NULL : PyBytes_FromStringAndSize(v.at + start, end - start);
+}
+
+INTRINSIC char intrinsic_same_bytes(PyObject *data, int64_t at, PyObject *other, int64_t other_at, int64_t length) {
+    if (is_outside(Py_SIZE(data), at, length) || is_outside(Py_SIZE(other), other_at, length)) return 2;
+    const char *a = PyBytes_AS_STRING(data) + at, *b = PyBytes_AS_STRING(other) + other_at;
+    return length == 0 || (a[length - 1] == b[length - 1] && memcmp(a, b, length) == 0);
+}
+
+INTRINSIC int64_t intrinsic_hash_of(PyObject *data) {
+    Py_hash_t known = ((PyBytesObject *)data)->ob_shash;
+    return known != -1 ? known : PyBytes_Type.tp_hash(data);
+}
+
+#ifdef __x86_64__
+__attribute__((target("popcnt"))) /* part of x86-64-v2 */
+#endif
+static inline int64_t intrinsic_count_ones(PyObject *data, int64_t start, int64_t end) {
+    ByteView v = view_of(data);
+    uint64_t word, total = 0;
+    if (is_outside(v.size, start, end - start)) return CPY_LL_INT_ERROR;
+#ifdef __x86_64__
+    if (__builtin_cpu_supports("popcnt"))
+#endif
+    {
+        CPY_UNROLL_LOOP(8)
+        for (; start + 8 <= end; start += 8) memcpy(&word, v.at + start, 8), total += __builtin_popcountll(word);
+    }
+    for (; start < end; start++)
+        for (word = (unsigned char)v.at[start]; word; word >>= 1) total += word & 1;
+    return total;
+}
+
+INTRINSIC char intrinsic_write_span(PyObject *out, PyObject *data, int64_t start, int64_t end) {
+    BytesWriterObject *w = (BytesWriterObject *)out;
+    ByteView v = view_of(data);
+    if (is_outside(v.size, start, end - start) || !CPyBytesWriter_EnsureSize(w, end - start)) return 2;
+    memcpy(w->buf + w->len, v.at + start, end - start);
+    w->len += end - start;
+    return 1;
+}
+
+INTRINSIC char intrinsic_write_number(PyObject *out, int64_t width, int64_t value) {
+    BytesWriterObject *w = (BytesWriterObject *)out;
+    if (is_outside(8, 0, width) || !CPyBytesWriter_EnsureSize(w, 8)) return 2;
+    put_number(w->buf + w->len, 8, value);
+    w->len += width;
+    return 1;
+}
+
+INTRINSIC char intrinsic_store(PyObject *target, int64_t at, int64_t width, int64_t value) {
+    if (is_outside(8, 0, width) || is_outside(Py_SIZE(target), at, width)) return 2;
+    put_number(PyByteArray_AS_STRING(target) + at, width, value);
+    return 1;
+}
+
+INTRINSIC char intrinsic_copy_span(PyObject *target, int64_t at, PyObject *data, int64_t start, int64_t end) {
+    ByteView v = view_of(data);
+    if (is_outside(v.size, start, end - start) || is_outside(Py_SIZE(target), at, end - start)) return 2;
+    memmove(PyByteArray_AS_STRING(target) + at, v.at + start, end - start);
+    return 1;
+}
+
+static inline PyObject *join_around(ByteView v, int64_t start, int64_t end, ByteView piece) {
+    if (is_outside(v.size, start, end - start) || is_outside(piece.size, 0, 0)) return NULL;
+    PyObject *result = PyBytes_FromStringAndSize(NULL, v.size - (end - start) + piece.size);
+    if (result == NULL) return NULL;
+    memcpy(PyBytes_AS_STRING(result), v.at, start);
+    memcpy(PyBytes_AS_STRING(result) + start, piece.at, piece.size);
+    memcpy(PyBytes_AS_STRING(result) + start + piece.size, v.at + end, v.size - end);
+    return result;
+}
+
+INTRINSIC PyObject *intrinsic_spliced(PyObject *data, int64_t start, int64_t end, PyObject *piece, int64_t width,
+                                      int64_t head) {
+    if (is_outside(Py_MIN(start, 8), 0, width)) return NULL;
+    PyObject *result = join_around(view_of(data), start, end, view_of(piece));
+    if (result != NULL) put_number(PyBytes_AS_STRING(result), width, head);
+    return result;
+}
+
+INTRINSIC char splice_view(PyObject *items, int64_t index, int64_t start, int64_t end, ByteView piece) {
+    if (is_outside(Py_SIZE(items), index, 1)) return 2;
+    PyObject *item = PyList_GET_ITEM(items, index);
+    if (piece.size == end - start && Py_REFCNT(item) == 1 && PyBytes_CheckExact(item)) {
+        if (is_outside(Py_SIZE(item), start, piece.size)) return 2;
+        memmove(PyBytes_AS_STRING(item) + start, piece.at, piece.size);
+        ((PyBytesObject *)item)->ob_shash = -1;
+        return 1;
+    }
+    item = join_around(view_of(item), start, end, piece);
+    return item == NULL || PyList_SetItem(items, index, item) < 0 ? 2 : 1;
+}
+
+INTRINSIC char intrinsic_splice_item(PyObject *items, int64_t index, int64_t start, int64_t end, PyObject *piece) {
+    return splice_view(items, index, start, end, view_of(piece));
+}
+
+INTRINSIC char intrinsic_store_in_item(PyObject *items, int64_t index, int64_t at, int64_t width, int64_t value) {
+    char number[8];
+    put_number(number, 8, value);
+    return is_outside(8, 0, width) ? 2 : splice_view(items, index, at, at + width, (ByteView){number, width});
+}
+
+INTRINSIC PyObject *intrinsic_list_with_room(int64_t count) {
+    PyObject *list = PyList_New(count);
+    if (list != NULL) Py_SET_SIZE(list, 0);
+    return list;
+}
+
+INTRINSIC int64_t intrinsic_truncated(double value) {
+    if (likely(value >= -0x1p63 && value < 0x1p63)) return (int64_t)value;
+    PyErr_SetString(PyExc_OverflowError, "float out of the range of i64");
+    return CPY_LL_INT_ERROR;
+}
+
+/* A prefetch never faults, whatever its address. */
+INTRINSIC void prefetch_lines(uintptr_t at, int64_t size) {
+    for (uintptr_t line = at & ~(uintptr_t)63; line < at + size; line += 64) {
+        __builtin_prefetch((void *)line);
+        __asm__ volatile(""); /* or the compiler may drop the loop as having no effect */
+    }
+}
+
+INTRINSIC char intrinsic_prefetch_slot(PyObject *items, int64_t index) {
+    prefetch_lines((uintptr_t)((PyListObject *)items)->ob_item + index * sizeof(PyObject *), 1);
+    return 1;
+}
+
+INTRINSIC char intrinsic_prefetch_item(PyObject *items, int64_t index, int64_t size) {
+    if (index >= 0 && index < Py_SIZE(items)) prefetch_lines((uintptr_t)PyList_GET_ITEM(items, index), size);
+    return 1;
+}
+
+INTRINSIC char intrinsic_prefetch_span(PyObject *data, int64_t start, int64_t end) {
+    ByteView v = view_of(data);
+    if (start >= 0 && start < end) prefetch_lines((uintptr_t)v.at + start, Py_MIN(end, v.size) - start);
+    return 1;
+}
+
+/* The socket does not block, so the interpreter's lock stays held. */
+static inline PyObject *intrinsic_receive(PyObject *sock, int64_t descriptor, int64_t size) {
+    static CPyThreadLocal char buffer[COPIED_MAX_BYTES];
+    if (size < 0 || size > COPIED_MAX_BYTES) return PyObject_CallMethod(sock, "recv", "L", (long long)size);
+    ssize_t received = recv(descriptor, buffer, size, 0);
+    return received < 0 ? PyErr_SetFromErrno(PyExc_OSError) : PyBytes_FromStringAndSize(buffer, received);
+}
+
+static inline int64_t intrinsic_transmit(PyObject *sock, int64_t descriptor, PyObject *data) {
+    ByteView v = view_of(data);
+    if (is_outside(v.size, 0, 0)) return CPY_LL_INT_ERROR;
+    ssize_t sent = send(descriptor, v.at, Py_MIN(v.size, INT_MAX), 0);
+    if (sent < 0) PyErr_SetFromErrno(PyExc_OSError);
+    return sent < 0 ? CPY_LL_INT_ERROR : sent;
+}
+
+#endif

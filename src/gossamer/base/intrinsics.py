@@ -1,0 +1,136 @@
+"""Operations on memory and sockets that compiled Python cannot express.
+
+The body of each function here is its definition, and is what runs in interpreted mode. In compiled modules setup.py
+replaces each call by the function of the same name in intrinsics.h. None of them knows a format or makes a decision.
+
+Rules for callers: pass arguments by position, and let none of them change a container that an earlier one is read from
+(compiled code borrows them, so that reading `items[i]` writes no reference count). Every range must exist: compiled
+code raises IndexError where one does not. Numbers are unsigned, little-endian and 1 to 8 bytes wide.
+"""
+
+from typing import Any
+
+from librt.strings import BytesWriter
+from mypy_extensions import i64
+
+# -- reading without writing ------------------------------------------------------------------------------
+# A page in which a reference count changes is no longer shared between the server and its forked child.
+
+
+def lent(data: bytes) -> bytes:
+    """A list item or attribute without a new reference, as the direct argument of a call that does not replace it."""
+    return data
+
+
+def detached(data: bytes) -> bytes:
+    """The same content, to keep: compiled code copies up to 64 KiB in place of taking a reference."""
+    return data
+
+
+def load(data: bytes | bytearray, at: i64, width: i64) -> i64:
+    """The number at an offset."""
+    return int.from_bytes(data[at : at + width], "little")
+
+
+def cut(data: bytes | bytearray, start: i64, end: i64) -> bytes:
+    """A copy of a range."""
+    return bytes(data[start:end])
+
+
+def same_bytes(data: bytes, at: i64, other: bytes, other_at: i64, length: i64) -> bool:
+    """Whether two ranges are equal."""
+    return data[at : at + length] == other[other_at : other_at + length]
+
+
+def hash_of(data: bytes) -> i64:
+    """hash(), for which mypyc would allocate an integer every other time."""
+    return hash(data)
+
+
+def count_ones(data: bytes | bytearray, start: i64, end: i64) -> i64:
+    """The number of set bits in a range."""
+    return int.from_bytes(data[start:end], "little").bit_count()
+
+
+# -- writing ----------------------------------------------------------------------------------------------
+
+
+def write_span(out: BytesWriter, data: bytes | bytearray, start: i64, end: i64) -> None:
+    """Append a range."""
+    out.write(data[start:end])
+
+
+def write_number(out: BytesWriter, width: i64, value: i64) -> None:
+    """Append a number."""
+    out.write(int.to_bytes(value, width, "little"))
+
+
+def store(target: bytearray, at: i64, width: i64, value: i64) -> None:
+    """Overwrite the number at an offset."""
+    target[at : at + width] = int.to_bytes(value, width, "little")
+
+
+def copy_span(target: bytearray, at: i64, data: bytes | bytearray, start: i64, end: i64) -> None:
+    """Overwrite the bytes at an offset with a range."""
+    target[at : at + end - start] = data[start:end]
+
+
+def spliced(data: bytes, start: i64, end: i64, piece: bytes | BytesWriter, width: i64, head: i64) -> bytes:
+    """A copy with `piece` in place of a range, and the number `head` in its first `width` bytes (0 to `start`)."""
+    middle = piece if isinstance(piece, bytes) else piece.getvalue()
+    return b"".join((int.to_bytes(head, width, "little"), data[width:start], middle, data[end:]))
+
+
+def splice_item(items: list[bytes], index: i64, start: i64, end: i64, piece: bytes | BytesWriter) -> None:
+    """Put `piece` in place of a range of a list item.
+
+    Compiled code overwrites the item if the size stays and the list has the only reference, so no holder sees a change.
+    """
+    data = items[index]
+    items[index] = data[:start] + (piece if isinstance(piece, bytes) else piece.getvalue()) + data[end:]
+
+
+def store_in_item(items: list[bytes], index: i64, at: i64, width: i64, value: i64) -> None:
+    """splice_item() of a number, which may be negative."""
+    data = items[index]
+    items[index] = data[:at] + int.to_bytes(value, width, "little", signed=value < 0) + data[at + width :]
+
+
+def list_with_room(count: i64) -> list[bytes]:
+    """An empty list that takes `count` items without growing."""
+    return []
+
+
+def truncated(value: float) -> i64:
+    """The integer part of a number that is within 64 bits."""
+    return int(value)
+
+
+# -- hints to the processor's cache; what does not exist is ignored ---------------------------------------
+
+
+def prefetch_slot(items: list[Any], index: i64) -> None:
+    """Fetch the reference to an item."""
+
+
+def prefetch_item(items: list[Any], index: i64, size: i64) -> None:
+    """Fetch the first bytes of an item's object."""
+
+
+def prefetch_span(data: bytes | bytearray, start: i64, end: i64) -> None:
+    """Fetch a range."""
+
+
+# -- sockets that do not block; both raise OSError --------------------------------------------------------
+
+
+def receive(sock: Any, descriptor: i64, size: i64) -> bytes:
+    """Up to `size` bytes from a socket with that descriptor."""
+    data: bytes = sock.recv(size)
+    return data
+
+
+def transmit(sock: Any, descriptor: i64, data: bytes | BytesWriter) -> i64:
+    """Send to a socket with that descriptor; returns how many bytes it took."""
+    sent: i64 = sock.send(data if isinstance(data, bytes) else data.getvalue())
+    return sent

@@ -1,0 +1,219 @@
+"""Values of medium size in pages without holes, each known by a handle.
+
+A value here has no object header and no reference count, and can be overwritten where it is. Values of nearly the same
+size share a class, whose pages are rows of equal cells. When a cell is freed, the last cell of its class moves into
+it. So the arena never fragments, and it gives whole pages back as it shrinks, whichever values are removed.
+
+    cell     handle u32 | value | padding (under 8 bytes, or 1/64 of the cell)
+    places   8 bytes for each handle: page << 32 | offset of the value << 15 | length
+             of a free handle: the next free handle + 1
+
+Invariants: only the last page of a class has free cells, and they are at its end; nothing outside keeps a place across
+a change of the arena.
+"""
+
+from typing import Any, Final, final
+
+from librt.strings import BytesWriter
+from mypy_extensions import i64
+
+from gossamer.base.intrinsics import copy_span, cut, load, prefetch_item, prefetch_span, store, write_span
+
+VALUE_MAX_BYTES: Final = 0x7FFF  # also the mask of the length in a place
+HANDLE_BYTES: Final = 4
+PLACE_BYTES: Final = 8
+OFFSET_SHIFT: Final = 15
+OFFSET_MASK: Final = 0x1FFFF
+PAGE_MAX_BYTES: Final = 120 * 1024  # below the size from which malloc makes a mapping for each block
+PAGE_SHARE: Final = 32  # a new page adds this fraction to its class, so a small class wastes little
+PAGES_PER_LIST: Final = 512  # when they are handed over
+PREFETCH_MAX_BYTES: Final = 512  # the processor sees by itself that a longer copy goes on
+_NO_PAGE: Final = bytearray()
+_NEW_PLACES: Final = bytes(16 * PLACE_BYTES)
+
+
+def cell_bytes(length: i64) -> i64:
+    """The size class of a value."""
+    size: i64 = length + HANDLE_BYTES
+    step: i64 = 8
+    while size > step << 7:
+        step *= 2
+    return (size + step - 1) & -step
+
+
+def charged_bytes(length: i64) -> i64:
+    """What a value costs in an arena."""
+    return cell_bytes(length) + PLACE_BYTES
+
+
+@final
+class SizeClass:
+    """The pages whose cells have one size."""
+
+    def __init__(self) -> None:
+        self.numbers: list[int] = []  # of its pages in the arena
+        self.count: i64 = 0  # of cells in use
+        self.last: i64 = 0  # the number of the last page
+        self.filled: i64 = 0  # bytes in use of the last page
+        self.capacity: i64 = 0  # its size
+        # The page emptied last: a class that hovers at the end of a page does not allocate each time.
+        self.spare: bytearray | None = None
+
+
+@final
+class Arena:
+    """handle -> bytes."""
+
+    def __init__(self) -> None:
+        self.pages: list[bytearray] = []
+        self.free_numbers: list[int] = []
+        self.classes: dict[int, SizeClass] = {}  # by the size of a cell
+        self.places: bytearray = bytearray()
+        self.handles: i64 = 0  # how many were ever given out
+        self.free_handle: i64 = -1
+
+    def place(self, handle: i64) -> i64:
+        return load(self.places, handle * PLACE_BYTES, PLACE_BYTES)
+
+    def length(self, handle: i64) -> i64:
+        return self.place(handle) & VALUE_MAX_BYTES
+
+    def get(self, handle: i64) -> bytes:
+        """A copy of a value."""
+        place = self.place(handle)
+        start: i64 = place >> OFFSET_SHIFT & OFFSET_MASK
+        return cut(self.pages[place >> 32], start, start + (place & VALUE_MAX_BYTES))
+
+    def part(self, handle: i64, start: i64, end: i64) -> bytes:
+        """A copy of a range that is within a value."""
+        place = self.place(handle)
+        at: i64 = place >> OFFSET_SHIFT & OFFSET_MASK
+        return cut(self.pages[place >> 32], at + start, at + end)
+
+    def write(self, handle: i64, out: BytesWriter) -> None:
+        """Append a value to a buffer."""
+        place = self.place(handle)
+        start: i64 = place >> OFFSET_SHIFT & OFFSET_MASK
+        write_span(out, self.pages[place >> 32], start, start + (place & VALUE_MAX_BYTES))
+
+    def prefetch_place(self, handle: i64) -> None:
+        prefetch_span(self.places, handle * PLACE_BYTES, handle * PLACE_BYTES + 1)
+
+    def prefetch_page(self, handle: i64) -> None:
+        prefetch_item(self.pages, self.place(handle) >> 32, 48)
+
+    def prefetch_value(self, handle: i64) -> None:
+        place = self.place(handle)
+        start: i64 = place >> OFFSET_SHIFT & OFFSET_MASK
+        length: i64 = place & VALUE_MAX_BYTES
+        if length > PREFETCH_MAX_BYTES:
+            length = PREFETCH_MAX_BYTES
+        prefetch_span(self.pages[place >> 32], start, start + length)
+
+    def add(self, value: bytes) -> i64:
+        """Keep a copy of a value of at most VALUE_MAX_BYTES; returns its handle."""
+        handle: i64 = self.free_handle
+        if handle >= 0:
+            self.free_handle = self.place(handle) - 1
+        else:
+            handle = self.handles
+            if handle & 15 == 0:
+                self.places += _NEW_PLACES
+            self.handles += 1
+        self.fill(handle, self.take_cell(handle, cell_bytes(len(value))), value)
+        return handle
+
+    def replace(self, handle: i64, value: bytes) -> i64:
+        """Give a handle another value; returns by how many bytes its cell grew."""
+        place = self.place(handle)
+        old = cell_bytes(place & VALUE_MAX_BYTES)
+        new = cell_bytes(len(value))
+        if new == old:
+            self.fill(handle, place & ~VALUE_MAX_BYTES, value)
+        else:
+            self.fill(handle, self.take_cell(handle, new), value)
+            self.free_cell(place, old)
+        return new - old
+
+    def remove(self, handle: i64) -> None:
+        place = self.place(handle)
+        self.free_cell(place, cell_bytes(place & VALUE_MAX_BYTES))
+        store(self.places, handle * PLACE_BYTES, PLACE_BYTES, self.free_handle + 1)
+        self.free_handle = handle
+        if not self.classes:
+            self.clear()
+
+    def clear(self) -> None:
+        self.pages = []
+        self.free_numbers = []
+        self.classes = {}
+        self.places = bytearray()
+        self.handles = 0
+        self.free_handle = -1
+
+    def hand_over(self, lists: list[list[Any]]) -> None:
+        """Append the pages, to be freed a few at a time, and become empty."""
+        for start in range(0, len(self.pages), PAGES_PER_LIST):
+            lists.append(self.pages[start : start + PAGES_PER_LIST])
+        self.clear()
+
+    # -- cells ----------------------------------------------------------------------------------------------
+
+    def fill(self, handle: i64, cell: i64, value: bytes) -> None:
+        length: i64 = len(value)
+        copy_span(self.pages[cell >> 32], cell >> OFFSET_SHIFT & OFFSET_MASK, value, 0, length)
+        store(self.places, handle * PLACE_BYTES, PLACE_BYTES, cell | length)
+
+    def take_cell(self, handle: i64, size: i64) -> i64:
+        """The next free cell of a class, as a place without a length."""
+        row = self.classes.get(size)
+        if row is None:
+            row = SizeClass()
+            self.classes[size] = row
+        if row.filled == row.capacity:
+            self.add_page(row, size)
+        start: i64 = row.filled
+        row.filled += size
+        row.count += 1
+        store(self.pages[row.last], start, HANDLE_BYTES, handle)
+        return row.last << 32 | (start + HANDLE_BYTES) << OFFSET_SHIFT
+
+    def free_cell(self, place: i64, size: i64) -> None:
+        """Close the hole with the last cell of the class."""
+        row = self.classes[size]
+        row.filled -= size
+        row.count -= 1
+        hole: i64 = (place >> OFFSET_SHIFT & OFFSET_MASK) - HANDLE_BYTES
+        if place >> 32 != row.last or hole != row.filled:
+            moved = load(self.pages[row.last], row.filled, HANDLE_BYTES)
+            copy_span(self.pages[place >> 32], hole, self.pages[row.last], row.filled, row.filled + size)
+            new_place: i64 = place & ~VALUE_MAX_BYTES | self.length(moved)
+            store(self.places, moved * PLACE_BYTES, PLACE_BYTES, new_place)
+        if row.filled == 0:
+            self.drop_page(row, size)
+
+    def add_page(self, row: SizeClass, size: i64) -> None:
+        page = row.spare
+        row.spare = None
+        if page is None:
+            page = bytearray(size * min(row.count // PAGE_SHARE + 1, PAGE_MAX_BYTES // size))
+        if self.free_numbers:
+            row.last = self.free_numbers.pop()
+            self.pages[row.last] = page
+        else:
+            row.last = len(self.pages)
+            self.pages.append(page)
+        row.numbers.append(row.last)
+        row.filled = 0
+        row.capacity = len(page)
+
+    def drop_page(self, row: SizeClass, size: i64) -> None:
+        row.spare = self.pages[row.last] if row.capacity > size else None
+        self.pages[row.last] = _NO_PAGE
+        self.free_numbers.append(row.numbers.pop())
+        if row.count == 0:
+            del self.classes[size]
+            return
+        row.last = row.numbers[-1]
+        row.capacity = len(self.pages[row.last])
+        row.filled = row.capacity

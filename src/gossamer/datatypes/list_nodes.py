@@ -1,0 +1,76 @@
+"""A node of a quicklist, and the limits of its size."""
+
+from typing import Final, final
+
+from mypy_extensions import i64, mypyc_attr
+
+from gossamer.base.intrinsics import detached
+from gossamer.base.limits import Limits
+from gossamer.datatypes import listpack
+
+OPEN_MAX: Final = 64
+OPEN_MAX_OF_SMALL: Final = 32
+SMALL_NODE_BYTES: Final = 2048
+SAFETY_LIMIT_BYTES: Final = 8192  # of a node that is limited by count
+COUNT_LIMIT_MAX: Final = 32767
+ENTRY_OVERHEAD_BYTES: Final = 8  # what a new entry is expected to take beside its content
+LISTPACK_OVERHEAD_BYTES: Final = 7
+ZIPLIST_OVERHEAD_BYTES: Final = 11
+
+# What CPython takes: a Node with its slot in `nodes` and the header of its bytes; an open element; the rest.
+NODE_BYTES: Final = 64 + 8 + 48
+OPEN_ELEMENT_BYTES: Final = 8 + 48
+QUICKLIST_BYTES: Final = 96 + 3 * 72
+
+
+def limit_bytes(limits: Limits) -> i64:
+    """The most bytes in a node by `list-max-listpack-size`; -1 if the limit is a count."""
+    fill: i64 = limits.list_max_listpack_size
+    if fill >= 0:
+        return -1
+    return 65536 if fill < -5 else 2048 << -fill
+
+
+def limit_count(limits: Limits) -> i64:
+    """The most elements in a node by `list-max-listpack-size`; -1 if the limit is in bytes."""
+    fill: i64 = limits.list_max_listpack_size
+    if fill < 0:
+        return -1
+    return 1 if fill == 0 else min(fill, COUNT_LIMIT_MAX)
+
+
+def exceeds(limits: Limits, size: i64, count: i64) -> bool:
+    """Whether a node of that size and count would be over the limit."""
+    most_bytes: i64 = limit_bytes(limits)
+    if most_bytes >= 0:
+        return size > most_bytes
+    return size > SAFETY_LIMIT_BYTES or count > limit_count(limits)
+
+
+@final
+@mypyc_attr(acyclic=True)
+class Node:
+    """Neighbouring elements; `count` and `size` (as a whole listpack) include those that stand open."""
+
+    def __init__(self, data: bytes, count: i64, size: i64, raw: bool) -> None:
+        self.data: bytes = data
+        self.count: i64 = count
+        self.size: i64 = size
+        self.raw: bool = raw
+
+
+def most_open(node: Node) -> i64:
+    """How many elements may stand open at an end: fewer in a small node, where they weigh more."""
+    return OPEN_MAX if node.size >= SMALL_NODE_BYTES else OPEN_MAX_OF_SMALL
+
+
+def packed_node(lp: bytes) -> Node:
+    return Node(lp, listpack.count(lp), len(lp), False)
+
+
+def raw_node(element: bytes) -> Node:
+    return Node(element, 1, len(element), True)
+
+
+def copies(elements: list[bytes]) -> list[bytes]:
+    return [detached(elements[i]) for i in range(len(elements))]

@@ -1,0 +1,54 @@
+"""What a packed table keeps outside its buckets, by number: long keys, long payloads, and values that are objects."""
+
+from typing import Any, Final, final
+
+from librt.strings import BytesWriter
+from librt.vecs import append, pop, vec
+from mypy_extensions import i64, mypyc_attr
+
+from gossamer.base.intrinsics import detached, lent, write_span
+from gossamer.datatypes.value import resident_bytes
+
+SLOT_BYTES: Final = 8
+OUTSIDE_BYTES: Final = 160  # of the object and its list
+
+
+def held_bytes(held: object) -> i64:
+    """What a table is charged for an object; the owner of a Value accounts for its content."""
+    return SLOT_BYTES + resident_bytes(len(held)) if isinstance(held, bytes) else SLOT_BYTES
+
+
+@final
+@mypyc_attr(acyclic=True)
+class Outside:
+    """number -> object; numbers are used again."""
+
+    def __init__(self) -> None:
+        self.objects: list[Any] = []
+        self.strings: list[bytes] = self.objects  # the same list: compiled code can borrow a typed item
+        self.free: vec[i64] = vec[i64]()
+        self.count: i64 = 0
+
+    def add(self, held: object) -> i64:
+        self.count += 1
+        if len(self.free) > 0:
+            self.free, number = pop(self.free)
+            self.objects[number] = held
+            return number
+        self.objects.append(held)
+        return self.count - 1
+
+    def remove(self, number: i64) -> None:
+        self.objects[number] = None
+        self.free = append(self.free, number)
+        self.count -= 1
+
+    def string(self, number: i64) -> bytes:
+        return detached(self.strings[number])
+
+    def length(self, number: i64) -> i64:
+        return len(lent(self.strings[number]))
+
+    def write(self, number: i64, out: BytesWriter) -> None:
+        size = self.length(number)
+        write_span(out, self.strings[number], 0, size)

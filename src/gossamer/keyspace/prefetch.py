@@ -1,0 +1,97 @@
+"""Asks the processor for the memory of several keys before they are looked up.
+
+A look-up in a large database is a chain of cache misses: the bucket list, the directory, the entry, the value's place,
+the value. The processor can wait for many misses at once, so each link is fetched for all keys before the next is read.
+Only speed depends on this: it changes nothing, and keeps nothing for the look-ups that follow.
+"""
+
+from typing import Final, final
+
+from librt.vecs import vec
+from mypy_extensions import i64
+
+from gossamer.base.build import compiled
+from gossamer.base.crc16 import key_slot
+from gossamer.base.intrinsics import hash_of, lent, load, prefetch_item, prefetch_slot, prefetch_span
+from gossamer.datatypes.buckets import DIRECTORY_SLOT_BYTES, META_ARENA, TAG_SHIFT, reference_before
+from gossamer.datatypes.packed_table import PackedTable
+from gossamer.keyspace.slot_tables import SlotTables
+
+BATCH_KEYS: Final = 32
+# A smaller database is in the cache; interpreted code cannot prefetch.
+PREFETCH_MIN_BYTES: Final[i64] = 1 << 19 if compiled() else 1 << 61
+DIRECTORY_BYTES: Final = 72  # with the header of the bucket's object
+
+
+@final
+class Prefetcher:
+    """add() some keys of one database, then finish()."""
+
+    def __init__(self) -> None:
+        self.count: i64 = 0
+        self.idle: PackedTable = PackedTable(0)  # so that no table is kept alive from here
+        self.tables: list[PackedTable] = [self.idle] * BATCH_KEYS
+        self.indexes: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # of the buckets
+        self.found: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # the hash, then the entry, then the handle
+
+    def add(self, table: PackedTable, by_slot: SlotTables | None, key: bytes) -> None:
+        if self.count == BATCH_KEYS:
+            self.finish()
+        if by_slot is not None:
+            table = by_slot.peek(key_slot(key))
+        hashed: i64 = hash_of(key)
+        index = table.bucket_of(hashed)
+        prefetch_slot(table.buckets, index)
+        self.tables[self.count] = table
+        self.indexes[self.count] = index
+        self.found[self.count] = hashed
+        self.count += 1
+
+    def finish(self) -> None:
+        count: i64 = self.count
+        self.count = 0
+        tables = self.tables
+        indexes = self.indexes
+        found = self.found
+        arena = tables[0].arena  # the tables of a database share it
+        for i in range(count):
+            prefetch_item(tables[i].buckets, indexes[i], DIRECTORY_BYTES)
+        for i in range(count):
+            found[i] = prefetch_entry(lent(tables[i].buckets[indexes[i]]), found[i] >> TAG_SHIFT & 0xFF)
+        if arena is not None and arena.handles > 0:
+            handles: i64 = 0
+            for i in range(count):
+                handle = handle_of(lent(tables[i].buckets[indexes[i]]), found[i])
+                if handle >= 0:
+                    arena.prefetch_place(handle)
+                    found[handles] = handle
+                    handles += 1
+            for i in range(handles):
+                arena.prefetch_page(found[i])
+            for i in range(handles):
+                arena.prefetch_value(found[i])
+        for i in range(count):
+            tables[i] = self.idle
+
+
+def prefetch_entry(bucket: bytes, tag: i64) -> i64:
+    """Fetch the first entry with a tag; returns its start << 32 | its end, or 0."""
+    slot: i64 = 0
+    end: i64 = len(bucket)
+    while slot < end:
+        word = load(bucket, slot, DIRECTORY_SLOT_BYTES)
+        start: i64 = end - (word >> 8)
+        if word & 0xFF == tag:
+            prefetch_span(bucket, start, end)
+            return start << 32 | end
+        end = start
+        slot += DIRECTORY_SLOT_BYTES
+    prefetch_span(bucket, slot, len(bucket))  # an insertion copies all of it
+    return 0
+
+
+def handle_of(bucket: bytes, entry: i64) -> i64:
+    """The handle in an entry that prefetch_entry() found; -1 where it has none."""
+    if entry == 0 or not load(bucket, (entry >> 32) + 1, 1) & META_ARENA:
+        return -1
+    return reference_before(bucket, entry & 0x7FFFFFFF)

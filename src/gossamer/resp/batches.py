@@ -1,0 +1,104 @@
+"""The parser's fast path: several complete, ordinary requests at once, so that their keys can be prefetched.
+
+Anything else (incomplete, inline, long or malformed) ends the batch and is left to parser.py, which owns all errors.
+"""
+
+from typing import Final, final
+
+from librt.vecs import append, vec
+from mypy_extensions import i64
+
+from gossamer.base.intrinsics import cut, list_with_room, same_bytes
+
+BATCH_REQUESTS: Final = 32
+LENGTH_MAX: Final = 9999  # of an argument, and the number of arguments; below every configurable limit
+REMEMBERED_MAX_BYTES: Final = 64
+_LEAST_ARGUMENT_BYTES: Final = 6
+_TAKEN: Final[list[bytes]] = []
+
+
+def short_length(data: bytes, at: i64, mark: i64) -> i64:
+    """Of a line like `$12`: the number << 3 | the line's length with CR LF. -1 for any other line."""
+    size: i64 = len(data)
+    if at + 4 > size or data[at] != mark:
+        return -1
+    value: i64 = data[at + 1]
+    value -= 48
+    if value < 0 or value > 9:
+        return -1
+    end: i64 = at + 2
+    while end + 1 < size and value <= LENGTH_MAX:
+        digit: i64 = data[end]
+        if digit == 13:
+            return value << 3 | (end + 2 - at)
+        if digit < 48 or digit > 57 or value == 0:
+            break
+        value = value * 10 + digit - 48
+        end += 1
+    return -1
+
+
+@final
+class Batch:
+    """Requests that were read ahead: `requests[taken:count]`, each with the position of its end."""
+
+    def __init__(self) -> None:
+        self.requests: list[list[bytes]] = []
+        self.ends: vec[i64] = vec[i64]()
+        self.taken: i64 = 0
+        self.count: i64 = 0
+        # Most clients repeat a command, many a key: then the same object is used, which is hashed already.
+        self.name: bytes = b""
+        self.key: bytes = b""
+
+    def read(self, data: bytes, position: i64) -> None:
+        """Replace the batch by the requests from `position` on."""
+        self.taken = 0
+        self.count = 0
+        while 0 <= position < len(data) and self.count < BATCH_REQUESTS:
+            position = self.read_request(data, position)
+
+    def take(self) -> list[bytes]:
+        argv = self.requests[self.taken]
+        self.requests[self.taken] = _TAKEN
+        self.taken += 1
+        return argv
+
+    def drop(self) -> None:
+        while self.taken < self.count:
+            self.take()
+
+    def read_request(self, data: bytes, position: i64) -> i64:
+        """Add one request and return its end, or return -1."""
+        size: i64 = len(data)
+        line = short_length(data, position, 42)
+        count: i64 = line >> 3
+        if count <= 0 or count * _LEAST_ARGUMENT_BYTES > size - position:
+            return -1
+        position += line & 7
+        argv = list_with_room(count)
+        for index in range(count):
+            line = short_length(data, position, 36)
+            start: i64 = position + (line & 7)
+            length: i64 = line >> 3
+            position = start + length + 2
+            if line < 0 or position > size:
+                return -1
+            if index > 1 or length > REMEMBERED_MAX_BYTES:
+                argv.append(cut(data, start, start + length))
+            elif index == 0:
+                if length != len(self.name) or not same_bytes(data, start, self.name, 0, length):
+                    self.name = cut(data, start, start + length)
+                argv.append(self.name)
+            else:
+                if length != len(self.key) or not same_bytes(data, start, self.key, 0, length):
+                    self.key = cut(data, start, start + length)
+                argv.append(self.key)
+        if self.count == len(self.requests):
+            self.requests.append(argv)
+            self.ends = append(self.ends, position)
+        else:
+            self.requests[self.count] = argv
+            self.ends[self.count] = position
+        self.count += 1
+        return position

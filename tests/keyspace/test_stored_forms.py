@@ -1,0 +1,199 @@
+"""How a value is stored never shows: in a bucket, in the arena, compact or held, it behaves as its model does."""
+
+import copy
+import random
+
+import pytest
+
+from gossamer.base.clock import ManualClock
+from gossamer.base.limits import POLICIES
+from gossamer.keyspace.expiry import ExpireCycle
+from gossamer.persistence.aof_content import write_commands
+from gossamer.resp.parser import RequestParser
+from gossamer.server.assembly import assemble_engine
+from support.wire import parse_one
+
+LONG = b"x" * 70
+
+
+class Server:
+    def __init__(self, by_slot: bool = False) -> None:
+        self.clock = ManualClock()
+        self.engine = assemble_engine(self.clock)
+        if by_slot:
+            self.engine.keyspace.keep_by_slot()
+        self.client = self.engine.new_client()
+        self.db = self.client.db
+
+    def __call__(self, *words):
+        self.client.reply.out.truncate(0)
+        self.engine.execute(self.client, [w if isinstance(w, bytes) else str(w).encode() for w in words])
+        reply = parse_one(self.client.reply.out.getvalue())
+        assert not reply.is_error, (words[:2], reply)
+        return reply.plain()
+
+    def wait(self, ms: int) -> None:
+        self.clock.advance_ms(ms)
+        self.engine.begin_iteration()
+
+    def content(self, key: bytes):
+        kind = self("TYPE", key)
+        if kind in (b"hash", b"zset"):
+            flat = self("HGETALL", key) if kind == b"hash" else self("ZRANGE", key, 0, -1, "WITHSCORES")
+            return dict(zip(flat[::2], flat[1::2], strict=True))
+        if kind == b"stream":
+            return [flat[1] for _, flat in self("XRANGE", key, "-", "+")]
+        if kind == b"set":
+            return set(self("SMEMBERS", key))
+        return self("LRANGE", key, 0, -1) if kind == b"list" else self("GET", key)
+
+
+def change(server: Server, model: dict, key: bytes, rng: random.Random) -> None:
+    """The first letter of a key is its type."""
+    value = rng.randbytes(rng.choice([1, 4, 4, 60, 70, 96, 97, 100, 100, 600] * 3 + [5000, 33000]))
+    name = b"%d" % rng.randrange(6) * rng.choice([1, 1, 70, 300])
+    removes = rng.random() < 0.25
+    match key[:1]:
+        case b"t" if removes:
+            model[key] = model.get(key, b"") + value
+            server("APPEND", key, value)
+        case b"t":
+            model[key] = value
+            server("SET", key, value, *rng.choice([(), ("EX", 1000), ("KEEPTTL",)]))
+        case b"h" | b"z" if removes:
+            was_there = model.setdefault(key, {}).pop(name, None) is not None
+            assert server("HDEL" if key[:1] == b"h" else "ZREM", key, name) == was_there
+        case b"h":
+            model.setdefault(key, {})[name] = value
+            server("HSET", key, name, b"first", name, value)
+        case b"z":
+            model.setdefault(key, {})[name] = b"%d.5" % value[0]
+            server("ZADD", key, model[key][name], name)
+        case b"s":
+            server("SREM" if name in model.setdefault(key, set()) else "SADD", key, name)
+            model[key] ^= {name}
+        case b"l" if removes and key in model:
+            assert server("LPOP", key) == model[key].pop(0)
+        case b"l":
+            model.setdefault(key, []).append(value)
+            server("RPUSH", key, value)
+        case b"x":
+            model[key] = [*model.get(key, []), value][-6:]
+            server("XADD", key, "MAXLEN", 6, "*", "f", value)
+    if not model[key]:
+        del model[key]
+
+
+@pytest.mark.parametrize("by_slot", [False, True])
+def test_keys_that_were_copied_moved_and_restored_never_change_together(by_slot: bool) -> None:
+    rng = random.Random(by_slot)
+    server, model = Server(by_slot), {}
+    for _ in range(4000):
+        kind = rng.choice("tthzslx")
+        key, other = (f"{kind}{number}".encode() for number in rng.sample(range(5), 2))
+        step = rng.randrange(30) if key in model else -1
+        if step in (0, 1):
+            server(*(("COPY", key, other) if step else ("RESTORE", other, 0, server("DUMP", key))), "REPLACE")
+            model[other] = copy.copy(model[key])
+        elif step == 2:
+            server("RENAME", key, other)
+            model[other] = model.pop(key)
+        elif step in (3, 4):
+            server(*(("EXPIRE", key, 1000) if step == 3 else ("PERSIST", key)))
+        else:
+            change(server, model, key, rng)
+        assert [server.content(key), server.content(other)] == [model.get(key), model.get(other)]
+    rewritten, parser = Server(), RequestParser(server.engine.limits)
+    write_commands(parser.feed, server.engine.keyspace, [], -1)
+    while argv := parser.next():
+        rewritten(*argv)
+    assert {key: rewritten.content(key) for key in rewritten.db.keys()} == model
+    server("DEL", *model)
+    assert server.db.values_bytes == 0 and not server.db.table.arena.pages
+
+
+@pytest.mark.parametrize(
+    ("add", "remove", "encoding", "rdb_type"),
+    [
+        (lambda name: ("HSET", "k", name, 1), "HDEL", b"hashtable", 4),
+        (lambda name: ("SADD", "k", name), "SREM", b"hashtable", 2),
+        (lambda name: ("ZADD", "k", 1, name), "ZREM", b"skiplist", 5),
+    ],
+)
+def test_a_long_element_changes_the_reported_encoding_but_costs_only_its_bytes(
+    add, remove, encoding, rdb_type
+) -> None:
+    server = Server()
+    server(*add("a"))
+    server(*add(LONG))
+    server("RESTORE", "k", 0, server("DUMP", "k"), "REPLACE")
+    assert server("MEMORY", "USAGE", "k") < 130
+    server(remove, "k", LONG)
+    for number in range(100):
+        assert (server("OBJECT", "ENCODING", "k"), server("DUMP", "k")[0]) == (encoding, rdb_type)
+        server(*add(number))
+    assert len(server.content(b"k")) == 101
+
+
+def test_a_compact_sorted_set_keeps_the_sign_of_zero_as_a_skiplist_does() -> None:
+    server = Server()
+    server("ZADD", "k", "-0", LONG, "0.1", "a")
+    assert server("ZSCORE", "k", LONG) == b"-0"
+    assert server("ZSCAN", "k", 0)[1] == [LONG, b"-0", b"a", b"0.10000000000000001"]
+
+
+def test_fields_of_small_hashes_expire_whatever_happens_to_their_keys() -> None:
+    rng = random.Random(3)
+    server, model = Server(), {}  # key -> field -> expire time
+    cycle = ExpireCycle(server.engine.keyspace, server.clock)
+    never = 1 << 60
+    for _ in range(4000):
+        key, other = rng.sample([b"a", b"b", b"c", b"d"], 2)
+        field, step = b"%d" % rng.randrange(14), rng.randrange(30)
+        if step == 0:
+            server(*rng.choice([("SET", key, 1), ("PING",)]))
+            server("DEL", key)
+            model.pop(key, None)
+        elif step in (1, 2) and key in model:
+            server(*(("RENAME", key, other) if step == 1 else ("COPY", key, other, "REPLACE")))
+            model[other] = model.pop(key) if step == 1 else dict(model[key])
+        else:
+            server("HSET", key, field, bytes(600 if step == 3 else 20))
+            model.setdefault(key, {})[field] = never
+            if step > 7:
+                model[key][field] = server.engine.state.now_ms + rng.randrange(1, 60)
+                server("HPEXPIREAT", key, model[key][field], "FIELDS", 1, field)
+        server.wait(1)
+        now = server.engine.state.now_ms
+        model = {
+            k: live for k, times in model.items() if (live := {f: t for f, t in times.items() if t >= now})
+        }
+        assert sorted(server("HKEYS", other)) == sorted(model.get(other, ()))
+        cycle.slow()
+        assert {k: server.db.peek(k).length() for k in server.db.keys()} == {
+            k: len(v) for k, v in model.items()
+        }
+        assert server.db.timed_hashes.count() == sum(min(times.values()) < never for times in model.values())
+
+
+def test_values_in_the_arena_survive_the_division_of_a_table_and_prefetching() -> None:
+    server = Server(by_slot=True)
+    model = {b"{a}%d" % number: b"%d," % number * 40 for number in range(4200)}
+    server("MSET", *(word for pair in model.items() for word in pair))
+    assert len(server.db.tables()) == 16
+    assert server("MGET", *model, "absent") == [*model.values(), None]
+    server("DEL", *model)
+    assert server.db.used_bytes() < 20_000
+
+
+@pytest.mark.parametrize("why", ["child", "allkeys-lrm"])
+def test_only_writes_renew_the_access_time(why: str) -> None:
+    server = Server()
+    server.engine.state.has_child = why == "child"
+    server.engine.limits.maxmemory_policy = POLICIES.get(why.encode(), 0)
+    server("SET", "k", 1)
+    server.wait(5000)
+    server("GET", "k")
+    assert server("OBJECT", "IDLETIME", "k") == 5
+    server("INCR", "k")
+    assert server("OBJECT", "IDLETIME", "k") == 0
