@@ -1,14 +1,27 @@
-"""`make bench`: Gossamer beside redis-server and valkey-server: speed, memory, stalls, AOF, replication."""
+"""`make bench`: Gossamer beside Redis and Valkey. Exits with 1 where a bound on speed or memory is missed."""
 
 from __future__ import annotations
 
 import argparse
 from pathlib import Path
 
-from bench import durability, memory, replication, report, singles, speed, stalls
-from bench.machine import chosen_commands
+from bench import (
+    chart,
+    durability,
+    footprint,
+    memory,
+    production,
+    replication,
+    report,
+    singles,
+    speed,
+    stalls,
+)
+from bench.loads import LOADS
+from bench.machine import SUBJECT, chosen_commands
 
-PARTS = ("speed", "scripts", "singles", "memory", "stalls", "durability", "replication")
+USUAL_PARTS = ("production", "footprint")
+PARTS = (*USUAL_PARTS, "speed", "scripts", "singles", "memory", "stalls", "durability", "replication")
 SCRIPTS = [test.name.lower() for test in speed.TESTS if test.name.startswith("EVAL")]
 SCRIPTS_PIPELINE = "50"
 OUTPUT = Path(__file__).resolve().parents[2] / "docs" / "benchmarks.md"
@@ -19,12 +32,17 @@ def arguments() -> argparse.Namespace:
         return [word.strip().lower() for word in text.split(",")]
 
     parser = argparse.ArgumentParser(prog="make bench ARGS=...", description=__doc__)
-    parser.add_argument("--only", type=words, default=list(PARTS), help=f"parts to run: {','.join(PARTS)}")
+    parser.add_argument(
+        "--only", type=words, default=list(USUAL_PARTS), help=f"parts to run: {','.join(PARTS)}"
+    )
     parser.add_argument(
         "--tests", type=words, default=[], help="tests of the speed part, such as get,lrange_100"
     )
+    parser.add_argument(
+        "--rows", type=words, default=[], help="words in the names of loads and shapes, such as tls,hash"
+    )
     parser.add_argument("--pipeline", type=words, default=["1", "16"], help="pipeline depths")
-    parser.add_argument("--pairs", type=int, default=3, help="runs of each server, taken in turn")
+    parser.add_argument("--pairs", type=int, default=5, help="runs of each server, taken in turn")
     parser.add_argument("--requests", type=int, help="requests a run (LRANGE and MSET take a part of them)")
     parser.add_argument("--keys", type=int, default=1_000_000, help="keys of the other parts")
     parser.add_argument(
@@ -41,6 +59,7 @@ def arguments() -> argparse.Namespace:
     chosen = parser.parse_args()
     unknown = [part for part in chosen.only if part not in PARTS]
     unknown += [name for name in chosen.tests if name not in {test.name.lower() for test in speed.TESTS}]
+    unknown += [word for word in chosen.rows if not named([word], (*LOADS, *footprint.SHAPES))]
     if unknown:
         parser.error(f"unknown: {', '.join(unknown)}")
     return chosen
@@ -50,8 +69,18 @@ def main() -> None:
     chosen = arguments()
     commands = chosen_commands(chosen.server)
     keys = min(chosen.keys, 100_000) if chosen.quick else chosen.keys
-    narrowed = chosen.quick or chosen.tests or chosen.requests or chosen.server or keys < 1_000_000
+    narrowed = (
+        chosen.quick or chosen.rows or chosen.tests or chosen.requests or chosen.server or keys < 1_000_000
+    )
+    narrowed = narrowed or chosen.pipeline != ["1", "16"]
     output = OUTPUT if chosen.write or not narrowed else None
+    missed: list[str] = []
+    if set(chosen.only) & set(USUAL_PARTS) and (SUBJECT not in commands or len(commands) < 2):
+        raise SystemExit("This compares Gossamer with Redis or Valkey: see tools/install-peers.")
+    if "production" in chosen.only:
+        missed += run_production(chosen, commands, output)
+    if "footprint" in chosen.only:
+        missed += run_footprint(chosen, commands, output)
     if "speed" in chosen.only:
         run_speed("speed", chosen.tests, chosen.pipeline, chosen, commands, output)
     if "scripts" in chosen.only:
@@ -68,6 +97,69 @@ def main() -> None:
         run_replication(chosen, commands, keys, output)
     if output is not None:
         print(f"written to {output}")
+    if missed:
+        raise SystemExit("\n  ".join(["missed bounds:", *missed]))
+
+
+def named(words: list[str], rows: tuple) -> list:
+    return [row for row in rows if not words or any(word in row.name.lower() for word in words)]
+
+
+def run_production(
+    chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path | None
+) -> list[str]:
+    turns = 1 if chosen.quick else chosen.pairs
+    depths = [int(depth) for depth in chosen.pipeline]
+    print(
+        f"production: {' / '.join(commands)}; pipeline, load, {', '.join(production.header(0)[1:])}",
+        flush=True,
+    )
+    rows: list[production.Row] = []
+    for load in named(chosen.rows, LOADS):
+        found, servers = production.measure(commands, load, depths, turns)
+        rows += found
+        for row in found:
+            print("{:>3} {:32} {} {:>24} {:>20} {:>20}".format(row.pipeline, *row.cells()), flush=True)
+    if not rows:
+        return []
+    missed: list[str] = []
+    text = [report.provenance(servers, f"medians of {turns} runs of {production.RUN_S} s")]
+    for depth in reversed(depths):
+        part = [row for row in rows if row.pipeline == depth]
+        print(f"pipeline {depth}: {production.summary(part)}")
+        text += ["", *report.table(production.header(depth), [row.cells() for row in part])]
+        text += ["", production.summary(part)]
+        missed += production.missed_bounds(part)
+    if output is not None:
+        report.replace_section(output, "production", text)
+        (output.parent / "images" / "benchmarks.svg").write_text(chart.svg(rows), encoding="utf-8")
+    return missed
+
+
+def run_footprint(
+    chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path | None
+) -> list[str]:
+    print(f"footprint: {' / '.join(commands)}; {', '.join(footprint.HEADER)}", flush=True)
+    rows, missed = [], []
+    for shape in named(chosen.rows, footprint.SHAPES):
+        cells, misses, servers = footprint.measure(commands, shape)
+        print("{:26} {:>9} {:>28} {:>5} {:>5} {:>5} {}".format(*cells), flush=True)
+        rows.append(cells)
+        missed += misses
+    if not rows:
+        return []
+    growth = {name: footprint.growth_under_limit_mb(name, command) for name, command in commands.items()}
+    sizes = " / ".join(f"{size:.0f}" for size in growth.values())
+    limited = f"Under `maxmemory 100mb`, hashes of 6 x 200 B make resident memory grow by {sizes} MiB."
+    print(limited)
+    if growth[SUBJECT] >= footprint.LIMITED_MOST_MB:
+        missed.append(limited)
+    if output is not None:
+        table = report.table(footprint.HEADER, rows)
+        report.replace_section(
+            output, "footprint", [report.provenance(servers, "one run"), "", *table, "", limited]
+        )
+    return missed
 
 
 def run_speed(

@@ -19,8 +19,8 @@ from support.servers import ServerAbsent, ServerProcess, program_of
 REFERENCE = "redis-server"
 SUBJECT = "gossamer"
 VALKEY = "valkey-server"
-# Each peer's kinds of program; the first one that is installed takes part. Valkey 9 is the quickest of all.
-PEERS = {REFERENCE: ("redis-server",), VALKEY: ("valkey-server-9", "valkey-server")}
+# Each peer's kinds of program; the first one that is installed takes part.
+PEERS = {REFERENCE: ("redis-server-8.8", "redis-server"), VALKEY: ("valkey-server-9", "valkey-server")}
 
 
 def cpu_ns(pid: int) -> int:

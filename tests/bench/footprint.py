@@ -1,0 +1,169 @@
+"""Memory by shape of data: bytes per key, the accuracy of `used_memory`, the cost of a fork, and what is returned."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import time
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+
+from bench.generator import NUMBER, UNIFORM, drive, fill, text
+from bench.loads import ANY, EACH, JOB, SESSION, evicting
+from bench.machine import SUBJECT, BenchmarkServer
+
+HEADER = ["data", "keys", "bytes per key", "used_memory", "BGSAVE", "AOF rewrite", "returned"]
+ACCOUNT_TOLERANCE = 0.15
+FORK_MOST = 0.10
+RETURNED_LEAST = 0.80
+RETURN_S = 15
+LIMITED_MOST_MB = 125
+DELETE, EXPIRE, FLUSH = f"DEL {EACH}", f"PEXPIRE {EACH} 500", "FLUSHALL"
+
+
+@dataclass(frozen=True)
+class Shape:
+    name: str
+    keys: int
+    write: str
+    read: str
+    removal: str = FLUSH
+    times: int = 1  # writes for each key
+    must_be_leanest: bool = False
+
+
+def string(size: int, keys: int, removal: str) -> Shape:
+    return Shape(f"string, {size:,} B", keys, f"SET {EACH} {text(size)}", f"GET {ANY}", removal, 1, True)
+
+
+def several(command: str, count: int, element: str) -> str:
+    """The command with so many elements, in each of which # is its number."""
+    return f"{command} {EACH} " + " ".join(element.replace("#", str(number)) for number in range(count))
+
+
+LONG_HASH = several("HSET", 6, f"field# {text(200)}")
+SHAPES = (
+    string(4, 2_000_000, FLUSH),
+    string(100, 1_000_000, DELETE),
+    string(400, 400_000, FLUSH),
+    string(2000, 100_000, EXPIRE),
+    string(10_000, 20_000, DELETE),
+    Shape("session hash", 300_000, f"HSET {EACH} {SESSION}", f"HGETALL {ANY}", EXPIRE, 1, True),
+    Shape("job hash", 200_000, f"HSET {EACH} {JOB}", f"HGETALL {ANY}", DELETE, 1, True),
+    Shape("hash, 6 x 200 B", 120_000, LONG_HASH, f"HGETALL {ANY}"),
+    Shape(
+        "hash, 2 expiring fields",
+        500_000,
+        f"HSETEX {EACH} EX 3600 FIELDS 2 a {text(50)} b {text(50)}",
+        f"HGET {ANY} a",
+    ),
+    Shape(
+        "hash, 1,000 x 100 B",
+        1200,
+        several("HSET", 50, f"{NUMBER}# {text(100)}"),
+        f"HGETALL {ANY}",
+        DELETE,
+        20,
+    ),
+    Shape("set, 2 x 80 B", 500_000, several("SADD", 2, f"#{text(79)}"), f"SMEMBERS {ANY}"),
+    Shape("sorted set, 2 x 80 B", 500_000, several("ZADD", 2, f"# #{text(79)}"), f"ZRANGE {ANY} 0 -1"),
+    Shape(
+        "sorted set, 1,000 x 40 B",
+        1000,
+        several("ZADD", 50, f"{UNIFORM} {NUMBER}#{text(26)}"),
+        f"ZRANGE {ANY} 0 -1",
+        FLUSH,
+        20,
+    ),
+    Shape("list, 20 x 100 B", 70_000, several("RPUSH", 20, text(100)), f"LRANGE {ANY} 0 -1"),
+    Shape("list, 500 x 100 B", 3000, several("RPUSH", 50, text(100)), f"LRANGE {ANY} 0 -1", DELETE, 10),
+    Shape("stream, 500 x 300 B", 1000, f"XADD {EACH} * body {text(300)}", f"XRANGE {ANY} - +", FLUSH, 500),
+    Shape("stream, 5 x 300 B", 50_000, f"XADD {EACH} * body {text(300)}", f"XRANGE {ANY} - +", FLUSH, 5),
+)
+
+
+def kernel_figure(pid: int | str, name: str) -> int:
+    """A line of smaps_rollup in bytes; 0 of a process that has ended."""
+    with contextlib.suppress(OSError):
+        if found := re.search(
+            rf"^{name}: +(\d+)", Path(f"/proc/{pid}/smaps_rollup").read_text(), re.MULTILINE
+        ):
+            return int(found[1]) * 1024
+    return 0
+
+
+def fork_cost(server: BenchmarkServer, shape: Shape, command: str) -> float:
+    """The most memory that a child adds, as a share of the server's, while clients read.
+
+    A page that either process writes becomes private to the child, so this is the growth of their summed Pss, without
+    the error of reading two processes at different moments.
+    """
+    before = server.resident_bytes()
+    peak = 0
+    with server.client() as client, ThreadPoolExecutor(1) as pool:
+        assert not client.call(command).is_error
+        reading = None
+        child = re.findall(r"started by pid (\d+)", server.log_tail())[-1]
+        while Path(f"/proc/{child}").exists():
+            if reading is None or (reading.done() and reading.result()):
+                reading = pool.submit(
+                    drive, server, [shape.read], shape.keys, clients=2, pipeline=4, seconds=0.2
+                )
+            peak = max(peak, kernel_figure(child, "Private_Dirty") + max(0, server.resident_bytes() - before))
+            time.sleep(0.02)
+    info = server.info()
+    assert peak > 0 and info["rdb_last_bgsave_status"] == info["aof_last_bgrewrite_status"] == "ok"
+    return peak / before
+
+
+def returned_share(server: BenchmarkServer, shape: Shape, empty: int, growth: int) -> float:
+    fill(server, [shape.removal], 1 if shape.removal == FLUSH else shape.keys)
+    deadline = time.monotonic() + RETURN_S
+    shares = [0.0]
+    while time.monotonic() < deadline and (shares[-1] < RETURNED_LEAST or shares[-1] > shares[-2] + 0.01):
+        time.sleep(0.25)
+        shares.append(1 - (server.resident_bytes() - empty) / growth)
+    return shares[-1]
+
+
+def measure(commands: dict[str, list[str]], shape: Shape) -> tuple[list[str], list[str], list[str]]:
+    """The cells of a row, the bounds that it misses, and who took part."""
+    per_key, servers = {}, []
+    for name, command in commands.items():
+        with BenchmarkServer(name, command, ["--aof-use-rdb-preamble", "no"]) as server:
+            server.start()
+            servers.append(server.description())
+            empty, counted = server.resident_bytes(), int(server.info()["used_memory"])
+            fill(server, [shape.write], shape.keys, shape.times)
+            growth = server.resident_bytes() - empty
+            per_key[name] = growth / shape.keys
+            if name == SUBJECT:
+                account = (int(server.info()["used_memory"]) - counted) / growth
+                forks = [fork_cost(server, shape, child) for child in ("BGSAVE", "BGREWRITEAOF")]
+                returned = returned_share(server, shape, empty, growth)
+            server.crash()
+    bounds = {
+        "more bytes per key than a peer": shape.must_be_leanest and per_key[SUBJECT] > min(per_key.values()),
+        f"used_memory is {account:.0%} of resident growth": abs(account - 1) > ACCOUNT_TOLERANCE,
+        f"a fork adds {max(forks):.0%}": max(forks) >= FORK_MOST,
+        f"only {returned:.0%} returned": returned < RETURNED_LEAST,
+    }
+    cells = [
+        shape.name,
+        f"{shape.keys:,}",
+        " / ".join(f"{size:,.0f}" for size in per_key.values()),
+        f"{account:.0%}",
+    ]
+    cells += [*(f"+{cost:.0%}" for cost in forks), f"{returned:.0%} ({shape.removal.split()[0]})"]
+    return cells, [f"{shape.name}: {what}" for what, is_missed in bounds.items() if is_missed], servers
+
+
+def growth_under_limit_mb(name: str, command: Sequence[str]) -> float:
+    """Resident growth under `maxmemory 100mb`, after three times as much in hashes with long values."""
+    with BenchmarkServer(name, command, evicting("100mb").split()) as server:
+        server.start()
+        empty = server.resident_bytes()
+        fill(server, [LONG_HASH], 240_000)
+        return (server.resident_bytes() - empty) / 2**20

@@ -1,0 +1,87 @@
+"""Builds and runs generator.c, and reads the server's CPU time around each run."""
+
+from __future__ import annotations
+
+import base64
+import functools
+import os
+import random
+import subprocess
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from bench.machine import BenchmarkServer, two_cores
+from gossamer.resp.requests import request_bytes
+
+# Placeholders; each becomes twelve digits.
+UNIFORM = "@@uniform___"
+SKEWED = "@@zipf______"
+SERIAL = "@@serial____"  # every key in turn
+AGAIN = "@@again_____"  # the connection's last key
+NUMBER = "@@number____"  # of the request
+CLIENT = "@@client____"
+ROUND = "@@round_____"  # how often the connection has been through its requests
+
+
+def text(size: int) -> str:
+    """A value that does not compress."""
+    return base64.b64encode(random.Random(size).randbytes(size)).decode()[:size]
+
+
+@functools.cache
+def program() -> Path:
+    source = Path(__file__).with_suffix(".c")
+    target = source.parents[2] / "build" / "load-generator"
+    if not target.exists() or target.stat().st_mtime < source.stat().st_mtime:
+        target.parent.mkdir(exist_ok=True)
+        if subprocess.run(["cc", "-O2", source, "-o", target, "-lssl", "-lm"], check=False).returncode:
+            raise SystemExit(
+                "The load generator needs Linux, a C compiler and OpenSSL's headers (libssl-dev)."
+            )
+    return target
+
+
+@dataclass(frozen=True)
+class Run:
+    per_second: float
+    cpu_us: float  # the server's, per request
+    p99_ms: float  # from sending a batch to its last reply
+
+
+def drive(
+    server: BenchmarkServer, requests: Sequence[str], keys: int, *, clients: int = 50, pipeline: int = 16,
+    seconds: float = 3600, count: int = 1 << 50, run: int = 0, tls_port: int = 0, subscribers: int = 0,
+) -> Run:  # fmt: skip
+    """Send requests, whose arguments are separated by spaces, for so many seconds or `count` times in all."""
+    numbers = (
+        tls_port or server.port,
+        clients,
+        pipeline,
+        keys,
+        int(seconds * 1000),
+        count,
+        run,
+        tls_port,
+        subscribers,
+    )
+    with subprocess.Popen(
+        [program(), *map(str, numbers)], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as process:
+        os.sched_setaffinity(process.pid, {two_cores()[1]})
+        process.stdin.write(b"".join(request_bytes(request.encode().split()) for request in requests))
+        process.stdin.close()
+        process.stdout.readline()
+        before_ns = server.cpu_ns()
+        result = process.stdout.readline()
+        used_ns = server.cpu_ns() - before_ns
+    if process.returncode:
+        raise RuntimeError(f"{server.name} failed under {requests[0][:60]!r}:\n{server.log_tail(1000)}")
+    done, elapsed_s, p99_us = map(float, result.split())
+    return Run(done / elapsed_s, used_ns / 1000 / done, p99_us / 1000)
+
+
+def fill(server: BenchmarkServer, requests: Sequence[str], keys: int, times: int = 1) -> None:
+    """Send `times` requests for each key."""
+    pipeline = max(1, min(256, 100_000 // len(requests[0])))
+    drive(server, requests, keys, clients=2, pipeline=pipeline, count=keys * times)

@@ -1,0 +1,134 @@
+"""The production-shaped loads of `make bench`. Keys have 24 bytes."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from bench.generator import AGAIN, CLIENT, ROUND, SERIAL, SKEWED, UNIFORM, text
+
+ANY, HOT, EACH, SAME, OWN = (f"application:{mark}" for mark in (UNIFORM, SKEWED, SERIAL, AGAIN, CLIENT))
+SESSION = f"user 184467 created 1766650000 ip 203.0.113.57 csrf {text(32)} agent {text(110)} cart {text(180)}"
+JOB = (
+    f"status queued origin default timeout 180 created_at {text(27)} description {text(70)} data {text(600)}"
+)
+COUNTERS = " ".join(f"counter:{number} {1000 * number}" for number in range(20))
+
+
+@dataclass(frozen=True)
+class Load:
+    name: str
+    requests: Sequence[str]
+    filling: Sequence[str] = ()
+    keys: int = 1_000_000
+    directives: str = ""
+    filled_keys: int = 0  # where it is not all of them
+    clients: int = 50
+    subscribers: int = 0
+    tls: bool = False
+
+
+def strings(size: int, key: str = EACH) -> list[str]:
+    return [f"SET {key} {text(size)} EX 3600"]
+
+
+def mixed_sizes(key: str) -> list[str]:
+    """Log-normal sizes: the median is 200 bytes, one in a hundred is above 3 KB."""
+    rng = random.Random(key)
+    return [strings(1 + int(rng.lognormvariate(5.3, 1.2)), key)[0] for _ in range(499)]
+
+
+def shuffled(requests: list[str]) -> list[str]:
+    return random.Random(0).sample(requests, len(requests))
+
+
+def cache(size: int) -> list[str]:
+    """Nine reads to a write."""
+    return shuffled([f"GET {ANY}"] * 91 + strings(size, ANY) * 10)
+
+
+def evicting(limit: str, policy: str = "lru") -> str:
+    return f"--maxmemory {limit} --maxmemory-policy allkeys-{policy}"
+
+
+LOADS = (
+    Load("GET 400 B", [f"GET {ANY}"], strings(400)),
+    Load("SET EX 100 B", strings(100, ANY), strings(100)),
+    Load("SET EX 400 B", strings(400, ANY), strings(400)),
+    Load("GET 200 B, allkeys-lru", [f"GET {ANY}"], strings(200), directives=evicting("2gb")),
+    Load("SET 1 KB, evicting", strings(1000, ANY), strings(1000), 10**7, evicting("200mb"), 250_000),
+    Load("MGET of 20, 100 B", ["MGET" + f" {ANY}" * 20], strings(100)),
+    Load("GET 100 KB", [f"GET {ANY}"], strings(100_000), 2000),
+    Load(
+        "cache, mixed sizes, skewed, LFU",
+        shuffled([f"GET {HOT}"] * 2000 + mixed_sizes(HOT)),
+        mixed_sizes(EACH),
+        10**6,
+        evicting("200mb", "lfu"),
+        500_000,
+    ),
+    Load("cache, 10 million keys", cache(100), strings(100), 10**7, evicting("8gb")),
+    Load(
+        "sessions",
+        [f"HGETALL {ANY}", f"HSET {SAME} seen {ROUND}", f"EXPIRE {SAME} 1800"],
+        [f"HSET {EACH} {SESSION}"],
+        200_000,
+    ),
+    Load(
+        "HINCRBY, 20 fields",
+        [f"HINCRBY {ANY} counter:{n} 1" for n in range(20)],
+        [f"HSET {EACH} {COUNTERS}"],
+        100_000,
+    ),
+    Load(
+        "rate limiter in MULTI",
+        ["MULTI", f"INCR {HOT}", f"EXPIRE {SAME} 60", "EXEC"],
+        [f"SET {EACH} 1 EX 600"],
+    ),
+    Load("locks", [f"SET {ANY} {text(32)} NX PX 30000", f"GET {SAME}", f"DEL {SAME}"]),
+    Load(
+        "job queue",
+        [f"LPUSH queue {text(300)}", f"LMOVE queue {OWN} RIGHT LEFT", f"LREM {OWN} 1 {text(300)}"],
+        [f"LPUSH queue {text(300)}"],
+        100_000,
+    ),
+    Load(
+        "stream groups",
+        [
+            f"XADD {OWN} MAXLEN ~ 10000 {ROUND}-1 kind order body {text(200)}",
+            f"XREADGROUP GROUP workers one COUNT 10 STREAMS {OWN} >",
+            f"XACK {OWN} workers {ROUND}-1",
+        ],
+        [f"XGROUP CREATE {EACH} workers $ MKSTREAM"],
+        50,
+    ),
+    Load(
+        "leaderboard",
+        [
+            f"ZINCRBY board 25 {ANY}",
+            f"ZREVRANK board {SAME}",
+            f"ZSCORE board {ANY}",
+            "ZREVRANGE board 0 9 WITHSCORES",
+        ],
+        [f"ZADD board {UNIFORM} {EACH}"],
+        300_000,
+    ),
+    Load(
+        "tag sets",
+        [f"SADD {ANY} tag:new", f"SISMEMBER {SAME} tag:17", f"SREM {SAME} tag:new", f"SMEMBERS {ANY}"],
+        [f"SADD {EACH} " + " ".join(f"tag:{n}" for n in range(20))],
+        100_000,
+    ),
+    Load("pub/sub, 10 subscribers", [f"PUBLISH events {text(200)}"], subscribers=10),
+    Load(
+        "SET EX 200 B, AOF",
+        strings(200, ANY),
+        strings(200),
+        300_000,
+        "--appendonly yes --auto-aof-rewrite-percentage 0",
+    ),
+    Load("cache, TLS", cache(200), strings(200), tls=True),
+    Load("cache, cluster mode", cache(200), strings(200), directives="--cluster-enabled yes"),
+    Load("cache, 1,000 connections", cache(200), strings(200), clients=1000),
+)

@@ -1,0 +1,116 @@
+"""Runs the loads of loads.py on Gossamer and its peers in turn, and judges the ratios."""
+
+from __future__ import annotations
+
+import contextlib
+import resource
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from statistics import geometric_mean, median
+
+from bench.generator import Run, drive, fill
+from bench.loads import Load
+from bench.machine import SUBJECT, BenchmarkServer, two_cores
+from support.certificates import make_certificates
+from support.servers import free_port
+
+RUN_S = 0.2
+LEAST_MEAN = {1: 0.95, 16: 1.1}  # by pipeline depth
+LEAST_ROW = {16: 0.9}
+
+
+@dataclass(frozen=True)
+class Row:
+    load: str
+    pipeline: int
+    runs: dict[str, list[Run]]  # by server
+
+    def ratio(self) -> float:
+        """Requests per CPU second against the better peer: the median over neighbouring runs."""
+        return min(
+            median(theirs.cpu_us / ours.cpu_us for ours, theirs in zip(self.runs[SUBJECT], runs, strict=True))
+            for name, runs in self.runs.items()
+            if name != SUBJECT
+        )
+
+    def cells(self) -> list[str]:
+        def each(figure: str, scale: float, form: str) -> str:
+            medians = [median(getattr(run, figure) for run in runs) for runs in self.runs.values()]
+            return " / ".join(format(value * scale, form) for value in medians)
+
+        return [
+            self.load,
+            f"{self.ratio():.2f}",
+            each("cpu_us", 1, ".2f"),
+            each("per_second", 0.001, ".0f"),
+            each("p99_ms", 1, ".1f"),
+        ]
+
+
+def header(pipeline: int) -> list[str]:
+    return [f"pipeline {pipeline}", "ratio", "CPU µs per request", "1,000 requests/s", "p99 ms"]
+
+
+@contextlib.contextmanager
+def prepared(name: str, command: list[str], load: Load) -> Iterator[tuple[BenchmarkServer, int]]:
+    """A filled server, and its TLS port or 0."""
+    with BenchmarkServer(name, command, load.directives.split()) as server:
+        tls_port = free_port() if load.tls else 0
+        in_cluster = "--cluster-enabled" in load.directives
+        if load.tls:
+            make_certificates(server.directory)
+            server.arguments += ["--tls-port", str(tls_port), "--tls-auth-clients", "no"]
+            server.arguments += ["--tls-cert-file", "server.crt", "--tls-key-file", "server.key"]
+        if in_cluster:
+            server.arguments += ["--cluster-port", str(free_port())]
+        server.start()
+        server.pin(two_cores()[0])
+        if in_cluster:
+            with server.client() as client:
+                assert not client.call("CLUSTER", "ADDSLOTSRANGE", "0", "16383").is_error
+                while b"cluster_state:ok" not in client.call("CLUSTER", "INFO").raw:
+                    time.sleep(0.05)
+        if load.filling:
+            fill(server, load.filling, load.filled_keys or load.keys)
+        yield server, tls_port
+        server.crash()
+
+
+def measure(
+    commands: dict[str, list[str]], load: Load, depths: Sequence[int], turns: int
+) -> tuple[list[Row], list[str]]:
+    """A row for each pipeline depth, and who took part. The first turn warms up and does not count."""
+    most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+    rows = [Row(load.name, depth, {name: [] for name in commands}) for depth in depths]
+    with contextlib.ExitStack() as stack:
+        servers = [stack.enter_context(prepared(name, command, load)) for name, command in commands.items()]
+        for number, row in enumerate([rows[-1], *rows * turns]):
+            for server, tls_port in servers:
+                run = drive(
+                    server, load.requests, load.keys, clients=load.clients, pipeline=row.pipeline,
+                    seconds=RUN_S, run=number, tls_port=tls_port, subscribers=load.subscribers,
+                )  # fmt: skip
+                if number > 0:
+                    row.runs[server.name].append(run)
+        return rows, [server.description() for server, _ in servers]
+
+
+def summary(rows: Sequence[Row]) -> str:
+    """Of rows with one pipeline depth."""
+    lowest = min(rows, key=Row.ratio)
+    mean = geometric_mean(map(Row.ratio, rows))
+    return f"Geometric mean **{mean:.2f}**, lowest {lowest.ratio():.2f} ({lowest.load})."
+
+
+def missed_bounds(rows: Sequence[Row]) -> list[str]:
+    """Of rows with one pipeline depth."""
+    depth = rows[0].pipeline
+    figures = [(row.load, row.ratio(), LEAST_ROW.get(depth, 0)) for row in rows]
+    figures.append(("geometric mean", geometric_mean(map(Row.ratio, rows)), LEAST_MEAN.get(depth, 0)))
+    return [
+        f"{name} at pipeline {depth}: {ratio:.3f} < {least}"
+        for name, ratio, least in figures
+        if ratio < least
+    ]
