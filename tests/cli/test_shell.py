@@ -207,4 +207,4 @@ def test_the_document_shows_what_is_printed(servers, tmp_path):
             ["sh", "-c", command.replace("-p 6379", f"-p {port}")],
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=environment,
         )  # fmt: skip
-        assert done.stdout == shown, command
+        assert done.stdout == shown.replace(":6379", f":{port}"), command

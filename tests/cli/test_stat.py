@@ -8,7 +8,8 @@ import sys
 
 import pytest
 
-from gossamer.cli.stat import options_of, parser_of, stat
+from gossamer.cli.stat import STAT, options_of
+from gossamer.cli.stat import main as stat
 from support.servers import ServerProcess, free_port, wait_until
 from support.wire import WireClient
 
@@ -16,7 +17,7 @@ HEADER = "time,us,sy,cl,bcl,mem,rss,keys,cmd/s,exp/s,evt/s,hit%/s,hit/s,mis/s,ao
 
 
 def understood(*words: str):
-    return options_of(parser_of().parse_intermixed_args(list(words)))
+    return options_of(STAT.parse(list(words)))
 
 
 def test_the_words_of_redis_stat_are_understood() -> None:

@@ -1,6 +1,5 @@
 """The shell at a terminal: what it completes, tells, asks and keeps."""
 
-import contextlib
 import gzip
 import os
 import pickle
@@ -82,7 +81,7 @@ def test_the_history_keeps_no_password(tmp_path):
 
 def test_values_are_shown_by_what_they_are():
     assert explain(b'{"a":[1]}') == '{\n  "a": [\n    1\n  ]\n}'
-    assert explain(gzip.compress(b"[1]")).endswith("unpacked:\n[\n  1\n]")
+    assert explain(gzip.compress(b"[1]")).endswith("decompressed:\n[\n  1\n]")
     assert "not loaded" in explain(pickle.dumps({"a": print}))
     assert explain(b"plain") == explain(b"{no") == explain(b"\x1f\x8bxx") == ""
 
@@ -154,12 +153,13 @@ def test_ctrl_c_ends_what_a_line_does_and_nothing_else(shell, tmp_path):
     person.wait_for("(TX)>")
     person.type("flushall\r")
     person.wait_for("are you sure")
-    interrupt(person, "(TX)>")
+    person.type("\x03")
+    person.wait_for("(TX)>")
     person.type("exec\r")
     person.wait_for("(empty array)")
+    person.wait_for(prompt + ">")
     for rows, columns in ((1, 3), (30, 100)):
         resize(person.terminal, rows, columns)
-    person.wait_for(prompt + ">")
     person.type("echo all-is-well\r")
     person.wait_for('"all-is-well"')
     person.wait_for(prompt + ">")
@@ -167,14 +167,15 @@ def test_ctrl_c_ends_what_a_line_does_and_nothing_else(shell, tmp_path):
     assert person.status() == 0
 
 
-def interrupt(person, shown):
-    """Press Ctrl-C at a question; again where Python's line editor missed it, as it may while it draws the question."""
-    for _ in range(20):
-        person.type("\x03")
-        with contextlib.suppress(AssertionError):
-            person.wait_for(shown, 1.5)
-            return
-    person.wait_for(shown)
+def test_a_ctrl_d_typed_between_two_prompts_is_not_lost(shell, tmp_path):
+    person = at_terminal(shell, tmp_path / "history")
+    person.wait_for(f":{shell.address.port}> ")
+    person.type("blpop later 0\r")
+    with ServerWatch(shell) as watch:
+        watch.wait_for_blocked(1)
+        person.type("\x04")
+        watch.client.call("RPUSH", "later", "x")
+    assert person.status() == 0
 
 
 class ServerWatch:

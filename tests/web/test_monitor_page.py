@@ -55,7 +55,7 @@ def test_a_failover_needs_permission_and_our_own_page() -> None:
             assert b"role:master" in primary.client().call("INFO", "replication").raw
             assert page.ask("POST", "/failover", ASKED_BY_OUR_PAGE, '{"node": "8.8.8.8:53"}')[0] == 409
             status, _, text = page.ask("POST", "/failover", ASKED_BY_OUR_PAGE, body)
-            assert status == 200 and "hands over" in text
+            assert status == 200 and "takes over" in text
             wait_until(
                 lambda: b"role:master" in replica.client().call("INFO", "replication").raw, 20, "the failover"
             )

@@ -224,5 +224,5 @@ UP: Final = (
 )
 WITHOUT_EFFECT: Final = (
     flag("--auto-weights", help="an option of redis-trib.rb", harmless=True),
-    flag("--verbose", help="an option of redis-cli", harmless=True),
+    flag("-c", "-e", "--raw", "--no-raw", "--verbose", help="an option of redis-cli", harmless=True),
 )

@@ -1,6 +1,6 @@
 """The `gossamer` command: finds the subcommand and hands it the rest of the line.
 
-Owns: the list of subcommands, --version, --help.
+Owns: the server subcommands, --version, --help.
 Must not know: what a subcommand does. It imports nothing heavy, and only the subcommand that runs: a server
 must start quickly.
 """
@@ -9,39 +9,14 @@ from __future__ import annotations
 
 import errno
 import gc
-import importlib
 import os
 import sys
 from collections.abc import Callable
-from types import ModuleType
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from gossamer.cli.tools import TOOLS, module_of, subcommands_of
 from gossamer.ops.common.console import drop_output
 
-if TYPE_CHECKING:
-    from gossamer.cli.subcommand import Subcommand
-
-# Name -> its module in this package, and its summary. The module declares SUBCOMMANDS (see subcommand.py). It has
-# a `main` too if it must accept the syntax of another program.
-TOOLS: Final = {
-    "cli": ("shell", "send commands to a server; accepts the options of redis-cli"),
-    "stat": ("stat", "monitor servers in the terminal or a browser, or export Prometheus metrics"),
-    "doctor": ("doctor", "find problems and risky settings, and suggest fixes"),
-    "config": ("config", "get, set and compare the configuration of all servers of a system"),
-    "keys": ("keys", "count, delete or expire keys by pattern on all primaries"),
-    "failover": ("failover", "promote a replica without losing writes, in any topology"),
-    "cluster": (
-        "cluster",
-        "create, check, fix and reshard clusters; accepts the options of redis-cli --cluster",
-    ),
-    "backup": ("backup", "make, list and verify scheduled or continuous backups"),
-    "restore": ("restore", "restore a backup or copy a live system, with point-in-time recovery"),
-    "rdb": ("rdb", "analyze memory use; export, convert, split, merge and diff snapshots"),
-    "check-rdb": ("check", "check an RDB file, and salvage the keys of a damaged one"),
-    "check-aof": ("check", "check an append-only file, and fix a truncated one"),
-    "acl": ("acl", "print the least-privileged ACL user for a subcommand"),
-    "link": ("link", "create links named redis-server, redis-cli and so on"),
-}
 # These take configuration directives instead of options.
 SERVERS: Final = {
     "serve": "start a server; accepts the arguments of redis-server: [file.conf] [--directive value ...] [-]",
@@ -80,6 +55,8 @@ def dispatch(argv: list[str] | None) -> int:
     if first in ("--version", "-v"):
         print(version_text())
         return 0
+    if first == "help" and words[1:]:
+        return dispatch([*words[1:], "--help"])
     if first in ("--help", "-h", "help"):
         print(help_text())
         return 0
@@ -139,53 +116,15 @@ def find(name: str) -> Callable[[list[str]], int] | None:
         from gossamer.server.sentinel.main import run as run_sentinel
 
         return run_sentinel
-    if name == "check-rdb":
-        from gossamer.cli.check import check_rdb
-
-        return check_rdb
-    if name == "check-aof":
-        from gossamer.cli.check import check_aof
-
-        return check_aof
-    if name == "stat":
-        from gossamer.cli.stat import stat
-
-        return stat
-    if name == "cli":
-        from gossamer.cli.shell import cli
-
-        return cli
-    if name in ("failover", "config", "doctor", "keys", "acl"):
-        from gossamer.cli import systems
-
-        tools = (systems.failover, systems.config, systems.doctor, systems.keys, systems.acl)
-        return next(tool for tool in tools if tool.__name__ == name)
     if name == "test-server":
         from gossamer.cli.test_server import test_server
 
         return test_server
-    if name == "link":
-        from gossamer.cli.roles import link
-
-        return link
     if name not in TOOLS:
         return None
     from gossamer.cli.runner import run_tool
 
     return getattr(module_of(name), "main", lambda argv: run_tool(name, subcommands_of(name), argv))
-
-
-def module_of(tool: str) -> ModuleType:
-    return importlib.import_module(f"gossamer.cli.{TOOLS[tool][0]}")
-
-
-def subcommands_of(tool: str) -> list[Subcommand]:
-    return [each for each in module_of(tool).SUBCOMMANDS if each.name.split()[0] == tool]
-
-
-def all_subcommands() -> dict[str, Subcommand]:
-    """Every declaration, by name. This imports all tools."""
-    return {each.name: each for tool in TOOLS for each in subcommands_of(tool)}
 
 
 def version_text() -> str:

@@ -60,10 +60,14 @@ def run(subcommand: Subcommand, argv: list[str]) -> int:
     try:
         arguments = subcommand.parse(argv)
     except UsageError as error:
-        complain(without_passwords(f"gossamer {subcommand.name}: {error}"))
-        print(f"\n{subcommand.parser().format_usage()}Use --help to list the options.", file=sys.stderr)
-        return subcommand.usage_status
+        return usage_error(subcommand, error)
     return execute(subcommand, arguments)
+
+
+def usage_error(subcommand: Subcommand, error: UsageError) -> int:
+    complain(without_passwords(f"gossamer {subcommand.name}: {error}"))
+    print(f"\n{subcommand.parser().format_usage()}Use --help to list the options.", file=sys.stderr)
+    return subcommand.usage_status
 
 
 def execute(subcommand: Subcommand, arguments: Arguments) -> int:
@@ -82,18 +86,20 @@ def execute(subcommand: Subcommand, arguments: Arguments) -> int:
     except BrokenPipeError:
         drop_output()
         return ERROR
+    except UsageError as error:
+        return usage_error(subcommand, error)
     except expected_errors(subcommand) as error:
         text = str(error)
         if isinstance(error, OSError) and error.strerror:
-            text = f"{error.filename or ''}: {error.strerror}".removeprefix(": ")
+            text = f"{error.filename2 or error.filename or ''}: {error.strerror}".removeprefix(": ")
         complain(without_passwords(f"{arguments.program}: {text}"))
-        return subcommand.usage_status if isinstance(error, UsageError) else ERROR
+        return ERROR
 
 
 def expected_errors(subcommand: Subcommand) -> tuple[type[BaseException], ...]:
     from gossamer.ops.common.discovery import SeveralPrimaries
 
-    common = (UsageError, guard.ReadOnlyError, PlaceError, Unreachable, Refused, SeveralPrimaries, OSError)
+    common = (guard.ReadOnlyError, PlaceError, Unreachable, Refused, SeveralPrimaries, OSError)
     return common + subcommand.failures()
 
 

@@ -1,54 +1,40 @@
 """`gossamer cli`: its arguments, the same as redis-cli 7.0 and valkey-cli 8.0 take.
 
-Owns: options, environment variables, the help. What they do is in `ops/shell/shell.py` and `ops/shell/modes.py`.
+The options are declared in `shell_options.py`. The work is done in `ops/shell/`.
 """
 
 from __future__ import annotations
 
+import argparse
 import os
+import socket
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final
 
 from gossamer.base.quoting import split_arguments
+from gossamer.cli.connection import DEFAULT_TARGET, TLS_OPTIONS, target_of
+from gossamer.cli.options import Arguments, UsageError
+from gossamer.cli.runner import execute
+from gossamer.cli.shell_options import MODES, OPTIONS, UNSUPPORTED
+from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.cli.values import duration_s
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.console import drop_output
 from gossamer.ops.common.targets import (
-    Access,
+    SCHEMES,
     Address,
     Target,
     TargetError,
-    Tls,
-    access_from_environment,
-    parse_target,
+    with_seed_name,
 )
 from gossamer.ops.shell import reply_text
 from gossamer.ops.shell.shell import Failed, Shell, ShellOptions, complain, leading_number, run_lines
 
-HELP: Final = """\
-Usage: gossamer cli [OPTIONS] [@NAME] [command [argument ...]]
-
-Takes what redis-cli takes. Without a command it reads lines: at a terminal with completion, help and history.
-
-Where:     -h HOST  -p PORT  -s SOCKET  -u redis://user:password@host:port/db  -n DATABASE  -t SECONDS
-           @NAME: a target from the file of names     -u sentinel://host:port/NAME: the primary of that name
-Login:     -a, --pass PASSWORD (better: REDISCLI_AUTH)  --user NAME  --askpass  --no-auth-warning
-TLS:       --tls  --sni HOST  --cacert FILE  --cacertdir DIRECTORY  --cert FILE  --key FILE  --insecure
-           --tls-ciphers LIST  --tls-ciphersuites LIST
-Requests:  -r TIMES (-1: for ever)  -i SECONDS  -x last argument from standard input  -X TAG the one called TAG
-           -c follow MOVED and ASK  -e status 1 for an error  -2, -3 protocol  --quoted-input
-           --eval FILE KEY... , ARGUMENT...
-Output:    --raw  --no-raw  --csv  --json  --quoted-json  -d BETWEEN  -D BEHIND  --show-pushes yes|no
-Modes:     --pipe  --pipe-timeout SECONDS  --stat  --latency  --latency-history  --rdb FILE|-  --functions-rdb FILE|-
-           --scan  --pattern P  --quoted-pattern P  --count N  --bigkeys  --memkeys  --memkeys-samples N  --hotkeys
-Clusters:  --cluster VERB ... does what `gossamer cluster VERB ...` does
-
-Only redis-cli has --ldb, --lru-test, --intrinsic-latency, --latency-dist and --replica."""
 WARNING: Final = (
     "Warning: Using a password with '-a' or '-u' option on the command line interface may not be safe."
 )
-# Option -> what it sets, and whether a value follows.
 FORMS: Final = {
     "--raw": reply_text.RAW,
     "--no-raw": reply_text.STANDARD,
@@ -56,94 +42,61 @@ FORMS: Final = {
     "--json": reply_text.JSON,
     "--quoted-json": reply_text.QUOTED_JSON,
 }
-MODES: Final = frozenset(
-    ("--pipe", "--stat", "--latency", "--latency-history", "--scan", "--bigkeys", "--memkeys", "--hotkeys")
-)
-TLS_DETAILS: Final = ("--sni", "--cacertdir", "--tls-ciphers", "--tls-ciphersuites")
-VALUES: Final = frozenset(
-    (
-        "-h",
-        "-p",
-        "-s",
-        "-u",
-        "-n",
-        "-t",
-        "-a",
-        "--pass",
-        "--user",
-        "-r",
-        "-i",
-        "-X",
-        "-d",
-        "-D",
-        "--eval",
-        "--rdb",
-    )
-    + ("--functions-rdb", "--pattern", "--quoted-pattern", "--count", "--memkeys-samples", "--pipe-timeout")
-    + ("--cacert", "--cert", "--key", "--show-pushes")
-    + TLS_DETAILS
-)
-FLAGS: Final = frozenset(
-    ("-x", "-c", "-e", "-2", "-3", "-4", "-6", "--tls", "--insecure", "--askpass", "--no-auth-warning")
-    + ("--quoted-input", "--verbose")
-)
-ELSEWHERE: Final = frozenset(
-    (
-        "--ldb",
-        "--ldb-sync-mode",
-        "--lru-test",
-        "--intrinsic-latency",
-        "--latency-dist",
-        "--replica",
-        "--slave",
-    )
-)
 
 
-class Usage(Exception):
-    """The command line cannot be understood; the text says why."""
-
-
-class BadQuotes(Usage):
+class BadQuotes(UsageError):
     """An argument whose quotes do not match. redis-cli reports this error on standard output."""
 
 
-def seconds(text: str) -> float:
-    try:
-        return float(text)
-    except ValueError:
-        return 0.0
+def split(argv: Sequence[str]) -> Arguments:
+    """Options come first; the command begins at the first argument that is no option or @NAME."""
+    known = {flag: option for option in CLI.all_options() for flag in option.flags}
+    rest = list(argv)
+    given: dict[str, str] = {}  # in the order of the command line
+    name = ""
+    while rest and rest[0].startswith("-" if name else ("-", "@")) and rest[0] != "-":
+        word = rest.pop(0)
+        if word.startswith("@"):
+            name = word
+        elif word in UNSUPPORTED:
+            raise UsageError(f"{word} is not supported; use redis-cli or valkey-cli")
+        elif word not in known or (known[word].takes_value and not rest):
+            raise UsageError(f"Unrecognized option or bad number of args for: '{word}'")
+        else:
+            given.pop(word, None)
+            given[word] = rest.pop(0) if known[word].takes_value else ""
+    arguments = CLI.bind(
+        {known[flag].dest: value if known[flag].takes_value else True for flag, value in given.items()}
+    )
+    arguments.in_order, arguments.rest, arguments.name = given, rest, name
+    arguments.writes_servers = not arguments.read_only
+    return arguments
 
 
 class Words:
-    """The parsed command line: options first; the request begins at the first word that is no option."""
+    """The command line, with its values read as leniently as redis-cli reads them."""
 
-    def __init__(self, words: Sequence[str]) -> None:
-        self.values: dict[str, str] = {}
-        self.flags: set[str] = set()
-        self.form = ""
-        self.mode = ""
-        self.rest = list(words)
-        while self.rest and self.rest[0].startswith("-") and self.rest[0] != "-":
-            self.take(self.rest.pop(0))
+    def __init__(self, arguments: Arguments) -> None:
+        self.arguments = arguments
+        self.values: dict[str, str] = arguments.in_order
+        self.flags = arguments.given
+        self.rest: list[str] = arguments.rest
+        self.form = next((FORMS[flag] for flag in reversed(self.values) if flag in FORMS), "")
+        modes = [flag.removesuffix("-samples") for flag in self.values if flag in MODES.split()]
+        self.mode = modes[-1] if modes else ""
+        for other in sorted(set(modes) - {self.mode}):
+            arguments.warn(f"{other} has no effect with {self.mode}")
+        if self.mode and self.rest:
+            arguments.warn(f"the command has no effect with {self.mode}")
+        if "--verbose" in self.flags:
+            arguments.warn("--verbose has no effect")
 
-    def take(self, word: str) -> None:
-        if word in VALUES and self.rest:
-            self.values["-a" if word == "--pass" else word] = self.rest.pop(0)
-            if word in ("--rdb", "--functions-rdb"):
-                self.mode = word
-            elif word == "--memkeys-samples":
-                self.mode = "--memkeys"
-        elif word in FORMS:
-            self.form = FORMS[word]
-        elif word in MODES:
-            self.mode = word
-        elif word in FLAGS:
-            self.flags.add(word)
-        elif word in ELSEWHERE:
-            raise Usage(f"{word} is left to redis-cli and valkey-cli")
-        else:
-            raise Usage(f"Unrecognized option or bad number of args for: '{word}'")
+    def seconds(self, flag: str, default: float = 0.0) -> float:
+        try:
+            return duration_s(self.values[flag]) if flag in self.values else default
+        except argparse.ArgumentTypeError as error:
+            self.arguments.warn(f"{flag} has no effect: {error}")
+            return default
 
     def text(self, word: str) -> bytes:
         return os.fsencode(self.values.get(word, ""))
@@ -153,41 +106,49 @@ class Words:
 
     # -- the target -----------------------------------------------------------------------------------------
 
-    def access(self) -> Access:
-        """User, password and TLS as the options say."""
-        tls = None
-        if "--tls" in self.flags:
-            authority, certificate, key = (
-                self.values.get(name, "") for name in ("--cacert", "--cert", "--key")
-            )
-            others = [self.values.get(name, "") for name in TLS_DETAILS]
-            tls = Tls(authority, certificate, key, "--insecure" not in self.flags, *others)
-        password = self.values.get("-a", "")
-        if "--askpass" in self.flags:
-            import getpass
-
-            password = getpass.getpass("Please input password: ")
-        return Access(self.values.get("--user", ""), password, tls)
-
     def target(self) -> Target:
         """Where to connect. Raises TargetError."""
-        access = self.access()
+        arguments = self.arguments
         url = self.values.get("-u", "")
-        if self.rest and self.rest[0].startswith("@"):
-            target = parse_target(self.rest.pop(0), access_from_environment(access))
-        elif url:
-            if url.partition("://")[0] not in ("redis", "rediss", "valkey", "valkeys", "sentinel", "unix"):
-                raise TargetError("Invalid URI scheme")
-            target = parse_target(url, access)
-        else:
-            host, port = self.values.get("-h", "127.0.0.1"), self.number("-p", 6379)
-            target = Target((Address(host, port, self.values.get("-s", "")),), access)
-        given = target.access.password and ("-a" in self.values or url)
-        if given and "--no-auth-warning" not in self.flags and "--askpass" not in self.flags:
+        if url and url.partition("://")[0] not in SCHEMES:
+            raise TargetError("Invalid URI scheme")
+        if arguments.name and self.flags & {"-h", "-p", "-s", "-u"}:
+            raise UsageError(f"-h, -p, -s and -u cannot be used with {arguments.name}")
+        target = target_of(arguments, arguments.name or url or DEFAULT_TARGET, uses_database=True)
+        seed, access = self.preferred(self.overridden(target.seeds[0])), target.access
+        if access.tls and not (arguments.tls or arguments.name or url):  # as in redis-cli
+            unused = next(option.name for option in TLS_OPTIONS if option.name in self.flags)
+            arguments.warn(f"{unused} has no effect without --tls")
+            access = replace(access, tls=None)
+        is_exposed = access.password and ("-a" in self.flags or "@" in url)
+        if is_exposed and self.flags.isdisjoint(("--no-auth-warning", "--askpass")):
             complain(WARNING)
-        if "-n" in self.values:
-            target = replace(target, database=self.number("-n"))
-        return replace(target, access=access_from_environment(target.access))
+        return replace(
+            target,
+            seeds=(seed, *target.seeds[1:]),
+            access=with_seed_name(access, seed.hostname or seed.host),
+            database=self.number("-n", target.database),
+        )
+
+    def overridden(self, address: Address) -> Address:
+        """Apply -h, -p and -s. Between -u and -h or -p, the later one wins."""
+        order = list(self.values)
+        earlier = order[: order.index("-u")] if "-u" in order else []
+        host = address.host if "-h" in earlier else self.values.get("-h", address.host)
+        port = address.port if "-p" in earlier else self.number("-p", address.port)
+        return Address(host, port, self.values.get("-s", address.path))
+
+    def preferred(self, address: Address) -> Address:
+        """Apply -4 and -6, if the host has an address of that family."""
+        if self.flags.isdisjoint(("-4", "-6")) or "--via" in self.flags:
+            return address
+        try:
+            found = socket.getaddrinfo(
+                address.host, None, socket.AF_INET if "-4" in self.flags else socket.AF_INET6
+            )
+        except (OSError, UnicodeError):
+            return address
+        return replace(address, host=str(found[0][4][0]), hostname=address.host)
 
     def options(self) -> ShellOptions:
         """The options of the session."""
@@ -204,24 +165,24 @@ class Words:
             3 if "-3" in self.flags or (wants_json and "-2" not in self.flags) else 2,
             "-3" in self.flags,
             self.number("-r", 1),
-            seconds(self.values.get("-i", "0")),
+            self.seconds("-i"),
             "-c" in self.flags,
             "-e" in self.flags,
             pushes[:1].lower() == "y",
-            seconds(self.values.get("-t", "0")) or 60.0,
+            self.seconds("-t") or 60.0,
         )
 
     # -- the request ----------------------------------------------------------------------------------------
 
     def request(self) -> list[bytes]:
-        """The words of the request, including those from standard input. Raises Usage."""
+        """The words of the request, including those from standard input. Raises UsageError."""
         words = [os.fsencode(word) for word in self.rest]
         if "--quoted-input" in self.flags:
             words = [unquoted(word) for word in words]
         if "-X" in self.values:
             tag = self.text("-X")
             if tag not in words:
-                raise Usage("Using -X option but stdin tag not match.")
+                raise UsageError("Using -X option but stdin tag not match.")
             words[words.index(tag)] = sys.stdin.buffer.read()
         elif "-x" in self.flags:
             words.append(sys.stdin.buffer.read())
@@ -229,7 +190,7 @@ class Words:
 
 
 def unquoted(word: bytes) -> bytes:
-    """An argument without its quotes and escapes, if it has any. Raises Usage."""
+    """An argument without its quotes and escapes, if it has any. Raises UsageError."""
     if word[:1] not in (b'"', b"'"):
         return word
     parts = split_arguments(word)
@@ -241,7 +202,7 @@ def unquoted(word: bytes) -> bytes:
 def cli(words: list[str], program: str = "Redis") -> int:
     """Run `gossamer cli`. Returns the exit status."""
     if "--help" in words[:1] or words == ["-h"]:
-        print(HELP)
+        print(CLI.help())
         return 0
     if words[:1] in (["--version"], ["-v"]):
         from gossamer import __version__
@@ -254,9 +215,20 @@ def cli(words: list[str], program: str = "Redis") -> int:
         place = words.index("--cluster")
         return cluster([*words[:place], *words[place + 1 :]])  # after `call`, all words belong to the command
     try:
-        given = Words(words)
+        arguments = split(words)
+    except UsageError as error:
+        complain(str(error))
+        return 1
+    arguments.product = program
+    return execute(CLI, arguments)
+
+
+def shell(arguments: Arguments) -> int:
+    """Errors have the texts and exit statuses of redis-cli."""
+    try:
+        given = Words(arguments)
         options = given.options()
-        options.program = program
+        options.program = arguments.product
         if given.mode:
             return run_mode(given, options)
         if "--eval" in given.values:
@@ -269,7 +241,7 @@ def cli(words: list[str], program: str = "Redis") -> int:
     except BadQuotes as error:
         print(error)
         return 1
-    except (Usage, TargetError) as error:
+    except (UsageError, TargetError) as error:
         complain(str(error))
         return 1
     except KeyboardInterrupt:
@@ -331,9 +303,7 @@ def mode_of(given: Words) -> Mode:
 def pipe(connection: Connection, given: Words, options: ShellOptions) -> int:
     from gossamer.ops.shell.mass_load import load
 
-    if options.target.read_only:
-        raise Failed("this target is read-only (file of names)")
-    return load(connection, seconds(given.values.get("--pipe-timeout", "30")))
+    return load(connection, given.seconds("--pipe-timeout", 30.0))
 
 
 def pattern_of(given: Words) -> bytes:
@@ -367,3 +337,21 @@ def look(connection: Connection, given: Words, options: ShellOptions) -> int:
         return shell_modes.sample_latency(connection, options.form, options.interval_s, with_history)
     only_functions = given.mode == "--functions-rdb"
     return shell_modes.fetch_snapshot(connection, given.values[given.mode], only_functions)
+
+
+CLI: Final = Subcommand(
+    "cli",
+    "send commands to a server; accepts the options of redis-cli",
+    shell,
+    OPTIONS,
+    Writes.SERVERS | Writes.FILES,
+    ["gossamer cli -p 6379 GET greeting", "gossamer cli @orders --scan --pattern 'user:*'"],
+    needs="info ping select command|info",
+    usage="[@NAME] [COMMAND [ARGUMENT...]]",
+    details="Without a command it reads lines, at a terminal with completion, help and history. `--cluster ...` runs "
+    f"`gossamer cluster ...`. With -h and -p, the TLS options need --tls. Not supported: {', '.join(UNSUPPORTED)}.",
+    exit_status="0 success; 1 no connection, usage error, or an error reply with -e",
+    usage_status=1,
+)
+SUBCOMMANDS: Final = (CLI,)
+main: Final = cli

@@ -2,29 +2,25 @@
 
 from __future__ import annotations
 
-import argparse
-import importlib.util
 import re
-import shutil
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from gossamer.cli.arguments import ArgumentParser, UsageError, interruptible
-from gossamer.ops.common.targets import (
-    Access,
-    Target,
-    TargetError,
-    Tls,
-    access_from_environment,
-    parse_target,
-)
+from gossamer import __version__
+from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, TARGET_HELP, access_of, target_of
+from gossamer.cli.options import Arguments, Option, UsageError, flag
+from gossamer.cli.runner import run
+from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.cli.values import DECIMAL, DURATION_PART, duration_s, number
+from gossamer.ops.admin import failover
+from gossamer.ops.common.targets import TargetError
 
 if TYPE_CHECKING:
     from gossamer.ops.monitor.stat import Options
 
 DEFAULT_PORT: Final = 63790
-NUMBER: Final = re.compile(r"[0-9]+(\.[0-9]+)?|\.[0-9]+")  # bare numbers: the interval, then the count
+NUMBER: Final = re.compile(f"{DECIMAL}|{DURATION_PART}")  # the interval, then the count
 DEFAULT_KEYS: Final = 100
 WITH_DEFAULTS: Final = {  # these options take a value only after `=`
     "--csv": "",
@@ -33,149 +29,87 @@ WITH_DEFAULTS: Final = {  # these options take a value only after `=`
 }
 
 
-def parser_of() -> ArgumentParser:
-    parser = ArgumentParser(
-        prog="gossamer stat",
-        usage="gossamer stat [HOST[:PORT] | user:password@HOST | redis://... | @name ...] [INTERVAL [COUNT]] [options]",
-        description="Shows what Redis, Valkey and Gossamer servers do, live. One address is enough: replicas, the rest "
-        "of a cluster and what Sentinels watch are found and followed. Asks INFO and its like, never MONITOR.",
-        epilog="exit status: 0 done; 1 nothing could be reached, or the command line cannot be understood",
-        allow_abbrev=False,
-        add_help=False,
-    )
-    add = parser.add_argument
-    add(
-        "words",
-        nargs="*",
-        help="where to look (127.0.0.1:6379), how often in seconds (2), how many times (no end)",
-    )
-    add("-a", "--auth", metavar="PASSWORD", default="", help="better: the variable REDISCLI_AUTH, or @name")
-    add("--user", default="", help="of the servers' access control list")
-    add("-v", "--verbose", action="store_true", help="more columns")
-    add("--only", action="store_true", help="the servers that are named and no others, as redis-stat did")
-    add("--lines", action="store_true", help="lines, not the full screen; also where there is no terminal")
-    add("--style", choices=("unicode", "ascii"), default="unicode")
-    add("--no-color", action="store_true", help="the variable NO_COLOR does the same")
-    add("--csv", metavar="FILE", help="print the lines as CSV; with =FILE write them there as well")
-    add(
-        "--keys",
-        type=int,
-        default=0,
-        metavar="N",
-        help=f"look for big and hot keys, N a second ({DEFAULT_KEYS})",
-    )
-    add("--record", metavar="FILE", type=Path, help="keep everything that is seen; .gz is packed")
-    add("--replay", metavar="FILE", type=Path, help="show a recording in place of servers")
-    add(
-        "--at",
-        metavar="TIME",
-        default="",
-        help="where the replay begins: 03:12, 03:12:30 or 2026-12-17T03:12",
-    )
-    add(
-        "--speed",
-        type=float,
-        metavar="N",
-        help="of the replay: 1 as it happened; lines come at once without it",
-    )
-    add(
-        "--server",
-        metavar="PORT",
-        help=f"show a page for browsers, and /metrics for Prometheus ({DEFAULT_PORT})",
-    )
-    add("--bind", metavar="ADDRESS", default="127.0.0.1", help="where the page is served (127.0.0.1)")
-    add("--no-password", action="store_true", help="for the page, on a local address only")
-    add("--allow-actions", action="store_true", help="let the screen and the page start failovers")
-    add("--daemon", action="store_true", help="with --server: go on in the background")
-    add("--es", metavar="URL", help="not supported: collect /metrics, or read the lines of --csv")
-    add("--via", metavar="ssh://MACHINE", default="", help="reach all servers from there")
-    add("--tls", action="store_true")
-    add("--cacert", default="", metavar="FILE", help="whom to believe")
-    add("--cert", default="", metavar="FILE", help="who we are")
-    add("--key", default="", metavar="FILE")
-    add("--insecure", action="store_true", help="believe any certificate")
-    add("--version", action="store_true")
-    add("--help", action="store_true")
-    return parser
+def main(argv: list[str]) -> int:
+    """As in redis-stat, -h may precede a host."""
+    argv = [f"{word}={WITH_DEFAULTS[word]}" if word in WITH_DEFAULTS else word for word in argv]
+    return run(STAT, argv if argv == ["-h"] else [word for word in argv if word != "-h"])
 
 
-def stat(words: list[str]) -> int:
-    """Run `gossamer stat`. Returns the exit status."""
-    parser = parser_of()
-    if "--help" in words or words == ["-h"]:
-        print(parser.format_help().rstrip())
-        return 0
-    if "--version" in words:
-        from gossamer import __version__
+def stat(arguments: Arguments) -> int:
+    from gossamer.ops.monitor import stat as tool
 
+    if arguments.version:
         print(f"gossamer stat {__version__}")
         return 0
-    words = [f"{word}={WITH_DEFAULTS[word]}" if word in WITH_DEFAULTS else word for word in words]
     try:
-        arguments = parser.parse_intermixed_args([word for word in words if word != "-h"])
         options = options_of(arguments)
-    except (UsageError, TargetError) as error:
-        print(f"gossamer stat: {error}\n\n{parser.format_usage().rstrip()}", file=sys.stderr)
-        return 1
+    except TargetError as error:
+        raise UsageError(str(error)) from None
+    return tool.guarded(lambda: show(arguments, options))
+
+
+def show(arguments: Arguments, options: Options) -> int:
+    """Start the output mode that the options select."""
     from gossamer.ops.monitor import stat as tool
 
     if arguments.server is not None:
         from gossamer.web.monitor import Page, PageOptions
 
-        port = port_of(arguments.server)
-        page = Page(PageOptions(arguments.bind, port, not arguments.no_password, arguments.allow_actions))
-        return interruptible(lambda: tool.guarded(lambda: page.run(options, arguments.daemon)))
-    wants_lines = arguments.lines or options.count or options.csv_output or options.csv_file is not None
+        page = PageOptions(
+            arguments.bind,
+            arguments.server,
+            not arguments.no_password,
+            arguments.allow_actions,
+            arguments.backups,
+        )
+        return Page(page).run(options, arguments.daemon)
+    wants_lines = arguments.lines or options.count or arguments.csv is not None
     if not wants_lines and sys.stdin.isatty() and sys.stdout.isatty():
         try:
             from gossamer.ops.monitor import stat_screen
         except ImportError:
-            print("Lines only: the full screen needs pip install 'gossamer[ops]'", file=sys.stderr)
+            arguments.warn("the full-screen view needs the ops extra: pip install '.[ops]' in a clone")
         else:
-            shell = shell_words()
-            return interruptible(
-                lambda: tool.guarded(lambda: stat_screen.run(options, arguments.allow_actions, shell))
+            for name in sorted(arguments.given & {"--verbose", "--style"}):
+                arguments.warn(f"{name} has no effect without --lines")
+            return stat_screen.run(
+                options, arguments.allow_actions, [sys.executable, "-m", "gossamer", "cli"]
             )
-    return interruptible(lambda: tool.guarded(lambda: tool.run(options)))
+    if arguments.allow_actions:
+        arguments.warn("--allow-actions has no effect in line mode")
+    if arguments.keys and options.csv_output:
+        arguments.warn("--keys adds nothing to CSV")
+    return tool.run(options)
 
 
-def shell_words() -> list[str]:
-    """The command that starts a shell for one server: ours if it is installed, else Redis's or Valkey's."""
-    if importlib.util.find_spec("gossamer.cli.shell") is not None:
-        return [sys.executable, "-m", "gossamer", "cli"]
-    program = shutil.which("redis-cli") or shutil.which("valkey-cli")
-    return [program] if program else []
-
-
-def port_of(text: str) -> int:
-    if not text.isascii() or not text.isdigit() or int(text) > 65535:
-        raise UsageError(f"--server: not a port: {text}")
+def port(text: str) -> int:
+    if number(text) > 65535:
+        raise ValueError(text)
     return int(text)
 
 
-def options_of(arguments: argparse.Namespace) -> Options:
+def failures() -> tuple[type[Exception], ...]:
+    from gossamer.ops.monitor.recording import RecordingError
+    from gossamer.web.monitor import PageError
+
+    return PageError, RecordingError
+
+
+def options_of(arguments: Arguments) -> Options:
     """The tool's options, from the parsed arguments. Raises UsageError and TargetError."""
     from gossamer.ops.monitor.stat import Options
 
-    numbers = [float(word) for word in arguments.words if NUMBER.fullmatch(word)]
+    numbers = [duration_s(word) for word in arguments.words if NUMBER.fullmatch(word)]
     places = [word for word in arguments.words if not NUMBER.fullmatch(word)]
     if len(numbers) > 2:
         raise UsageError("too many numbers: the first is the interval in seconds, the second the count")
-    if any(number <= 0 for number in numbers):
+    if any(each <= 0 for each in numbers):
         raise UsageError("the interval and the count must be above 0")
     if arguments.es is not None:
         raise UsageError("--es is not supported: collect /metrics (--server), or read what --csv prints")
-    if arguments.daemon and arguments.server is None:
-        raise UsageError("--daemon needs --server")
-    if arguments.server is not None:
-        port_of(arguments.server)
-    if arguments.record is not None and arguments.replay is not None:
-        raise UsageError("--record and --replay exclude each other")
-    tls = None
-    if arguments.tls or arguments.cacert or arguments.cert or arguments.insecure:
-        tls = Tls(arguments.cacert, arguments.cert, arguments.key, not arguments.insecure)
-    access = access_from_environment(Access(arguments.user, arguments.auth, tls, arguments.via))
-    targets: list[Target] = [parse_target(place, access) for place in places or ["127.0.0.1"]]
+    if places and arguments.replay:
+        arguments.warn("targets have no effect with --replay")
+    targets = [target_of(arguments, place) for place in places or [DEFAULT_TARGET]]
     return Options(
         targets,
         interval_s=numbers[0] if numbers else 2.0,
@@ -190,5 +124,124 @@ def options_of(arguments: argparse.Namespace) -> Options:
         replay=arguments.replay,
         start=arguments.at,
         speed=arguments.speed or 0.0,
-        keys_per_second=max(0, arguments.keys),
+        keys_per_second=arguments.keys,
+        access=access_of(arguments),
     )
+
+
+OPTIONS: Final = (
+    Option(
+        "words",
+        metavar="TARGET",
+        nargs="*",
+        help=f"{TARGET_HELP} (default: {DEFAULT_TARGET}); then the interval (default: 2s) and the number of samples",
+    ),
+    flag("--only", help="only the named servers, without discovery", not_with="--replay", harmless=True),
+    flag("--lines", help="print lines instead of the full-screen view", not_with="--daemon", harmless=True),
+    flag("-v", "--verbose", help="more columns", not_with="--daemon", harmless=True),
+    Option("--style", choices=("unicode", "ascii"), default="unicode", help="characters for the lines"),
+    flag("--no-color", help="no colors; also $NO_COLOR"),
+    Option(
+        "--csv",
+        metavar="FILE",
+        nargs="?",
+        help="print CSV; --csv=FILE writes it in addition to the lines",
+        not_with="--daemon",
+        harmless=True,
+    ),
+    Option(
+        "--keys",
+        type=number,
+        default=0,
+        metavar="N",
+        nargs="?",
+        help=f"look for big and hot keys; --keys=N samples N a second (default: {DEFAULT_KEYS})",
+        not_with="--replay",
+        harmless=True,
+        needs="scan type select readonly memory|usage object|freq",
+    ),
+    Option(
+        "--backups",
+        default="",
+        metavar="STORE",
+        help="show the age of the backups in this store on the page",
+        only_with="--server",
+        not_with="--replay",
+    ),
+    Option(
+        "--record",
+        metavar="FILE",
+        type=Path,
+        help="record all samples; compressed if it ends in .gz",
+        not_with="--replay",
+    ),
+    Option("--replay", metavar="FILE", type=Path, help="show a recording instead of live servers"),
+    Option(
+        "--at",
+        metavar="TIME",
+        default="",
+        help="start of the replay: 03:12, 03:12:30 or 2026-12-17T03:12",
+        only_with="--replay",
+        harmless=True,
+    ),
+    Option(
+        "--speed",
+        type=float,
+        metavar="N",
+        help="replay speed; 1 is real time",
+        only_with="--replay",
+        harmless=True,
+    ),
+    Option(
+        "--server",
+        type=port,
+        metavar="PORT",
+        nargs="?",
+        help=f"serve a web page and /metrics; --server=PORT sets the port (default: {DEFAULT_PORT})",
+        needs="slowlog|len slowlog|get client|list",
+    ),
+    Option(
+        "--bind",
+        metavar="ADDRESS",
+        default="127.0.0.1",
+        help="listen address (default: 127.0.0.1)",
+        only_with="--server",
+        harmless=True,
+    ),
+    flag(
+        "--no-password",
+        help="serve the page without a password; loopback only",
+        only_with="--server",
+        harmless=True,
+    ),
+    flag("--daemon", help="run in the background", only_with="--server"),
+    flag(
+        "--allow-actions",
+        help="allow failovers from the screen and the page",
+        not_with="--replay",
+        harmless=True,
+        needs=failover.COMMANDS,
+    ),
+    Option("--es", metavar="URL", help="not supported: scrape /metrics, or use --csv"),
+    flag("--version", help="print the version"),
+)
+STAT: Final = Subcommand(
+    "stat",
+    "monitor Redis, Valkey and Gossamer servers",
+    stat,
+    OPTIONS,
+    Writes.SERVERS | Writes.FILES | Writes.PROCESSES,
+    [
+        "gossamer stat 10.0.0.1:7000",
+        "gossamer stat @orders 1 60 --csv",
+        "gossamer stat @orders --server --keys",
+    ],
+    needs=f"{DISCOVERY} cluster|info",
+    usage="[TARGET...] [INTERVAL [COUNT]]",
+    details="One address is enough: replicas, cluster nodes and Sentinels are discovered. "
+    "Polls INFO and never uses MONITOR.",
+    exit_status="0 success; 1 no server answers, or usage error",
+    usage_status=1,
+    failures=failures,
+)
+SUBCOMMANDS: Final = (STAT,)

@@ -1,7 +1,7 @@
 """The declaration of a subcommand: its options, what it writes, and the server commands that it needs.
 
 The parser, the help, `--dry-run` and `gossamer acl` are derived from it. A module of `cli/` lists its
-declarations in `SUBCOMMANDS`, and `main.py` lists the modules.
+declarations in `SUBCOMMANDS`, and `tools.py` lists the modules.
 """
 
 from __future__ import annotations
@@ -90,9 +90,12 @@ class Subcommand:
     def parse(self, argv: Sequence[str]) -> Arguments:
         """Parse the arguments after the subcommand's name. Raises UsageError."""
         parser = self.parser()
-        arguments = Arguments(parser.prog, Writes.SERVERS in self.writes)
         parse = parser.parse_args if "--" in argv else parser.parse_intermixed_args  # the latter drops "--"
-        values = vars(parse(argv))
+        return self.bind(vars(parse(argv)))
+
+    def bind(self, values: dict[str, object]) -> Arguments:
+        """Add the defaults to the given values, and check their combination. Raises UsageError."""
+        arguments = Arguments(f"gossamer {self.name}", Writes.SERVERS in self.writes)
         options = self.all_options()
         given = [option for option in options if option.is_in(values)]
         vars(arguments).update({option.dest: option.default() for option in options} | values)

@@ -4,8 +4,8 @@ from typing import Final
 
 HELP: Final = """Usage: gossamer test-server [--json] [--directive value ...]
 
-Starts an empty server at a free port of this machine and prints its address when it answers. It ends when the
-process ends that started it, and takes its files with it. Directives are those of redis.conf.
+Start an empty server on a free local port, and print its address once it is ready. It exits with its parent
+process and removes its files. Directives are those of redis.conf.
 
   --json       print an object: url, host, port, pid, directory, log
   -h, --help   this text"""

@@ -35,12 +35,12 @@ const minute = (at) => new Date(at * 1000).toLocaleTimeString([], { hour: "numer
 
 const sum = (a, b) => (a === null || b === null ? null : a + b);
 const CHARTS = [
-  ["Commands a second", (c) => c["cmd/s"], short],
+  ["Commands per second", (c) => c["cmd/s"], short],
   ["Hit rate", (c) => c["hit%/s"], percent],
   ["Memory", (c) => c.mem, bytes],
   ["Clients", (c) => c.cl, short],
-  ["Network a second", (c) => sum(c["in/s"], c["out/s"]), bytes],
-  ["Processor", (c) => sum(c.us, c.sy), percent],
+  ["Network per second", (c) => sum(c["in/s"], c["out/s"]), bytes],
+  ["CPU", (c) => sum(c.us, c.sy), percent],
 ];
 const charts = CHARTS.map(([title, of, form]) => {
   const value = make("b", {}, "–");
@@ -131,7 +131,7 @@ function drawSlots(reading) {
     const shards = new Map();
     for (const { first, last, row } of ranges) shards.set(row.shard, (shards.get(row.shard) ?? 0) + last - first + 1);
     const words = [...shards].sort((a, b) => a[0] - b[0]).map(([shard, count]) => `shard ${shard}: ${count}`).join(", ");
-    const missing = system.uncovered_slots ? `; served by nobody: ${system.uncovered_slots}` : "; all are served";
+    const missing = system.uncovered_slots ? `; not covered: ${system.uncovered_slots}` : "; all are served";
     const map = make("div", { class: "slot-map", "aria-hidden": "true" }, ...parts);
     return [map, make("p", {}, `${words}${missing}`)];
   }));
@@ -145,10 +145,18 @@ function table(title, names, lines) {
       make("tr", {}, ...cells.map((cell, i) => make("td", { class: i ? "text" : "long" }, cell))))));
 }
 
+function drawCommands(costs) {
+  by("commands-section").hidden = !costs.length;
+  const time = (us) => (us === null ? "–" : us < 1000 ? `${short(us)} µs` : `${short(us / 1000)} ms`);
+  by("commands").replaceChildren(table("By time in the last interval", ["Command", "Calls/s", "CPU", "Mean", "p99 since start"],
+    costs.map((cost) =>
+      [cost.name, short(cost.calls), percent(cost.time_us / 1e4), time(cost.time_us / cost.calls), time(cost.p99_us)])));
+}
+
 function drawKeys(keys) {
   by("keys-section").hidden = !keys;
   if (!keys) return;
-  say(by("keys-note"), `${short(keys.looked_at)} keys looked at. ${keys.note}`);
+  say(by("keys-note"), `${short(keys.looked_at)} keys sampled. ${keys.note}`);
   const line = (form) => (key) => [key.name, key.kind, form(key.number), key.address];
   const unit = (value) => `${short(value)} ${keys.heat_unit}`;
   const shape = JSON.stringify([keys.biggest, keys.hottest]);
@@ -245,28 +253,33 @@ function openDetails(address) {
 }
 by("close").addEventListener("click", () => by("details").close());
 
-async function ask(path, options) {
-  say(by("answer-note"), "asking");
+async function ask(path, options, note = by("answer-note")) {
+  say(note, "Loading");
   try {
     const reply = await fetch(new URL(path, location.origin), options);
-    if (!reply.ok) { say(by("answer-note"), await reply.text()); return null; }
+    if (!reply.ok) { say(note, await reply.text()); return null; }
     return await reply.json();
   } catch (error) {
-    say(by("answer-note"), `The monitor does not answer: ${error.message}`);
+    say(note, `The monitor does not answer: ${error.message}`);
     return null;
   }
 }
-for (const button of document.querySelectorAll("[data-ask]")) {
-  button.addEventListener("click", async () => {
-    const answer = await ask(`/${button.dataset.ask}?node=${encodeURIComponent(opened)}`);
-    if (!answer) return;
-    say(by("answer-note"), answer.length ? `${answer.length} entries` : "There are none.");
-    const names = answer.length ? Object.keys(answer[0]) : [];
-    const shown = (entry, name) => (name === "time" ? new Date(entry[name] * 1000).toLocaleString() : entry[name]);
-    by("answer").replaceChildren(...(answer.length
-      ? [table(button.textContent, names, answer.map((entry) => names.map((name) => shown(entry, name))))] : []));
-  });
+
+// Fills the element `id` with the table at `path`, and `id`-note with its state.
+async function load(id, path, title) {
+  const answer = await ask(path, {}, by(`${id}-note`));
+  by(id).hidden = !answer?.length;
+  if (!answer) return;
+  say(by(`${id}-note`), answer.length ? `${answer.length} ${answer.length === 1 ? "entry" : "entries"}` : "There are none.");
+  by(id).replaceChildren(...(answer.length ? [table(title, Object.keys(answer[0]), answer.map(Object.values))] : []));
 }
+for (const button of document.querySelectorAll("[data-ask]")) {
+  button.addEventListener("click", () =>
+    load("answer", `/${button.dataset.ask}?node=${encodeURIComponent(opened)}`, button.textContent));
+}
+by("examine").addEventListener("click", () => load("doctor", "/doctor", "Findings"));
+const loadBackups = () => by("backups-section").hidden || load("backups", "/backups", "Newest backup of each system");
+setInterval(loadBackups, 60000);
 by("promote").addEventListener("click", async () => {
   if (!confirm(`Make ${opened} the primary of its shard?`)) return;
   const headers = { "X-Gossamer-Action": "yes", "Content-Type": "application/json" };
@@ -291,6 +304,7 @@ function draw(reading) {
   drawSlots(reading);
   drawRows();
   drawKeys(reading.keys);
+  drawCommands(reading.commands);
 }
 
 const stream = new EventSource(new URL("/events", location.origin));
@@ -298,7 +312,9 @@ stream.addEventListener("history", (event) => {
   const first = JSON.parse(event.data);
   points = first.points;
   canAct = first.actions && first.live;
-  by("details-choices").hidden = !first.live;
+  by("details-choices").hidden = by("doctor-section").hidden = !first.live;
+  by("backups-section").hidden = !first.backups;
+  loadBackups();
   say(by("connection"), first.live ? "live" : "a recording");
   by("connection").className = "live";
 });

@@ -8,6 +8,7 @@ this file.
     GET /events           server-sent events: `history` once, then a `reading` for each sample
     GET /metrics          for Prometheus
     GET /slowlog?node=... GET /clients?node=...   what one server answers
+    GET /doctor           GET /backups            the findings of `gossamer doctor`; the newest backups
     POST /failover        {"node": address}, only with --allow-actions
 
 Safety. A password protects everything (any user name; HTTP Basic, which browsers, curl and Prometheus
@@ -38,6 +39,7 @@ from typing import Any, Final
 from urllib.parse import parse_qs, urlsplit
 
 from gossamer.ops.common.console import complain, say
+from gossamer.ops.common.guard import check_change
 from gossamer.ops.monitor import node_actions
 from gossamer.ops.monitor.feed import Feed
 from gossamer.ops.monitor.metrics import exposition
@@ -64,6 +66,7 @@ class PageOptions:
     port: int = 63790
     has_password: bool = True
     allows_actions: bool = False
+    backups: str = ""  # a store
 
 
 def page_document() -> tuple[bytes, str]:
@@ -90,6 +93,7 @@ def reading_document(reading: Reading) -> dict[str, Any]:
         "rows": [vars(row) for row in reading.rows],
         "columns": reading.columns,
         "alerts": [vars(alert) for alert in reading.alerts],
+        "commands": [vars(cost) for cost in reading.commands],
         "keys": asdict(reading.keys) if reading.keys is not None else None,
     }
 
@@ -103,7 +107,7 @@ class Page:
         if options.has_password:
             self.password = os.environ.get(PASSWORD_VARIABLE) or secrets.token_urlsafe(12)
         elif not is_local(options.bind):
-            raise PageError("--no-password is for a local address only: everybody could look")
+            raise PageError("--no-password requires a loopback address")
         self.document, self.policy = page_document()
         self.watchers = threading.BoundedSemaphore(WATCHERS_MAX)
         self.feed: Feed | None = None
@@ -125,17 +129,14 @@ class Page:
         """Serve requests in another thread."""
         self.feed, self.monitor = feed, monitor
         if monitor is not None:
-            monitor.asks_commands = True
+            monitor.asks_commands = monitor.asks_slow_log = True
         threading.Thread(target=server.serve_forever, name="page", daemon=True).start()
 
     def run(self, options: Options, is_daemon: bool) -> int:
         """Serve the page. Also print lines, unless the process goes into the background."""
-        try:
-            server = self.open()
-        except PageError as error:
-            complain(f"gossamer stat: {error}")
-            return 1
-        with server:
+        if is_daemon:
+            check_change("start the monitor in the background")
+        with self.open() as server:
             complain(f"The page is at {self.address_text(server)}")
             if self.password and not os.environ.get(PASSWORD_VARIABLE):
                 complain(
@@ -226,7 +227,7 @@ class PageRequest(BaseHTTPRequestHandler):
             host = urlsplit(f"//{self.headers.get('Host', '')}").hostname or ""
             if is_local(host):  # a foreign name that leads to this machine is an attack through the browser
                 return True
-            self.answer(HTTPStatus.FORBIDDEN, b"Ask by the local address.\n")
+            self.answer(HTTPStatus.FORBIDDEN, b"Use the loopback address.\n")
             return False
         kind, _, given = self.headers.get("Authorization", "").partition(" ")
         if kind.lower() == "basic":
@@ -238,7 +239,7 @@ class PageRequest(BaseHTTPRequestHandler):
                 return True
             time.sleep(WRONG_PASSWORD_PAUSE_S)
         self.answer(
-            HTTPStatus.UNAUTHORIZED, b"The password is needed.\n",
+            HTTPStatus.UNAUTHORIZED, b"A password is required.\n",
             {"WWW-Authenticate": 'Basic realm="gossamer stat", charset="UTF-8"'},
         )  # fmt: skip
         return False
@@ -298,26 +299,31 @@ class PageRequest(BaseHTTPRequestHandler):
             node = parse_qs(place.query).get("node", [""])[0]
             tool = node_actions.slow_log if place.path == "/slowlog" else node_actions.clients
             self.act(lambda monitor: tool(monitor, node))
+        elif place.path == "/doctor":
+            self.act(node_actions.advice)
+        elif place.path == "/backups" and page.options.backups:
+            self.act(lambda _: node_actions.backups(page.options.backups))
         else:
-            self.answer(HTTPStatus.NOT_FOUND, b"There is nothing here.\n")
+            self.answer(HTTPStatus.NOT_FOUND, b"Not found.\n")
 
     def do_POST(self) -> None:
         length = self.headers.get("Content-Length", "")
         if not length.isdigit() or int(length) > BODY_MAX_BYTES:
             self.close_connection = True
-            self.answer(HTTPStatus.BAD_REQUEST, b"Too long, or of no length.\n")
+            self.answer(HTTPStatus.BAD_REQUEST, b"Content-Length is missing or too large.\n")
             return
         body = self.rfile.read(int(length))
         if not self.is_admitted():
             return
         if self.path != "/failover":
-            self.answer(HTTPStatus.NOT_FOUND, b"There is nothing here.\n")
+            self.answer(HTTPStatus.NOT_FOUND, b"Not found.\n")
         elif not self.server.page.options.allows_actions:
             self.answer(
-                HTTPStatus.FORBIDDEN, b"Looking only: the monitor was started without --allow-actions.\n"
+                HTTPStatus.FORBIDDEN,
+                b"Actions are disabled: the monitor was started without --allow-actions.\n",
             )
         elif not self.is_own_page():
-            self.answer(HTTPStatus.FORBIDDEN, b"This was not asked for by the monitor's own page.\n")
+            self.answer(HTTPStatus.FORBIDDEN, b"Cross-origin requests are refused.\n")
         else:
             try:
                 node = str(json.loads(body)["node"])
@@ -333,7 +339,7 @@ class PageRequest(BaseHTTPRequestHandler):
         """Ask a server something. If it refuses, that is sent as the answer."""
         monitor = self.server.page.monitor
         if monitor is None:
-            self.answer(HTTPStatus.CONFLICT, b"This is a recording: there is nobody to ask.\n")
+            self.answer(HTTPStatus.CONFLICT, b"Not available in a replay.\n")
             return
         try:
             self.answer_json(tool(monitor))
@@ -349,7 +355,7 @@ class PageRequest(BaseHTTPRequestHandler):
         """Send each reading when it is made, until the browser disconnects."""
         page, feed = self.server.page, self.feed()
         if not page.watchers.acquire(blocking=False):
-            self.answer(HTTPStatus.SERVICE_UNAVAILABLE, b"Too many are looking.\n")
+            self.answer(HTTPStatus.SERVICE_UNAVAILABLE, b"Too many viewers.\n")
             return
         try:
             self.close_connection = True
@@ -362,6 +368,7 @@ class PageRequest(BaseHTTPRequestHandler):
             first = {
                 "points": points,
                 "actions": page.options.allows_actions,
+                "backups": bool(page.options.backups),
                 "live": page.monitor is not None,
             }
             self.send_event("history", json.dumps(first, separators=(",", ":")).encode())

@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 from typing import Any
 
-from gossamer.ops.admin.failover import tell_old_primary
+from gossamer.ops.admin.failover import send_with_retry
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.targets import Access, Address
 from support.servers import start_gossamer
@@ -22,5 +22,5 @@ def test_the_old_primary_is_told_although_a_sentinel_closes_the_connection() -> 
 
         session: Any = SimpleNamespace(connect=connect)
         target: Any = SimpleNamespace(access=Access())
-        tell_old_primary(session, target, Address("127.0.0.1", server.port), "SET", "told", 1)
+        send_with_retry(session, target, Address("127.0.0.1", server.port), "SET", "told", 1)
         assert sentinel.call("GET", "told").plain() == b"1"

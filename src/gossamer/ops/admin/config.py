@@ -1,7 +1,7 @@
 """`gossamer config`: shows and changes the configuration of all servers of a system together.
 
 Owns: the values of each server, their differences, and changes that either all servers accept or none. With
-`appendonly yes`, the append only file is written before the configuration file is changed: a server that
+`appendonly yes`, the append-only file is written before the configuration file is changed: a server that
 restarted in between would start empty.
 """
 
@@ -144,7 +144,7 @@ def run_set(session: Session, target: Target, wanted: Settings) -> int:
         status = 0
         for server in opened.servers:  # even without a change: an earlier run may have been killed here
             status |= write_file(session, server, wanted)
-        session.say(f"[OK] {len(opened.servers)} servers have it.")
+        session.say(f"[OK] {len(opened.servers)} servers have the new settings.")
         return status
 
 
@@ -178,30 +178,43 @@ def change_all(
     for server in servers:
         touched.append(server)
         try:
-            for name, value in wanted.items():
-                server.call("CONFIG", "SET", name, value)
+            set_together(server, wanted)
         except (Refused, Unreachable) as error:
-            for other in touched:
-                undo(session, other, before)
-            raise Stop(f"[ERR] {error}; nothing was changed") from None
+            is_undone = all([undo(session, other, before[str(other)]) for other in touched])
+            raise Stop(
+                f"[ERR] {error}; {'nothing was changed' if is_undone else 'the rollback is incomplete'}"
+            ) from None
 
 
-def undo(session: Session, server: Server, before: dict[str, Settings]) -> None:
-    for name, value in before[str(server)].items():
-        try:
+def set_together(server: Server, settings: Settings) -> None:
+    """One CONFIG SET: a certificate and its key are valid only together."""
+    try:
+        server.call("CONFIG", "SET", *(word for pair in settings.items() for word in pair))
+    except Refused as error:
+        if "wrong number of arguments" not in str(error).lower():
+            raise
+        for name, value in settings.items():  # before Redis 7.0
             server.call("CONFIG", "SET", name, value)
-        except (Refused, Unreachable) as error:
-            session.complain(f"{error}: {name} may have its new value there")
+
+
+def undo(session: Session, server: Server, before: Settings) -> bool:
+    try:
+        if current(server, before) != before:
+            set_together(server, before)
+    except (Refused, Unreachable) as error:
+        session.complain(f"{error}: it may still have the new {', '.join(before)}")
+        return False
+    return True
 
 
 def write_file(session: Session, server: Server, wanted: Settings) -> int:
     """Write the change to the configuration file, for the next start. Returns 1 if that fails, else 0."""
-    if wanted.get("appendonly") == "yes":
+    if wanted.get("appendonly", "").lower() == "yes":
         wait_for_append_only_file(session, server)
     try:
         server.call("CONFIG", "REWRITE")
     except Refused as error:
-        session.say(f"*** {server} keeps it until its next start only: {error.error.message.decode()}")
+        session.say(f"*** {server} will lose the change at its next restart: {error.error.message.decode()}")
         return 1
     return 0
 
@@ -223,7 +236,7 @@ def wait_for_append_only_file(session: Session, server: Server) -> None:
     if not is_done or fields.get("aof_last_bgrewrite_status") != "ok":
         why = "failed" if is_done else f"is not written after {session.options.wait_s:.0f} s (--wait)"
         raise Stop(
-            f"[ERR] The append only file of {server} {why}: its configuration file still says appendonly no. "
-            "The same command goes on."
+            f"[ERR] The append-only file of {server} {why}: its configuration file still says appendonly no. "
+            "Run the command again to resume."
         )
-    session.say(f">>> {server} has written its append only file.")
+    session.say(f">>> {server} has written its append-only file.")

@@ -14,8 +14,9 @@ from typing import Final
 
 from gossamer.ops.admin.config import differences
 from gossamer.ops.cluster.session import Session, Stop
-from gossamer.ops.common.client import Refused, Unreachable, pairs, text_of
-from gossamer.ops.common.discovery import Connect, SeveralPrimaries
+from gossamer.ops.cluster.view import ranges_text
+from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
+from gossamer.ops.common.discovery import Connect, SeveralPrimaries, parse_nodes
 from gossamer.ops.common.targets import Access, Address, Target, parse_address
 from gossamer.ops.monitor.alerts import CRITICAL, NOTICE, SEVERITIES, WARNING, size
 from gossamer.ops.monitor.monitor import Monitor, connect_leniently
@@ -28,16 +29,23 @@ SLOW_FORK_US: Final = 500_000
 SENTINELS_MIN: Final = 3
 UNHEALTHY: Final = 3
 REMEDIES: Final = {
-    "down": "Start it, or look at its log; `gossamer cluster forget --dead` removes what is gone for good.",
-    "two-primaries": "REPLICAOF makes the one with the older data a replica; then look why nothing else did.",
-    "slots": "`gossamer cluster fix` says what can be done.",
-    "memory": "Raise maxmemory, add servers, or see by `gossamer rdb` what fills it.",
-    "persistence": "Free the disk or mend its rights, then BGSAVE or BGREWRITEAOF.",
-    "rejected": "Raise maxclients and the limit of open files, or find the client that does not close.",
+    "down": "Start it, or check its log; `gossamer cluster forget --dead` removes dead cluster nodes.",
+    "two-primaries": "Demote the one with the older data with REPLICAOF, then find out why that was not automatic.",
+    "slots": "Run `gossamer cluster fix`.",
+    "memory": "Raise maxmemory, add servers, or analyze the memory with `gossamer rdb`.",
+    "persistence": "Free disk space or fix the permissions, then run BGSAVE or BGREWRITEAOF.",
+    "rejected": "Raise maxclients and the limit of open files, or find the client that leaks connections.",
     "cut-off": "Compare masterauth with the primary's requirepass, and see both logs.",
-    "lag": "Give the replica the network and processor that its primary has.",
+    "lag": "Give the replica as much bandwidth and CPU as its primary.",
     "backlog": "`gossamer config set TARGET repl-backlog-size ...`",
+    "diverged": "Fix the cause in its log, force a full resynchronization, and check with `gossamer compare`.",
+    "sync-failed": "Upgrade the replica, or remove what it cannot load from the primary.",
 }
+KINDS: Final = (
+    *REMEDIES, "failover", "no-maxmemory", "persistence-off", "no-password", "no-config", "open-slots", "short-backlog",
+    "no-replica", "same-host", "no-sentinel", "slow-fork", "no-room-to-fork", "no-quorum", "few-sentinels", "versions",
+    "config-differs",
+)  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -59,8 +67,9 @@ class Evidence:
     reading: Reading
     settings: dict[str, dict[str, str]] = field(default_factory=dict)  # by address, if the server tells them
     written_bytes: dict[str, float] = field(default_factory=dict)  # per second, by address of the primary
-    open_doors: list[str] = field(default_factory=list)  # servers that answer without a password
+    passwordless: list[str] = field(default_factory=list)  # servers that answer without a password
     quorums: dict[str, str] = field(default_factory=dict)  # Sentinel -> its reply about quorum and majority
+    open_slots: dict[str, list[int]] = field(default_factory=dict)  # migrating or importing, by address
 
 
 def run_doctor(
@@ -83,7 +92,7 @@ def run_doctor(
         count = sum(node.role != SENTINEL for node in sample_of(evidence).nodes)
         noticed = len(findings) - len(grave)
         mark = "[ERR]" if grave else "[OK]"
-        session.say(f"{mark} {count} servers: {len(grave)} things to mend, {noticed} to know.")
+        session.say(f"{mark} {count} servers: {len(grave)} problems, {noticed} notices.")
     return UNHEALTHY if grave else 0
 
 
@@ -111,16 +120,29 @@ def gather(targets: list[Target], connect: Connect) -> Evidence:
             if role == SENTINEL:
                 evidence.quorums[str(address)] = quorum_of(monitor, address)
                 continue
+            if any(system.kind == "cluster" and address in system.addresses() for system in monitor.systems):
+                evidence.open_slots[str(address)] = open_slots_of(link.connection)
             try:
                 known = pairs(link.connection.call("CONFIG", "GET", "*"))
                 evidence.settings[str(address)] = {name: text_of(value) for name, value in known.items()}
             except (Refused, Unreachable):
-                pass  # managed services refuse this
+                pass  # managed services refuse this; `unchecked` reports it
             if is_open(address, link.access, connect):
-                evidence.open_doors.append(str(address))
+                evidence.passwordless.append(str(address))
         return evidence
     finally:
         monitor.close()
+
+
+def open_slots_of(connection: Connection) -> list[int]:
+    """A node reports only its own open slots, so each one is asked."""
+    try:
+        nodes = parse_nodes(text_of(connection.call("CLUSTER", "NODES")), connection.address)
+    except Refused as error:
+        if error.code() not in ("LOADING", "BUSY"):
+            raise
+        return []
+    return sorted({slot for node in nodes for slot in (*node.migrating, *node.importing)})
 
 
 def quorum_of(monitor: Monitor, address: Address) -> str:
@@ -159,12 +181,13 @@ def sample_of(evidence: Evidence) -> Sample:
 def examine(evidence: Evidence) -> list[Finding]:
     """All findings, the most severe first. A finding that several servers share names them all."""
     findings = [
-        Finding(a.severity, a.kind, a.where, a.text, a.why, REMEDIES.get(a.kind, "Nothing has to be done."))
+        Finding(a.severity, a.kind, a.where, a.text, a.why, REMEDIES.get(a.kind, "No action is needed."))
         for a in evidence.reading.alerts
     ]
     nodes = [node for node in sample_of(evidence).nodes if node.fields and node.role != SENTINEL]
     for node in nodes:
-        findings += [*limits(node), *persistence(node, evidence), *doors(node, evidence)]
+        findings += [*limits(node), *persistence(node, evidence), *exposure(node, evidence)]
+        findings += [*unchecked(node, evidence), *open_slots(node, evidence)]
     for node in nodes:
         if node.role == PRIMARY:
             findings += [*backlog(node, evidence), *replicas(node, nodes, evidence)]
@@ -181,13 +204,44 @@ def host_of(node: NodeSample) -> str:
     return parse_address(node.address).host
 
 
+def has_replicas(node: NodeSample) -> bool:
+    """Readers of the replication stream, such as `backup follow`, have no port and do not count."""
+    readers = sum(name.startswith("slave") and ",port=0," in value for name, value in node.fields.items())
+    return node.number("connected_slaves") > readers
+
+
+def unchecked(node: NodeSample, evidence: Evidence) -> list[Finding]:
+    if node.address in evidence.settings:
+        return []
+    return [
+        Finding(
+            NOTICE, "no-config", node.address, "The configuration was not checked",
+            "CONFIG GET is disabled or denied, so persistence and network settings are unknown.",
+            "Use the user that `gossamer acl doctor` prints, or check the settings with your provider.",
+        )
+    ]  # fmt: skip
+
+
+def open_slots(node: NodeSample, evidence: Evidence) -> list[Finding]:
+    slots = evidence.open_slots.get(node.address)
+    if not slots:
+        return []
+    return [
+        Finding(
+            WARNING, "open-slots", node.address, f"Open slots: {ranges_text(slots)}",
+            "A slot migration is running or was interrupted; multi-key commands on these slots may fail.",
+            "Wait for the reshard to finish, or run `gossamer cluster fix`.",
+        )
+    ]  # fmt: skip
+
+
 def limits(node: NodeSample) -> list[Finding]:
     if node.number("maxmemory"):
         return []
     return [
         Finding(
             WARNING, "no-maxmemory", node.address, "Memory has no limit",
-            "When the machine is full the kernel ends the server, or it is swapped out and stands still.",
+            "When the host runs out of memory, the server is killed or stalls in swap.",
             "`gossamer config set TARGET maxmemory ...`, with room left for a fork and for clients.",
         )
     ]  # fmt: skip
@@ -201,41 +255,49 @@ def persistence(node: NodeSample, evidence: Evidence) -> list[Finding]:
     settings = evidence.settings.get(node.address)
     if settings is None or saves(settings):
         return []
-    if node.role == PRIMARY and node.number("connected_slaves"):
+    if node.role == PRIMARY and has_replicas(node):
         return [
             Finding(
                 CRITICAL, "persistence-off", node.address, "A restart of this primary empties its replicas too",
-                "It keeps nothing on disk: it comes back without data, and its replicas copy that.",
-                "`gossamer config set TARGET appendonly yes`, or never start it again by itself.",
+                "Persistence is off: it restarts without data, and its replicas copy that.",
+                "`gossamer config set TARGET appendonly yes`, or disable automatic restarts.",
             )
         ]  # fmt: skip
     return [
         Finding(
-            WARNING, "persistence-off", node.address, "Nothing is kept on disk",
+            WARNING, "persistence-off", node.address, "Persistence is off",
             "A restart loses all keys that no other server has.",
             "`gossamer config set TARGET appendonly yes`; for a cache --ignore persistence-off.",
         )
     ]  # fmt: skip
 
 
-def doors(node: NodeSample, evidence: Evidence) -> list[Finding]:
-    if node.address not in evidence.open_doors:
+def exposure(node: NodeSample, evidence: Evidence) -> list[Finding]:
+    if node.address not in evidence.passwordless:
         return []
     settings = evidence.settings.get(node.address, {})
+    if "bind" not in settings:
+        return [
+            Finding(
+                WARNING, "no-password", node.address, "No password is required",
+                "Without CONFIG GET, doctor cannot tell whether other hosts can connect.",
+                "Check `bind` and `protected-mode`, or set `requirepass`.",
+            )
+        ]  # fmt: skip
     bound = set(settings.get("bind", "").replace("-", " ").split())
     is_local = bool(bound) and bound <= {"127.0.0.1", "::1", "localhost"}
     if is_local or settings.get("protected-mode") == "yes":
         return [
             Finding(
-                NOTICE, "no-password", node.address, "Everybody on this machine may do everything",
-                "No password is asked for. From elsewhere nobody gets in.",
-                "`requirepass`, or users with rules of their own: `gossamer acl TOOL`.",
+                NOTICE, "no-password", node.address, "Every local user has full access",
+                "No password is required. Other hosts cannot connect.",
+                "Set `requirepass`, or create ACL users: `gossamer acl SUBCOMMAND`.",
             )
         ]  # fmt: skip
     return [
         Finding(
-            CRITICAL, "no-password", node.address, "Everybody who reaches the server may do everything",
-            "No password is asked for, and others than this machine are let in: such servers are found and taken over.",
+            CRITICAL, "no-password", node.address, "Anyone who can reach the server has full access",
+            "No password is required, and other hosts can connect. Attackers scan for such servers.",
             "`gossamer config set TARGET masterauth ... requirepass ...`, and a firewall.",
         )
     ]  # fmt: skip
@@ -269,7 +331,7 @@ def replicas(node: NodeSample, nodes: Sequence[NodeSample], evidence: Evidence) 
         return [
             Finding(
                 WARNING if grave else NOTICE, "no-replica", node.address, "No replica could take over",
-                "When this server is gone, so are its keys" + (" and its slots." if grave else "."),
+                "If this server fails, you lose its keys" + (" and its slots." if grave else "."),
                 "`gossamer cluster add-node --replica`" if grave else "Start a second server with `replicaof`.",
             )
         ]  # fmt: skip
@@ -278,15 +340,15 @@ def replicas(node: NodeSample, nodes: Sequence[NodeSample], evidence: Evidence) 
         findings.append(
             Finding(
                 WARNING, "same-host", node.address, "All replicas are on their primary's host",
-                "When the host is gone, so are all copies of these keys.",
+                "If the host fails, all copies of these keys are lost.",
                 "Move a replica to another host.",
             )
         )  # fmt: skip
     if kind == "replication":
         findings.append(
             Finding(
-                NOTICE, "no-sentinel", node.address, "Nobody promotes a replica when the primary is gone",
-                "No Sentinel was asked, and no cluster watches. Somebody has to run `gossamer failover --force`.",
+                NOTICE, "no-sentinel", node.address, "There is no automatic failover",
+                "Without Sentinel or Cluster, an operator has to run `gossamer failover --force`.",
                 "Start three Sentinels: `gossamer sentinel`. If there are some: `gossamer doctor sentinel://HOST/NAME`.",
             )
         )  # fmt: skip
@@ -302,9 +364,9 @@ def room_to_fork(nodes: Sequence[NodeSample], evidence: Evidence) -> list[Findin
         if node.number("latest_fork_usec") > SLOW_FORK_US:
             findings.append(
                 Finding(
-                    WARNING, "slow-fork", node.address, "The server stands still whenever it saves",
+                    WARNING, "slow-fork", node.address, "The server stalls whenever it saves",
                     f"The last fork took {node.number('latest_fork_usec') / 1000:.0f} ms.",
-                    "Smaller servers, more of them; and huge pages off (transparent_hugepage=madvise).",
+                    "Use more, smaller servers, and turn huge pages off (transparent_hugepage=madvise).",
                 )
             )  # fmt: skip
     for host, members in hosts.items():
@@ -338,8 +400,8 @@ def sentinels(evidence: Evidence) -> list[Finding]:
         findings.append(
             Finding(
                 WARNING, "few-sentinels", ", ".join(evidence.quorums), f"There are only {count} Sentinels",
-                "When one is gone the others have no majority, and nobody is promoted.",
-                "Three on three hosts.",
+                "If one fails, the rest have no majority for a failover.",
+                "Run three, on separate hosts.",
             )
         )  # fmt: skip
     return findings
@@ -369,7 +431,7 @@ def unlike(nodes: Sequence[NodeSample], evidence: Evidence) -> list[Finding]:
             findings.append(
                 Finding(
                     NOTICE, "config-differs", name, "The servers are configured differently",
-                    ", ".join(differing), "`gossamer config diff TARGET` says how.",
+                    ", ".join(differing), "`gossamer config diff TARGET` shows the differences.",
                 )
             )  # fmt: skip
     return findings

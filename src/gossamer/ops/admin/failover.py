@@ -12,25 +12,31 @@ primary any more. If this is already true, nothing happens, so the same command 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, TypeVar
 
-from gossamer.ops.admin.system_nodes import OpenSystem, Server, find_system, open_system
-from gossamer.ops.cluster.rolling import best_replica, hand_over
+from gossamer.ops.admin.system_nodes import OpenSystem, Server, address_named, find_system, open_system
+from gossamer.ops.cluster.rolling import hand_over
 from gossamer.ops.cluster.session import Session, Stop
-from gossamer.ops.cluster.view import wait_for
-from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
-from gossamer.ops.common.discovery import Node, Shard
+from gossamer.ops.cluster.view import Member, wait_for
+from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, pairs, text_of
+from gossamer.ops.common.discovery import Node, Shard, address_in, as_list, divergence_in
 from gossamer.ops.common.targets import Address, Target
 
 HELLO_CHANNEL: Final = "__sentinel__:hello"
+COMMANDS: Final = (  # what it sends beyond discovery, for `gossamer acl`
+    "cluster|failover failover replicaof client|list client|pause client|unpause config|set config|rewrite "
+    f"subscribe &{HELLO_CHANNEL}"
+)
 HELLO_WITHIN_S: Final = 6.0  # Sentinels publish a hello message every 2 s
 RETRY_S: Final = 1.0
 ATTEMPTS: Final = 5
 CATCH_UP_S: Final = 10.0
 NOT_YET: Final = ("NOGOODSLAVE", "INPROG")  # after a failover, Sentinels first check the replicas again
+
+Replica = TypeVar("Replica", Server, Member)
 
 
 @dataclass(frozen=True)
@@ -47,10 +53,14 @@ def run_failover(session: Session, target: Target, wish: Wish) -> int:
         session.say(f"[OK] {target.seeds[0]} is a replica: there is nothing to hand over.")
         return 0
     system = find_system(target, session.connect)
+    if wish.to is not None:
+        wish = replace(wish, to=address_named(wish.to, [node.address for node in system.nodes()]) or wish.to)
     if system.kind == "cluster":
         return in_cluster(session, target, wish)
     if system.kind == "sentinel":
-        return by_sentinels(session, replace(target, sentinel_name=system.sentinel_name), wish)
+        return by_sentinels(
+            session, replace(target, seeds=tuple(system.sentinels), sentinel_name=system.sentinel_name), wish
+        )
     with open_system(target, session.connect) as opened:
         shard = opened.system.shards[0]
         if shard.primary.role != "primary":
@@ -65,6 +75,8 @@ def run_failover(session: Session, target: Target, wish: Wish) -> int:
         watcher = sentinel_of(session, target, primary)
         if watcher is not None:
             return by_sentinels(session, watcher, wish)
+        if wish.force:
+            session.complain(f"warning: --force has no effect: {primary} answers")
         return by_hand(session, opened, primary, chosen(opened, shard, wish))
 
 
@@ -77,7 +89,7 @@ def agreed(session: Session, plan: str) -> bool:
     """Show the plan. Returns whether the user agrees; always False in a dry run."""
     session.say(f">>> {plan}")
     session.document["plan"] = plan
-    return not session.options.dry_run and session.agreed("Do it? (type 'yes' to accept): ")
+    return not session.options.dry_run and session.agreed("Proceed? (type 'yes' to accept): ")
 
 
 def declined(session: Session) -> int:
@@ -87,8 +99,32 @@ def declined(session: Session) -> int:
 # -- a primary and its replicas -----------------------------------------------------------------------------
 
 
-def offset_of(replica: Server) -> int:
+def offset_of(replica: Server | Member) -> int:
     return int(replica.info("replication").get("slave_repl_offset", 0))
+
+
+def intact(replica: Replica) -> Replica:
+    """Raises Stop for a replica that failed to apply a write: promoting it would lose that write."""
+    if reason := divergence_in(replica.info("replication")):
+        raise Stop(
+            f"[ERR] {replica} has diverged from its primary and needs a full resynchronization: {reason}"
+        )
+    return replica
+
+
+def best_of(replicas: Sequence[Replica], primary: object) -> Replica:
+    """The most up-to-date of the intact replicas."""
+    if not replicas:
+        raise Stop(f"[ERR] {primary} has no replica that could take over.")
+
+    def rank(replica: Replica) -> tuple[bool, bool, bool, int]:
+        fields = replica.info("replication")
+        # Redis and Valkey only count the writes that they rejected, and keep the count after a resynchronization.
+        is_clean = replica.info("stats").get("unexpected_error_replies", "0") == "0"
+        is_linked = fields.get("master_link_status") == "up"  # it catches up before it is promoted
+        return not divergence_in(fields), is_linked, is_linked and is_clean, offset_of(replica)
+
+    return intact(max(replicas, key=rank))
 
 
 def chosen(opened: OpenSystem, shard: Shard, wish: Wish) -> Server:
@@ -97,13 +133,14 @@ def chosen(opened: OpenSystem, shard: Shard, wish: Wish) -> Server:
         found = opened.find(wish.to)
         if found is None:
             known = ", ".join(str(node.address) for node in shard.replicas) or "none"
-            raise Stop(f"[ERR] {wish.to} is no replica that answers; replicas are: {known}")
-        return found
+            raise Stop(f"[ERR] {wish.to} is not a reachable replica; replicas are: {known}")
+        return intact(found)
     direct = [s for s in opened.servers if s.node.primary == str(shard.primary.address)]
     able = [s for s in direct if s.info("replication").get("slave_priority") != "0"]
     if not able:
-        raise Stop(f"[ERR] {shard.primary.address} has no replica that could take over.")
-    return max(able, key=offset_of)
+        for server in direct:
+            intact(server)  # a diverged replica has priority 0: name the real cause
+    return best_of(able, shard.primary.address)
 
 
 def by_hand(session: Session, opened: OpenSystem, primary: Server, heir: Server) -> int:
@@ -161,7 +198,7 @@ def write_down(session: Session, server: Server) -> None:
     try:
         server.call("CONFIG", "REWRITE")
     except Refused as error:
-        session.say(f"*** {server} would not know it after a restart: {error.error.message.decode()}")
+        session.say(f"*** {server} will lose its new role at a restart: {error.error.message.decode()}")
 
 
 def without_primary(session: Session, target: Target, opened: OpenSystem, wish: Wish) -> int:
@@ -169,7 +206,7 @@ def without_primary(session: Session, target: Target, opened: OpenSystem, wish: 
     name = primary_of(opened.servers[0])
     if not wish.force:
         raise Stop(
-            f"[ERR] The primary {name} does not answer: what it had not sent yet is lost. --force promotes a replica."
+            f"[ERR] The primary {name} does not answer: unreplicated writes would be lost. --force promotes a replica."
         )
     orphans = [server for server in opened.servers if primary_of(server) == name]
     for seed in target.seeds:  # a replica does not know the other replicas
@@ -179,13 +216,15 @@ def without_primary(session: Session, target: Target, opened: OpenSystem, wish: 
                 opened.servers.append(server)
                 if primary_of(server) == name:
                     orphans.append(server)
-    heir = opened.find(wish.to) if wish.to else max(orphans, key=offset_of)
-    if heir not in orphans:
-        raise Stop(f"[ERR] {wish.to} is no replica of {name} that answers.")
-    if not agreed(session, f"{heir} becomes the primary without {name}, with what it has"):
+    heir = opened.find(wish.to) if wish.to else best_of(orphans, name)
+    if heir is None or heir not in orphans:
+        raise Stop(f"[ERR] {wish.to} is not a reachable replica of {name}.")
+    if reason := divergence_in(heir.info("replication")):  # named with --to: it may be the only copy left
+        session.say(f"*** {heir} has diverged from {name}: {reason}")
+    if not agreed(session, f"{heir} becomes the primary without {name}; unreplicated writes are lost"):
         return declined(session)
     heir.call("REPLICAOF", "NO", "ONE")
-    session.say(f"[OK] {heir} is the primary. Do not start {name} again as one.")
+    session.say(f"[OK] {heir} is the primary. Do not restart {name} as a primary.")
     follow(session, heir, [server for server in orphans if server is not heir])
     return 0
 
@@ -208,11 +247,12 @@ def sentinel_of(session: Session, target: Target, primary: Server) -> Target | N
             if not listener.has_bytes(HELLO_WITHIN_S):
                 return None
             message = listener.receive()
-    except Refused:
-        return None  # the user has no permission to look
+    except Refused as error:
+        session.say(f"*** Cannot tell whether Sentinels monitor it; if so, use a sentinel:// target: {error}")
+        return None
     assert isinstance(message, list)
     host, port, _, _, name = text_of(message[2]).split(",")[:5]
-    session.say(f"*** Sentinels watch {primary} as {name}: {host}:{port} is asked.")
+    session.say(f"*** Sentinels watch {primary} as {name}; using {host}:{port}.")
     return replace(target, seeds=(Address(host, int(port)),), sentinel_name=name)
 
 
@@ -223,12 +263,29 @@ def by_sentinels(session: Session, target: Target, wish: Wish) -> int:
         if wish.to == before:
             session.say(f"[OK] {before} is the primary.")
             return 0
-        if wish.to is not None:
-            raise Stop(f"[ERR] The Sentinels choose the replica: give {wish.to} the lowest replica-priority.")
-        if not agreed(session, f"The Sentinels choose a replica of {name} that takes over from {before}"):
+        if wish.force:
+            session.complain(
+                "warning: --force has no effect: the Sentinels replace a dead primary by themselves"
+            )
+        with open_system(target, session.connect) as opened:
+            heir = chosen(opened, opened.system.shards[0], wish).node.address
+            priorities = {
+                server.node.address: int(server.info("replication").get("slave_priority", 0))
+                for server in opened.servers
+                if not server.is_primary
+            }
+        if wish.to is not None and not priorities[heir]:
+            raise Stop(f"[ERR] {heir} has replica-priority 0: the Sentinels never promote it.")
+        plan = f"promote {heir}, which" if wish.to else f"choose a replica of {name} that"
+        if not agreed(session, f"The Sentinels {plan} takes over from {before}"):
             return declined(session)
         begun_s = time.monotonic()
-        after = switch(session, target, sentinel, before)
+        with preferred(session, target, sentinel, priorities, heir if wish.to else None):
+            after = switch(session, target, sentinel, before)
+        if wish.to is not None and after != heir:
+            raise Stop(
+                f"[ERR] The Sentinels promoted {after} instead of {heir}: see the log of {sentinel.address}."
+            )
         session.say(f"[OK] {after} is the primary, after {time.monotonic() - begun_s:.1f} s.")
         session.document["primary"] = str(after)
 
@@ -244,6 +301,49 @@ def by_sentinels(session: Session, target: Target, wish: Wish) -> int:
             raise Stop(f"[ERR] {before} does not follow it yet: its log says why.")
         session.say(f"[OK] {before} follows it.")
         return 0
+
+
+@contextmanager
+def preferred(
+    session: Session,
+    target: Target,
+    sentinel: Connection,
+    priorities: dict[Address, int],
+    heir: Address | None,
+) -> Iterator[None]:
+    """Give `heir` the best replica-priority within the block, and wait until the Sentinel knows all priorities.
+
+    No replica is set to 0, so automatic failover still works if this run is killed.
+    """
+    wanted = dict(priorities)
+    if heir is not None and any(
+        0 < value <= priorities[heir] for place, value in priorities.items() if place != heir
+    ):
+        wanted = {
+            place: 1 if place == heir else 2 if value == 1 else value for place, value in priorities.items()
+        }
+
+    def is_known() -> bool:
+        entries = [pairs(each) for each in as_list(sentinel.call("SENTINEL", "SLAVES", target.sentinel_name))]
+        seen = {
+            address_in(each.get("ip"), each.get("port")): text_of(each.get("slave-priority"))
+            for each in entries
+        }
+        return all(seen.get(place) == str(value) for place, value in wanted.items())
+
+    def put_back(place: Address) -> None:
+        send_with_retry(session, target, place, "CONFIG", "SET", "replica-priority", priorities[place])
+        with suppress(Refused):  # then the Sentinels could not write the temporary value either
+            send_with_retry(session, target, place, "CONFIG", "REWRITE")
+
+    with ExitStack() as stack:
+        for place, value in wanted.items():
+            if value != priorities[place]:
+                send_with_retry(session, target, place, "CONFIG", "SET", "replica-priority", value)
+                stack.callback(put_back, place)
+        if not wait_for(is_known, session.options.wait_s):
+            raise Stop(f"[ERR] {sentinel.address} has not read the replicas' priorities in time (--wait).")
+        yield
 
 
 def switch(session: Session, target: Target, sentinel: Connection, before: Address) -> Address:
@@ -268,7 +368,7 @@ def switch(session: Session, target: Target, sentinel: Connection, before: Addre
                     )
                 after = primary_by(sentinel, name)
                 # Else it would accept the paused writes.
-                tell_old_primary(session, target, before, "REPLICAOF", after.host, after.port)
+                send_with_retry(session, target, before, "REPLICAOF", after.host, after.port)
                 return after
         time.sleep(RETRY_S)
 
@@ -280,7 +380,11 @@ def writes_held(session: Session, target: Target, place: Address) -> Iterator[No
         primary = opened.find(place)
         if primary is None:
             raise Stop("[ERR] The primary does not answer: the Sentinels replace it by themselves.")
-        replicas = [server for server in opened.servers if server is not primary]
+        replicas = [
+            server
+            for server in opened.servers
+            if server is not primary and not divergence_in(server.info("replication"))
+        ]
         primary.call("CLIENT", "PAUSE", int(1000 * (CATCH_UP_S + session.options.wait_s)), "WRITE")
         try:
 
@@ -292,10 +396,10 @@ def writes_held(session: Session, target: Target, place: Address) -> Iterator[No
                 raise Stop(f"[ERR] The replicas of {primary} did not catch up within {CATCH_UP_S:.0f} s.")
             yield
         finally:
-            tell_old_primary(session, target, place, "CLIENT", "UNPAUSE")
+            send_with_retry(session, target, place, "CLIENT", "UNPAUSE")
 
 
-def tell_old_primary(session: Session, target: Target, place: Address, *words: str | int) -> None:
+def send_with_retry(session: Session, target: Target, place: Address, *words: str | int) -> None:
     """Send a command on a new connection, again if that is lost: a Sentinel may close all of them at any moment."""
     for attempt in range(1, ATTEMPTS + 1):
         try:
@@ -310,7 +414,7 @@ def tell_old_primary(session: Session, target: Target, place: Address, *words: s
 def primary_by(sentinel: Connection, name: str) -> Address:
     reply = sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", name)
     if not isinstance(reply, list):
-        raise Stop(f"[ERR] {sentinel.address} watches no {name}.")
+        raise Stop(f"[ERR] {sentinel.address} does not monitor {name}.")
     return Address(text_of(reply[0]), int(text_of(reply[1])))
 
 
@@ -321,12 +425,12 @@ def in_cluster(session: Session, target: Target, wish: Wish) -> int:
     """The failover of one shard: that of the named server, or that of the target."""
     session.options.seeds, session.options.access = target.seeds, target.access
     with session.settled_view() as view:
-        named = next((m for m in view.members if m.address == wish.to), None)
+        named = next((m for m in view.members if wish.to in (m.address, m.me.address)), None)
         if wish.to is not None and named is None:
-            raise Stop(f"[ERR] {wish.to} is no node of this cluster that answers.")
+            raise Stop(f"[ERR] {wish.to} is not a reachable node of this cluster.")
         if named is None and not wish.steps_down:
             raise Stop(
-                "[ERR] A cluster has several primaries: say --to ADDRESS, or --step-down for this one."
+                "[ERR] A cluster has several primaries: use --to ADDRESS, or --step-down for this one."
             )
         if named is not None and named.is_primary:
             session.say(f"[OK] {named} is a primary.")
@@ -336,15 +440,15 @@ def in_cluster(session: Session, target: Target, wish: Wish) -> int:
             if not primary.me.slots:
                 session.say(f"[OK] {primary} has no slots: there is nothing to hand over.")
                 return 0
-            heir = best_replica(view, primary)
-            if heir is None:
-                raise Stop(f"[ERR] {primary} has no replica that could take over.")
+            heir = best_of(view.replicas_of(primary.node_id), primary)
         else:
             heir = named
             found = view.find(heir.me.primary)
             if found is None and not wish.force:
-                raise Stop(f"[ERR] The primary of {heir} does not answer; --force does without it.")
+                raise Stop(f"[ERR] The primary of {heir} does not answer; --force proceeds without it.")
             primary = found or heir
+            if found is not None:
+                intact(heir)
         name = str(primary) if primary is not heir else "its primary, which is gone"
         if not agreed(session, f"{heir} takes over from {name}"):
             return declined(session)

@@ -8,13 +8,13 @@ that slots do not matter.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.admin.system_nodes import OpenSystem, Server, open_system
-from gossamer.ops.cluster.session import Session
-from gossamer.ops.common.client import Word
+from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.common.client import Refused, Reply, databases_in
 from gossamer.ops.common.targets import Target
 from gossamer.ops.shell.key_sampling import key_text, scan
 from gossamer.resp.reply_reader import ErrorReply
@@ -34,6 +34,8 @@ class Job:
     pattern: bytes
     ttl_ms: int = 0
     at_full_speed: bool = False
+    in_all_databases: bool = False
+    extends: bool = False  # `expire` also lengthens shorter TTLs
 
 
 @dataclass
@@ -46,23 +48,51 @@ class Found:
 def run_keys(session: Session, target: Target, job: Job) -> int:
     with open_system(target, session.connect, only_primaries=True) as opened:
         opened.refuse_absent()
-        if target.database:
-            for server in opened.servers:
-                server.call("SELECT", target.database)
-        found = count(session, opened, job)
+        if not opened.servers:
+            raise Stop(f"[ERR] The primary of {target} does not answer.")
+        for server in opened.servers:
+            server.connection.set_timeout(session.options.wait_s or None)
+        used = sorted({each for server in opened.servers for each in databases_in(server.info("keyspace"))})
+        databases = used if job.in_all_databases else [target.database]
+        found = count(opened, job, databases)
         session.document.update(
             pattern=job.pattern.decode("utf-8", "backslashreplace"), keys=found.keys, servers=found.by_server
         )
         tell(session, found, job)
+        if not target.names_database:
+            report_others(session, opened, job, [each for each in used if each not in databases])
         if job.verb == "count" or not found.keys or session.options.dry_run:
             return 0
-        what = "Delete them" if job.verb == "delete" else f"Let them expire in {job.ttl_ms / 1000:g} s"
+        what = "Delete them" if job.verb == "delete" else f"Expire them in {job.ttl_ms / 1000:g} s"
         if not session.agreed(f"{what}? (type 'yes' to accept): "):
             return 1
-        return change(session, opened, job)
+        return change(session, opened, job, databases)
 
 
-def batches(server: Server, job: Job) -> Iterator[list[bytes]]:
+def report_others(session: Session, opened: OpenSystem, job: Job, databases: Sequence[int]) -> None:
+    """Report matches in the databases that the job leaves out."""
+    others = {}
+    for database in databases:
+        try:
+            others[database] = keys = count(opened, job, [database]).keys
+        except Refused as error:
+            session.say(f"*** Database {database} was not searched: {error}")
+            continue
+        if keys:
+            session.say(
+                f"*** {keys} more in database {database} are not included: use --db {database} or --all-databases."
+            )
+    session.document["other_databases"] = others
+
+
+def batches(server: Server, job: Job, databases: Sequence[int]) -> Iterator[list[bytes]]:
+    """The matching keys. While a batch is handled, its database is selected."""
+    for database in databases:
+        server.select(database)
+        yield from paced_scan(server, job)
+
+
+def paced_scan(server: Server, job: Job) -> Iterator[list[bytes]]:
     """The keys in batches, with rests in between. The longer a server worked, the longer the rest."""
     begun_s = time.monotonic()
     for keys in scan(server.connection, job.pattern, SCAN_COUNT):
@@ -73,11 +103,11 @@ def batches(server: Server, job: Job) -> Iterator[list[bytes]]:
         begun_s = time.monotonic()
 
 
-def count(session: Session, opened: OpenSystem, job: Job) -> Found:
+def count(opened: OpenSystem, job: Job, databases: Sequence[int]) -> Found:
     found = Found()
     for server in opened.servers:
         seen = 0
-        for keys in batches(server, job):
+        for keys in batches(server, job, databases):
             seen += len(keys)
             if keys and len(found.examples) < EXAMPLES:
                 found.examples += [key_text(key) for key in keys[: EXAMPLES - len(found.examples)]]
@@ -92,23 +122,39 @@ def tell(session: Session, found: Found, job: Job) -> None:
         session.say(f"{server}: {keys} keys")
     session.say(f"[OK] {found.keys} keys match {pattern}.")
     if found.keys and job.verb != "count":
-        session.say(f"    Such as {', '.join(found.examples)}")
+        session.say(f"    For example: {', '.join(found.examples)}")
 
 
-def request_of(job: Job) -> Callable[[bytes], Sequence[Word]]:
+def apply(server: Server, job: Job, keys: list[bytes]) -> list[Reply]:
+    """Change a batch. Returns 1 for each changed key, and the errors."""
+    call_each = server.connection.call_each
     if job.verb == "delete":
-        return lambda key: ["UNLINK", key]
-    return lambda key: ["PEXPIRE", key, job.ttl_ms]
+        return call_each([["UNLINK", key] for key in keys])
+    replies = call_each([["PEXPIRE", key, job.ttl_ms, *([] if job.extends else ["LT"])] for key in keys])
+    if not any(
+        isinstance(reply, ErrorReply) and b"wrong number of arguments" in reply.message for reply in replies
+    ):
+        return replies
+    ttls = call_each([["PTTL", key] for key in keys])  # before Redis 7.0 there is no LT
+    longer = [
+        key
+        for key, ttl in zip(keys, ttls, strict=True)
+        if isinstance(ttl, int) and not 0 <= ttl <= job.ttl_ms
+    ]
+    return [
+        *(ttl for ttl in ttls if isinstance(ttl, ErrorReply)),
+        *call_each([["PEXPIRE", key, job.ttl_ms] for key in longer]),
+    ]
 
 
-def change(session: Session, opened: OpenSystem, job: Job) -> int:
+def change(session: Session, opened: OpenSystem, job: Job, databases: Sequence[int]) -> int:
     """Change each key. Returns 1 if a server refused some, else 0."""
-    request = request_of(job)
-    done, refused = 0, dict[str, int]()
+    seen, done, refused = 0, 0, dict[str, int]()
     told_s = time.monotonic()
     for server in opened.servers:
-        for keys in batches(server, job):
-            for reply in server.connection.call_each([request(key) for key in keys]):
+        for keys in batches(server, job, databases):
+            seen += len(keys)
+            for reply in apply(server, job, keys):
                 if isinstance(reply, ErrorReply):
                     code = reply.message.decode("utf-8", "replace").partition(" ")[0]
                     refused[code] = refused.get(code, 0) + 1
@@ -119,8 +165,10 @@ def change(session: Session, opened: OpenSystem, job: Job) -> int:
                 session.complain(f"{done} keys so far")
     word = "deleted" if job.verb == "delete" else "will expire"
     session.say(f"[OK] {done} keys {word}.")
+    if job.verb == "expire" and not job.extends and (sooner := seen - done - sum(refused.values())):
+        session.say(f"    {sooner} keys already expire sooner; --extend lengthens their TTL.")
     session.document.update(done=done, refused=refused)
     for code, times in refused.items():
-        hint = ": slots are moving; the same command takes the rest" if code in ("MOVED", "ASK") else ""
+        hint = ": slots are migrating; run the command again for the rest" if code in ("MOVED", "ASK") else ""
         session.say(f"[ERR] {times} were refused with {code}{hint}")
     return 1 if refused else 0

@@ -6,6 +6,8 @@ system. Must not know what the tools do with it.
 
 from __future__ import annotations
 
+import socket
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from types import TracebackType
 
@@ -21,6 +23,7 @@ class Server:
 
     node: Node
     connection: Connection
+    database: int = 0
 
     @property
     def is_primary(self) -> bool:
@@ -31,6 +34,11 @@ class Server:
 
     def call(self, *words: Word) -> Reply:
         return self.connection.call(*words)
+
+    def select(self, database: int) -> None:
+        if database != self.database:  # some proxies refuse even SELECT 0
+            self.call("SELECT", database)
+            self.database = database
 
     def info(self, section: str) -> dict[str, str]:
         return info_fields(text_of(self.call("INFO", section)))
@@ -57,13 +65,29 @@ class OpenSystem:
         return [server for server in self.servers if server.is_primary]
 
     def find(self, address: Address) -> Server | None:
-        return next((server for server in self.servers if server.node.address == address), None)
+        found = address_named(address, [server.node.address for server in self.servers])
+        return next((server for server in self.servers if server.node.address == found), None)
 
     def refuse_absent(self) -> None:
         """Raise Stop if a server does not answer: for jobs that need every server."""
         if self.absent:
             lines = [f"[ERR] {node.address} does not answer: {reason}" for node, reason in self.absent]
             raise Stop("\n".join(lines))
+
+
+def address_named(wanted: Address, known: Sequence[Address]) -> Address | None:
+    """The known address that a user means: by its own host, the name that it announces, or DNS."""
+    near = [address for address in known if (address.port, address.path) == (wanted.port, wanted.path)]
+    found = [each for each in near if wanted.host.lower() in (each.host.lower(), each.hostname.lower())]
+    found = found or [each for each in near if resolved(each.host) & resolved(wanted.host)]
+    return found[0] if len(set(found)) == 1 else None
+
+
+def resolved(host: str) -> set[str]:
+    try:
+        return {str(entry[4][0]) for entry in socket.getaddrinfo(host, None)}
+    except (OSError, UnicodeError):
+        return set()
 
 
 def find_system(target: Target, connect: Connect = Connection) -> System:

@@ -173,7 +173,7 @@ class Connection:
         """The reply to a request whose answer is a number."""
         reply = self.call(*words)
         if not isinstance(reply, int):
-            raise self.lost(f"no answer to {words[0]!s}: {str(reply)[:80]}")
+            raise self.lost(f"unexpected reply to {words[0]!s}: {str(reply)[:80]}")
         return reply
 
     def scan(
@@ -188,7 +188,7 @@ class Connection:
             following, found = reply
             if isinstance(following, bytes) and isinstance(found, list):
                 return following, [name for name in found if isinstance(name, bytes)]
-        raise self.lost(f"no answer to {command[0]!s}: {str(reply)[:80]}")
+        raise self.lost(f"unexpected reply to {command[0]!s}: {str(reply)[:80]}")
 
     def call_each(self, requests: Sequence[Sequence[Word]]) -> list[Reply]:
         """Send several requests together. Returns their replies; an error is an ErrorReply in its place."""

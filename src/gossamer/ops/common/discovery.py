@@ -124,7 +124,7 @@ def parse_nodes(text: str, asked: Address) -> list[Node]:
             try:
                 nodes.append(parse_node(line, asked))
             except ValueError:
-                raise Unreachable(asked, f"no line of CLUSTER NODES: {line[:80]}") from None
+                raise Unreachable(asked, f"invalid line in CLUSTER NODES: {line[:80]}") from None
     return nodes
 
 
@@ -230,6 +230,13 @@ def primary_in(fields: dict[str, str]) -> Address | None:
     if fields.get("role") != "slave":
         return None
     return address_in(fields.get("master_host"), fields.get("master_port"))
+
+
+def divergence_in(fields: dict[str, str]) -> str:
+    """Why a replica's data differs from its primary's, according to its INFO; empty if it reports nothing."""
+    if fields.get("replica_diverged") != "1":
+        return ""
+    return fields.get("replica_diverged_reason") or "it could not apply a write"
 
 
 def replicas_in(fields: dict[str, str]) -> list[tuple[Address, bool]]:

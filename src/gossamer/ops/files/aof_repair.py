@@ -9,6 +9,7 @@ import shutil
 from dataclasses import dataclass
 from typing import Final
 
+from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.whole_file import sync_directory
 from gossamer.ops.files.check_rdb import CheckError
 
@@ -30,6 +31,7 @@ class CutRequest:
 def cut_file(request: CutRequest) -> str:
     """Cut the file durably. Returns the name of the copy, if one was made. Raises CheckError and OSError."""
     refuse_change(request)
+    check_change(f"truncate {request.path} to {request.keep_bytes} bytes")
     kept = copy_beside(request.path) if request.backup else ""
     with open(request.path, "r+b", buffering=0) as file:
         refuse_change(request)

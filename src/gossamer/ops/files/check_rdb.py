@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 from typing import BinaryIO, Final
 
 from gossamer.ops.common.console import complain, say
+from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.progress import Progress, size_text
 from gossamer.ops.common.whole_file import sync_directory
 from gossamer.ops.files.rdb_findings import FORMS, RdbFindings, RdbScan, scan_rdb, shown
@@ -204,6 +205,7 @@ def save_rest(file: BinaryIO, findings: RdbFindings, target: str, say: Callable[
     """Write the part before the damage as a new, complete file. Raises CheckError and OSError."""
     if findings.version == 0:
         raise CheckError("nothing can be salvaged: the header is damaged, or of a newer version")
+    check_change(f"write {target}")
     try:
         descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o644)
     except OSError as error:

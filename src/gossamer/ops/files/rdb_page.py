@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from gossamer.ops.files.rdb_report import MEMORY, Node, Report, report_object, row_object, time_text
 
-NODES_BELOW_MAX: Final = 300
+NODES_BELOW_MAX: Final = 199  # with the remainder, as many tiles as the page draws
 DEEPEST: Final = 12
 SLOT_BARS: Final = 128
 SLOTS_A_BAR: Final = 16384 // SLOT_BARS
@@ -24,8 +24,17 @@ SCRIPT_END: Final = "</script>"
 
 
 def node_object(node: Node, depth: int = 0) -> dict[str, Any]:
-    """A prefix and the prefixes below it; if there are very many, only the largest."""
+    """A prefix and the prefixes below it; if there are very many, only the largest.
+
+    One more entry stands for all other keys, so that the tiles add up to their parent.
+    """
     below = node.sorted()[:NODES_BELOW_MAX] if depth < DEEPEST else []
+    rest = Node(
+        f"{node.name} (other keys)".lstrip() if depth or len(below) < len(node.below) else "(no prefix)"
+    )
+    rest.row = [total - sum(each.row[at] for each in below) for at, total in enumerate(node.row)]
+    if rest.row[MEMORY] and (below or not depth):
+        below = sorted([*below, rest], key=lambda each: -each.row[MEMORY])
     return {
         "name": node.name,
         **row_object(node.row),

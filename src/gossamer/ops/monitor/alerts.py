@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Final
 
+from gossamer.ops.common.discovery import divergence_in
 from gossamer.ops.monitor.rows import Row
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample, Sample
 
@@ -70,7 +71,7 @@ class Watchman:
                     memory(row, node) + persistence(node) + self.refused(node) + cut_off(node) + self.lag(row)
                 )
             if node.role == REPLICA:
-                alerts += self.backlog(node, sample)
+                alerts += self.backlog(node, sample) + diverged(node)
         keys = {(alert.kind, alert.where) for alert in alerts}
         self.since = {key: self.since.get(key, sample.at) for key in keys}
         alerts = [replace(alert, since=self.since[alert.kind, alert.where]) for alert in alerts]
@@ -103,7 +104,7 @@ class Watchman:
                         CRITICAL,
                         "two-primaries",
                         f"{system} shard {shard}",
-                        "Several servers call themselves primary",
+                        "Several servers claim to be the primary",
                         f"{' and '.join(found)} take writes that the other does not have. What is written to the one "
                         "that becomes a replica again is lost.",
                     )  # fmt: skip
@@ -143,8 +144,8 @@ class Watchman:
                 WARNING,
                 "rejected",
                 node.address,
-                "Clients are turned away",
-                f"{now - before:.0f} connections were refused since the last look: "
+                "Connections are being rejected",
+                f"{now - before:.0f} connections were refused since the last sample: "
                 f"{node.number('connected_clients'):.0f} are open, and maxclients is {node.number('maxclients'):.0f}.",
             )  # fmt: skip
         ]
@@ -165,9 +166,9 @@ class Watchman:
                 WARNING,
                 "lag",
                 row.address,
-                "The replica falls further and further behind",
-                f"It lacks {size(row.lag_bytes)}, {size(row.lag_bytes - lags[0])} more than {LAG_GROWS_TIMES} looks "
-                "ago. Its network or its processor does not keep up with the writes.",
+                "Replication lag is growing",
+                f"It lacks {size(row.lag_bytes)}, {size(row.lag_bytes - lags[0])} more than {LAG_GROWS_TIMES} samples "
+                "ago. Its network or CPU does not keep up with the writes.",
             )  # fmt: skip
         ]
 
@@ -199,10 +200,10 @@ class Watchman:
         if missed <= kept:
             return []
         alert = Alert(
-            WARNING, "backlog", node.address, "The backlog is shorter than the last cut",
+            WARNING, "backlog", node.address, "The backlog is too small for the last disconnection",
             f"In the {sample.at - cut.since:.0f} s without its primary it missed {size(missed)}; {primary.address} "
             f"keeps {size(kept)}, so a full synchronisation is needed. A repl-backlog-size above {size(missed)} "
-            "spares it.",
+            "avoids that.",
             sample.at,
         )  # fmt: skip
         if is_linked:
@@ -219,7 +220,7 @@ def kind_of(node: NodeSample, sample: Sample) -> str:
 def uncovered(sample: Sample) -> list[Alert]:
     return [
         Alert(
-            CRITICAL, "slots", system.name, f"{system.uncovered_slots} slots are served by nobody",
+            CRITICAL, "slots", system.name, f"{system.uncovered_slots} slots are not covered",
             "Commands for their keys fail with CLUSTERDOWN; with cluster-require-full-coverage all others do as well.",
         )
         for system in sample.systems
@@ -244,7 +245,7 @@ def memory(row: Row, node: NodeSample) -> list[Alert]:
 
 def persistence(node: NodeSample) -> list[Alert]:
     alerts = []
-    for name, what in (("rdb_last_bgsave_status", "snapshot"), ("aof_last_write_status", "append only file")):
+    for name, what in (("rdb_last_bgsave_status", "snapshot"), ("aof_last_write_status", "append-only file")):
         if node.fields.get(name, "ok") != "ok":
             alerts.append(
                 Alert(
@@ -256,6 +257,26 @@ def persistence(node: NodeSample) -> list[Alert]:
                     "most often the disk is full.",
                 )  # fmt: skip
             )
+    return alerts
+
+
+def diverged(node: NodeSample) -> list[Alert]:
+    """Alerts for a replica that could not apply what its primary sent."""
+    alerts = []
+    if reason := divergence_in(node.fields):
+        why = f"{reason}. Its data differs from the primary's, so it will not be promoted."
+        alerts.append(Alert(CRITICAL, "diverged", node.address, "The replica could not apply a write", why))
+    elif (count := node.number("unexpected_error_replies")) and "gossamer_version" not in node.fields:
+        why = (
+            f"unexpected_error_replies is {count:.0f}. Unless it has resynchronized since, its data differs."
+        )
+        alerts.append(Alert(WARNING, "diverged", node.address, "The replica could not apply a write", why))
+    if error := node.fields.get("master_sync_last_error"):
+        alerts.append(
+            Alert(
+                CRITICAL, "sync-failed", node.address, "The replica cannot load its primary's snapshot", error
+            )
+        )
     return alerts
 
 
@@ -275,7 +296,7 @@ def cut_off(node: NodeSample) -> list[Alert]:
             "cut-off",
             node.address,
             "The replica has no link to its primary",
-            f"{primary} has not been heard for {max(0.0, since):.0f} s. What is read here is old.",
+            f"{primary} has been unreachable for {max(0.0, since):.0f} s. Reads return stale data.",
         )  # fmt: skip
     ]
 

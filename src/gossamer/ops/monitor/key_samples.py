@@ -5,27 +5,40 @@ asked only if its shard has no replica. Only primaries know which keys are hot: 
 FREQ; else the hottest slots are found by processor time, if the server counts it (CLUSTER SLOT-STATS). Must
 not know who uses the findings.
 
-Invariants: at most `keys_per_second` keys are examined in the whole system. Names are printable text.
+Invariants: at most `keys_per_second` keys are examined in the whole system. Names are printable text. The
+sampler's own requests are counted, so that the rates of commands and hits leave them out.
 """
 
 from __future__ import annotations
 
 import threading
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
+from gossamer.ops.common.client import (
+    Connection,
+    Refused,
+    Reply,
+    Unreachable,
+    databases_in,
+    info_fields,
+    pairs,
+    text_of,
+)
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.targets import Address
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import KeyFindings, KeyRow, Reading
-from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample
+from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample, number_of
 
 SHOWN: Final = 20
 NAME_SHOWN: Final = 200
 SLOTS_SHOWN: Final = 10
 SLOTS_EVERY: Final = 10  # steps
+BATCH_KEYS: Final = 100  # small enough for a server to read and run in one piece
+COMMANDS: Final = "total_commands_processed"
 NOT_ASKED: Final = KeyRow("", "slot", 0.0, "", 0)
 
 
@@ -37,6 +50,7 @@ class Walk:
     measure: Callable[[bytes], tuple[bytes | str, ...]]  # makes the request for a key's size or heat
     databases: list[int] = field(default_factory=list)  # not yet finished
     cursor: bytes = b"0"
+    selected: int = 0
     connection: Connection | None = None
 
 
@@ -95,7 +109,8 @@ class KeySampler:
                 measure = memory_usage if what == "size" else use_frequency
                 walk = self.walks[what, address] = Walk(address, measure)
             try:
-                self.look(what, walk, node, budget)
+                with self.monitor.turn:
+                    self.look(what, walk, node, budget)
             except (Unreachable, Refused) as error:
                 self.findings.note = printable(str(error))
                 leave(walk)
@@ -104,32 +119,37 @@ class KeySampler:
 
     def look(self, what: str, walk: Walk, node: NodeSample, budget: int) -> None:
         """Continue a scan for about `budget` keys."""
+        place = self.place_of(walk.address)
+        own = self.monitor.links[place].own
         if walk.connection is None:
-            place = self.place_of(walk.address)
             walk.connection = self.monitor.connect(place, self.monitor.links[place].access)
-            walk.databases = []
+            walk.databases, walk.selected = [], 0
             walk.cursor = b"0"
             if node.fields.get("cluster_enabled") == "1" and node.role == REPLICA:
                 walk.connection.call("READONLY")
         connection = walk.connection
         if walk.cursor == b"0":
             if not walk.databases:
-                walk.databases = sorted(
-                    int(name[2:]) for name in node.fields if name.startswith("db") and name[2:].isdigit()
-                )
+                walk.databases = databases_in(node.fields)
             if not walk.databases:
                 return
-            if node.fields.get("cluster_enabled") != "1":
+            if walk.selected != walk.databases[0]:
                 connection.call("SELECT", walk.databases[0])
+                walk.selected = walk.databases[0]
+                own[COMMANDS] += 1
         cursor, keys = connection.scan(walk.cursor, "COUNT", budget)
         walk.cursor = cursor
+        own[COMMANDS] += 1
         database = walk.databases[0]
         if cursor == b"0":
             walk.databases.pop(0)
         keys = keys[: budget * 2]  # SCAN may return more keys than requested
-        numbers = connection.call_each(
-            [words for key in keys for words in (walk.measure(key), ("TYPE", key))]
-        )
+        numbers = []
+        for at in range(0, len(keys), BATCH_KEYS):
+            requests = [
+                words for key in keys[at : at + BATCH_KEYS] for words in (walk.measure(key), ("TYPE", key))
+            ]
+            numbers += call_counted(connection, requests, own)
         self.findings.looked_at += len(keys)
         found = self.numbers[what]
         for index, key in enumerate(keys):
@@ -171,6 +191,22 @@ class KeySampler:
             if str(place) == address:
                 return place
         raise Unreachable(Address(address), "it left the system")
+
+
+def call_counted(
+    connection: Connection, requests: list[tuple[bytes | str, ...]], own: Counter[str]
+) -> list[Reply]:
+    """Send requests, and add their effect on the server's counters to `own`.
+
+    Servers differ in which commands count as a hit, so it is measured within the same pipeline.
+    """
+    first, *replies, last = connection.call_each([("INFO", "stats"), *requests, ("INFO", "stats")])
+    before, after = info_fields(text_of(first)), info_fields(text_of(last))
+    for name in (COMMANDS, "keyspace_hits", "keyspace_misses"):
+        growth = int(number_of(after.get(name, "")) - number_of(before.get(name, "")))
+        own[name] += max(0, min(growth, len(requests) + 1))
+    own[COMMANDS] += 1  # the second INFO
+    return replies
 
 
 def leave(walk: Walk) -> None:

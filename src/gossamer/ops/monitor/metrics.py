@@ -11,7 +11,7 @@ from typing import Final
 
 from gossamer.ops.monitor.readings import Reading
 from gossamer.ops.monitor.rows import Row
-from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample
+from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, number_of, parts_of
 
 Labels = dict[str, str]
 
@@ -60,7 +60,7 @@ GAUGES: Final = names(
     cluster_stats_messages_sent=cluster_messages_sent_total
     cluster_stats_messages_received=cluster_messages_received_total
     sentinel_masters sentinel_tilt sentinel_running_scripts sentinel_scripts_queue_length
-    sentinel_simulate_failure_flags
+    sentinel_simulate_failure_flags slowlog_length replica_diverged
     """
 )
 COUNTERS: Final = names(
@@ -145,31 +145,39 @@ def add_fields(metrics: Exposition, node: NodeSample, labels: Labels) -> None:
         name = GAUGES.get(field) or COUNTERS.get(field)
         if name is not None:
             value = WORDS.get(text)
-            metrics.add(name, labels, number(text) if value is None else value)
+            metrics.add(name, labels, number_of(text) if value is None else value)
         elif field.startswith("db") and field[2:].isdigit():
             parts = parts_of(text)
             database = {**labels, "db": field}
-            metrics.add("db_keys", database, number(parts.get("keys", "0")))
-            metrics.add("db_keys_expiring", database, number(parts.get("expires", "0")))
-            metrics.add("db_avg_ttl_seconds", database, number(parts.get("avg_ttl", "0")) / 1000)
+            metrics.add("db_keys", database, number_of(parts.get("keys", "0")))
+            metrics.add("db_keys_expiring", database, number_of(parts.get("expires", "0")))
+            metrics.add("db_avg_ttl_seconds", database, number_of(parts.get("avg_ttl", "0")) / 1000)
         elif field.startswith("cmdstat_"):
             parts = parts_of(text)
             command = {**labels, "cmd": field[len("cmdstat_") :]}
-            metrics.add("commands_total", command, number(parts.get("calls", "0")))
-            metrics.add("commands_duration_seconds_total", command, number(parts.get("usec", "0")) / 1e6)
-            metrics.add("commands_rejected_calls_total", command, number(parts.get("rejected_calls", "0")))
-            metrics.add("commands_failed_calls_total", command, number(parts.get("failed_calls", "0")))
+            metrics.add("commands_total", command, number_of(parts.get("calls", "0")))
+            metrics.add("commands_duration_seconds_total", command, number_of(parts.get("usec", "0")) / 1e6)
+            metrics.add("commands_rejected_calls_total", command, number_of(parts.get("rejected_calls", "0")))
+            metrics.add("commands_failed_calls_total", command, number_of(parts.get("failed_calls", "0")))
+        elif field.startswith("latency_percentiles_usec_"):
+            command = {**labels, "cmd": field.removeprefix("latency_percentiles_usec_")}
+            for percentile, time_us in parts_of(text).items():
+                metrics.add(
+                    "latency_percentiles_usec",
+                    {**command, "quantile": percentile.removeprefix("p")},
+                    number_of(time_us),
+                )
         elif field.startswith("errorstat_"):
             error = {**labels, "err": field[len("errorstat_") :]}
-            metrics.add("errors_total", error, number(parts_of(text).get("count", "0")))
+            metrics.add("errors_total", error, number_of(parts_of(text).get("count", "0")))
         elif node.role == PRIMARY and field.startswith("slave") and field[5:].isdigit():
             parts = parts_of(text)
             replica = {
                 **labels, "slave_ip": parts.get("ip", ""), "slave_port": parts.get("port", ""),
                 "slave_state": parts.get("state", ""),
             }  # fmt: skip
-            metrics.add("connected_slave_offset_bytes", replica, number(parts.get("offset", "0")))
-            metrics.add("connected_slave_lag_seconds", replica, number(parts.get("lag", "0")))
+            metrics.add("connected_slave_offset_bytes", replica, number_of(parts.get("offset", "0")))
+            metrics.add("connected_slave_lag_seconds", replica, number_of(parts.get("lag", "0")))
         elif node.role == SENTINEL and field.startswith("master") and field[6:].isdigit():
             add_watched(metrics, parts_of(text), labels)
 
@@ -179,8 +187,8 @@ def add_watched(metrics: Exposition, parts: Labels, labels: Labels) -> None:
     watched = {**labels, "master_name": parts.get("name", ""), "master_address": parts.get("address", "")}
     status = {**watched, "master_status": parts.get("status", "")}
     metrics.add("sentinel_master_status", status, parts.get("status") == "ok")
-    metrics.add("sentinel_master_slaves", watched, number(parts.get("slaves", "0")))
-    metrics.add("sentinel_master_sentinels", watched, number(parts.get("sentinels", "0")))
+    metrics.add("sentinel_master_slaves", watched, number_of(parts.get("slaves", "0")))
+    metrics.add("sentinel_master_sentinels", watched, number_of(parts.get("sentinels", "0")))
 
 
 def add_server(metrics: Exposition, node: NodeSample, row: Row, labels: Labels) -> None:
@@ -193,28 +201,17 @@ def add_server(metrics: Exposition, node: NodeSample, row: Row, labels: Labels) 
         for name in ("redis_version", "os", "maxmemory_policy", "tcp_port", "run_id")
     }
     mode = fields.get("redis_mode", fields.get("server_mode", ""))
+    info["role"] = fields.get("role", node.role)  # redis_exporter has the label only here, as master or slave
     metrics.add("instance_info", {**labels, **info, "redis_mode": mode}, 1)
     for setting in ("maxclients", "maxmemory"):
         if setting in fields:
-            metrics.add(f"config_{setting}", labels, number(fields[setting]))
+            metrics.add(f"config_{setting}", labels, number_of(fields[setting]))
     if node.role == REPLICA:
         primary = {"master_host": fields.get("master_host", ""), "master_port": fields.get("master_port", "")}
         of_link = {**labels, **primary}
         metrics.add("master_link_up", of_link, fields.get("master_link_status") == "up")
         for name in ("master_last_io_seconds_ago", "master_sync_in_progress", "slave_repl_offset"):
-            metrics.add(name, of_link, number(fields.get(name, "0")))
+            metrics.add(name, of_link, number_of(fields.get(name, "0")))
         metrics.add("slave_info", {**of_link, "read_only": fields.get("slave_read_only", "")}, 1)
         if row.lag_bytes is not None:
             metrics.add("replica_lag_bytes", labels, row.lag_bytes)
-
-
-def parts_of(text: str) -> dict[str, str]:
-    """Parse `keys=1,expires=0` into a dictionary."""
-    return dict(part.split("=", 1) for part in text.split(",") if "=" in part)
-
-
-def number(text: str) -> float:
-    try:
-        return float(text)
-    except ValueError:
-        return 0.0

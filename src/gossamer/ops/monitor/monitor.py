@@ -11,7 +11,9 @@ threads make the new connections.
 from __future__ import annotations
 
 import selectors
+import threading
 import time
+from collections import Counter
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from dataclasses import dataclass
 from typing import Final
@@ -20,18 +22,19 @@ from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, 
 from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, discover
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.monitor.followed import Answer, FollowedSystem
-from gossamer.ops.monitor.samples import Sample
+from gossamer.ops.monitor.samples import OWN, Sample
 from gossamer.resp.reply_reader import ErrorReply
 
 CONNECT_TIMEOUT_S: Final = 2.0
 RETRY_S: Final = 1.0
 THREADS: Final = 16
 CLUSTER_NODES: Final[tuple[Word, ...]] = ("CLUSTER", "NODES")
+SLOWLOG_LEN: Final[tuple[Word, ...]] = ("SLOWLOG", "LEN")
 NO_PASSWORD_SET: Final = (b"without any password configured", b"no password is set")
 
 
 def connect_leniently(address: Address, access: Access) -> Connection:
-    """Connect even if a password was given but the server has none, as is usual for Sentinels."""
+    """Connect even if a password was given but the server has none: one password may cover many targets."""
     try:
         return Connection(address, access, CONNECT_TIMEOUT_S)
     except Refused as refused:
@@ -49,6 +52,8 @@ class Link:
         self.attempt: Future[Connection] | None = None
         self.problem = ""
         self.retry_at = 0.0
+        self.has_slow_log = True
+        self.own: Counter[str] = Counter()  # what key sampling added to the counters of INFO
 
     def settle(self, now: float) -> None:
         """Take the result of an attempt to connect, if there is one."""
@@ -99,7 +104,9 @@ class Monitor:
     ) -> None:
         self.timeout_s = timeout_s
         self.connect = connect
-        self.asks_commands = False  # also ask for calls and times of every command, for /metrics
+        self.asks_commands = False  # also ask for calls and times of every command
+        self.asks_slow_log = False
+        self.turn = threading.Lock()  # a round must not see half a batch of key sampling
         self.links: dict[Address, Link] = {}
         self.pool = ThreadPoolExecutor(THREADS, "connect")
         self.searches: dict[str, Future[System]] = {}
@@ -138,7 +145,12 @@ class Monitor:
         """Ask every server once, and return the sample."""
         began = time.time()
         self.renew_links()
-        answers = self.ask(time.monotonic() + self.timeout_s)
+        has_turn = self.turn.acquire(timeout=self.timeout_s)
+        try:
+            answers = self.ask(time.monotonic() + self.timeout_s)
+        finally:
+            if has_turn:
+                self.turn.release()
         sample = Sample(began)
         for system in self.systems:
             members = {address: answers[address] for address in system.addresses() if address in answers}
@@ -181,9 +193,9 @@ class Monitor:
 
     def requests(self, address: Address) -> list[tuple[Word, ...]]:
         """The requests for one server."""
-        words: list[tuple[Word, ...]] = [("INFO",)]
-        if self.asks_commands:
-            words.append(("INFO", "commandstats"))
+        words: list[tuple[Word, ...]] = [("INFO", "all") if self.asks_commands else ("INFO",)]
+        if self.asks_slow_log and self.links[address].has_slow_log:
+            words.append(SLOWLOG_LEN)
         for system in self.systems:
             if system.kind == "cluster" and address in system.addresses():
                 words.append(("CLUSTER", "INFO"))
@@ -235,12 +247,18 @@ def receive(pending: Pending) -> Answer | None:
     answer = Answer(at=time.time(), answer_ms=(time.monotonic() - pending.began) * 1000)
     for words, reply in zip(pending.requests, pending.replies, strict=True):
         if isinstance(reply, ErrorReply):
+            if words == SLOWLOG_LEN and reply.code() in (b"ERR", b"NOPERM"):
+                pending.link.has_slow_log = False
             answer.problem = answer.problem or reply.message.decode("utf-8", "replace")
             continue
         if words == CLUSTER_NODES:
             answer.cluster_nodes = text_of(reply)
+        elif words == SLOWLOG_LEN:
+            if answer.fields:
+                answer.fields["slowlog_length"] = text_of(reply)
         else:
             answer.fields.update(info_fields(text_of(reply)))
     if answer.fields:
         answer.problem = ""
+        answer.fields.update({OWN + name: str(count) for name, count in dict(pending.link.own).items()})
     return answer

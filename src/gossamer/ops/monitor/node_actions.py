@@ -1,4 +1,4 @@
-"""What a user of the monitor can do with one server: see its slow log or its clients, or start a failover.
+"""What a user of the monitor can ask for: a server's slow log, clients or shell, a failover, the doctor's advice.
 
 Owns the requests and the format of the answers. Everything that comes from clients (commands, names, keys) is
 turned into one printable line. Must not know who asks, nor whether a change is allowed: the screen and the
@@ -7,14 +7,23 @@ web page check `--allow-actions`.
 
 from __future__ import annotations
 
+import io
+import os
 import time
+from dataclasses import replace
 from typing import Final
 
-from gossamer.ops.common.client import Refused, Unreachable, text_of
+from gossamer.ops.admin.doctor import examine, gather
+from gossamer.ops.admin.failover import Wish, run_failover
+from gossamer.ops.cluster.session import Options, Session, Stop
+from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.console import printable
-from gossamer.ops.common.targets import Address, parse_address
+from gossamer.ops.common.discovery import SeveralPrimaries
+from gossamer.ops.common.guard import is_dry_run
+from gossamer.ops.common.progress import duration_text
+from gossamer.ops.common.targets import PASSWORD_VARIABLE, Address, PlaceError
 from gossamer.ops.monitor.monitor import Monitor
-from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample, Sample, number_of
+from gossamer.ops.monitor.samples import REPLICA, NodeSample, Sample, number_of
 
 SLOW_ENTRIES: Final = 50
 CLIENTS_SHOWN: Final = 200
@@ -71,55 +80,107 @@ def fail_over(monitor: Monitor, sample: Sample, address: str) -> str:
     node = node_of(sample, address)
     system = next(system for system in monitor.systems if system.name == node.system)
     if system.target.read_only:
-        raise ActionError(f"{system.name} is read-only by the file of names")
+        raise ActionError(f"{system.name} is read-only in the targets file")
     if node.role != REPLICA:
-        raise ActionError(f"{address} is no replica: choose the one that is to become the primary")
-    if system.kind == "cluster":
-        ask(monitor, address, "CLUSTER", "FAILOVER")
-        return f"{address} takes over shard {node.shard}"
-    if system.kind == "sentinel":
-        name = system.target.sentinel_name
-        sentinel = str(system.sentinels[0])
-        ask(monitor, sentinel, "SENTINEL", "FAILOVER", name or watched_name(sample, sentinel))
-        return f"the Sentinels choose a new primary for {name or 'the primary'}"
-    primary = next(
-        (
-            n
-            for n in sample.nodes
-            if (n.system, n.shard, n.role) == (node.system, node.shard, PRIMARY) and n.fields
-        ),
-        None,
+        raise ActionError(f"{address} is not a replica: select the replica to promote")
+    place = place_of(monitor, address)
+    target = replace(system.target, seeds=tuple(system.sentinels) or (place,))
+    output = io.StringIO()
+    try:
+        run_failover(
+            Session(Options(yes=True, dry_run=is_dry_run()), monitor.connect, output), target, Wish(place)
+        )
+    except (Stop, Unreachable, Refused) as error:
+        raise ActionError(printable(str(error) or f"{address} does not answer")) from None
+    return ("Dry run: " if is_dry_run() else "") + output.getvalue().strip()
+
+
+def advice(monitor: Monitor) -> Table:
+    """The findings of `gossamer doctor`."""
+    try:
+        findings = examine(gather([system.target for system in monitor.systems], Connection))
+    except (Unreachable, Refused, SeveralPrimaries) as error:
+        raise ActionError(printable(str(error))) from None
+    return [
+        {
+            "finding": printable(f"{each.text}. {each.why}"),
+            "severity": each.severity,
+            "where": printable(each.where),
+            "fix": each.remedy,
+        }
+        for each in findings
+    ]
+
+
+def backups(place: str) -> Table:
+    """The newest backup of each system in a store."""
+    from gossamer.ops.backup.listing import inspect, newest_times_s
+    from gossamer.ops.backup.records import read_catalog
+    from gossamer.ops.stores.stores import open_place
+
+    try:
+        store = open_place(place)
+        newest = {backup.system: backup for backup in read_catalog(store).backups}
+        entries = [inspect(store, backup) for backup in newest.values()]
+    except PlaceError as error:
+        raise ActionError(printable(str(error))) from None
+    return [
+        {
+            "system": printable(each.backup.system),
+            "age": duration_text(
+                max(0.0, time.time() - max(each.backup.begun_ms / 1000, *newest_times_s([each])))
+            ),
+            "keys": f"{each.backup.key_count():,}",
+            "state": "damaged" if each.damage else "complete",
+        }
+        for each in entries
+    ]
+
+
+def shell_arguments(monitor: Monitor, address: str) -> tuple[list[str], dict[str, str]]:
+    """Arguments and environment for `gossamer cli`, with the monitor's login, TLS, route and restrictions."""
+    place = place_of(monitor, address)
+    access = monitor.links[place].access
+    user, password = access.user, access.password
+    if access.sentinel_password and any(place in system.sentinels for system in monitor.systems):
+        user, password = access.sentinel_user, access.sentinel_password
+    values = (
+        {"-s": place.path} if place.path else {"-h": place.host, "-p": str(place.port), "--via": access.via}
     )
-    if primary is None:
-        raise ActionError("the primary does not answer: nothing can be handed over without losing writes")
-    place = parse_address(address)
-    ask(monitor, primary.address, "FAILOVER", "TO", place.host, place.port)
-    return f"{primary.address} hands over to {address}"
-
-
-def watched_name(sample: Sample, sentinel: str) -> str:
-    """The name of the only primary that a Sentinel watches."""
-    fields = node_of(sample, sentinel).fields
-    parts = dict(part.split("=", 1) for part in fields.get("master0", "").split(",") if "=" in part)
-    return parts.get("name", "mymaster")
+    values["--user"] = user
+    flags = {"--read-only": access.read_only, "--dry-run": is_dry_run()}
+    if (tls := access.tls) is not None:
+        flags |= {"--tls": True, "--insecure": not tls.verifies}
+        values |= {
+            "--cacert": tls.ca_file,
+            "--cacertdir": tls.ca_directory,
+            "--cert": tls.cert_file,
+            "--key": tls.key_file,
+            "--sni": tls.accepted_names.get(place, tls.server_name),
+            "--tls-ciphers": tls.ciphers,
+            "--tls-ciphersuites": tls.cipher_suites,
+        }
+    arguments = [word for pair in values.items() if pair[1] for word in pair]
+    return arguments + [name for name in flags if flags[name]], {**os.environ, PASSWORD_VARIABLE: password}
 
 
 def node_of(sample: Sample, address: str) -> NodeSample:
     for node in sample.nodes:
         if node.address == address:
             return node
-    raise ActionError(f"{printable(address)} is no server of this system")
+    raise ActionError(f"{printable(address)} is not a server of this system")
+
+
+def place_of(monitor: Monitor, address: str) -> Address:
+    place = next((place for place in list(monitor.links) if str(place) == address), None)
+    if place is None:
+        raise ActionError(f"{printable(address)} is not a server of this system")
+    return place
 
 
 def ask(monitor: Monitor, address: str, *words: bytes | str | int) -> object:
     """Send a request to one member over a new connection, and return the reply."""
-    place = next((place for place in monitor.links if str(place) == address), None)
-    if place is None:
-        raise ActionError(f"{printable(address)} is no server of this system")
-    return ask_at(monitor, place, *words)
-
-
-def ask_at(monitor: Monitor, place: Address, *words: bytes | str | int) -> object:
+    place = place_of(monitor, address)
     try:
         with monitor.connect(place, monitor.links[place].access) as connection:
             return connection.call(*words)

@@ -15,8 +15,9 @@ from typing import Final
 
 from gossamer.ops.common.client import key_count
 from gossamer.ops.monitor.alerts import Alert, Watchman
+from gossamer.ops.monitor.command_costs import CommandCost, costliest
 from gossamer.ops.monitor.rows import Number, Row
-from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, Sample, SystemSample
+from gossamer.ops.monitor.samples import OWN, PRIMARY, REPLICA, SENTINEL, NodeSample, Sample, SystemSample
 
 
 @dataclass
@@ -52,6 +53,7 @@ class Reading:
     alerts: list[Alert] = field(default_factory=list)
     keys: KeyFindings | None = None  # only if keys are sampled
     sample: Sample | None = None  # the sample that this reading was made from
+    commands: list[CommandCost] = field(default_factory=list)
 
 
 # Name of a column in redis-stat -> field of INFO.
@@ -100,6 +102,14 @@ class Readings:
     def take(self, sample: Sample) -> Reading:
         rows = [self.row(node, sample) for node in sample.nodes]
         reading = Reading(sample.at, sample.systems, rows, self.columns(sample), sample=sample)
+        known = [
+            (self.before[node.address], node)
+            for node in sample.nodes
+            if self.rate(node, "total_commands_processed") is not None
+        ]
+        reading.commands = costliest(
+            [(before, node, seconds_between(before, node)) for before, node in known]
+        )
         reading.alerts = self.watchman.judge(sample, rows)
         for node in sample.nodes:
             if node.fields:
@@ -112,7 +122,8 @@ class Readings:
         if before is None or not node.fields or before.fields.get("run_id") != node.fields.get("run_id"):
             return None
         passed_s = seconds_between(before, node)
-        return max(0.0, node.number(name) - before.number(name)) / passed_s if passed_s > 0 else None
+        own = max(0.0, node.number(OWN + name) - before.number(OWN + name))
+        return max(0.0, node.number(name) - before.number(name) - own) / passed_s if passed_s > 0 else None
 
     def columns(self, sample: Sample) -> dict[str, Number]:
         """The columns of redis-stat over all servers that hold data."""

@@ -22,6 +22,7 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
+from gossamer.ops.common.guard import check_change
 from gossamer.ops.monitor.samples import NodeSample, Sample, SystemSample
 
 READ_BYTES: Final = 1 << 16
@@ -37,6 +38,7 @@ class Recorder:
     """Appends samples to a recording."""
 
     def __init__(self, path: Path) -> None:
+        check_change(f"write {path}")
         self.path = path
         self.fields: dict[str, dict[str, str]] = {}
         self.is_first = True
@@ -44,7 +46,7 @@ class Recorder:
             self.plain = path.open("ab")
             fcntl.flock(self.plain, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise RecordingError(f"{path}: another run records there") from None
+            raise RecordingError(f"{path}: another process is recording to it") from None
         except OSError as error:
             raise RecordingError(f"{path}: {error.strerror}") from None
         self.file = gzip.GzipFile("", "ab", fileobj=self.plain) if path.suffix == ".gz" else self.plain

@@ -12,6 +12,12 @@ from dataclasses import dataclass, field
 PRIMARY = "primary"
 REPLICA = "replica"
 SENTINEL = "sentinel"
+OWN = "sampling_"  # before the name of a counter: the part of it that the monitor's key sampling caused
+
+
+def parts_of(text: str) -> dict[str, str]:
+    """Parse `keys=1,expires=0` into a dictionary."""
+    return dict(part.split("=", 1) for part in text.split(",") if "=" in part)
 
 
 def number_of(text: str) -> float:

@@ -17,16 +17,15 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, TextIO
 
-from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.console import complain, drop_output, printable
-from gossamer.ops.common.discovery import SeveralPrimaries
-from gossamer.ops.common.targets import Target
+from gossamer.ops.common.guard import check_change
+from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.monitor.alerts import Alert
 from gossamer.ops.monitor.feed import Feed, live, replayed
 from gossamer.ops.monitor.key_samples import KeySampler
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import BYTES, COLUMNS, VERBOSE_COLUMNS, Reading
-from gossamer.ops.monitor.recording import Recorder, RecordingError
+from gossamer.ops.monitor.recording import Recorder
 from gossamer.ops.monitor.rows import Number
 
 HEADER_EVERY: Final = 20  # lines, if the height of the terminal is unknown
@@ -56,6 +55,7 @@ class Options:
     start: str = ""  # where the replay begins
     speed: float = 0.0  # 0: as fast as possible
     keys_per_second: int = 0  # examined to find the biggest and hottest keys; 0: none
+    access: Access = Access()  # from the options alone, for switching to another target
     faces: list[Callable[[Feed, Monitor | None], None]] = field(
         default_factory=list
     )  # other outputs, which start before the first sample
@@ -89,11 +89,9 @@ def look_for_keys(feed: Feed, monitor: Monitor | None, keys_per_second: int) -> 
 
 
 def guarded(tool: Callable[[], int]) -> int:
-    """Run one output of the monitor. Errors at the start give a sentence and exit status 1."""
+    """Run one output of the monitor. A closed pipe ends it normally."""
     try:
         return tool()
-    except (Unreachable, Refused, SeveralPrimaries, RecordingError) as error:
-        complain(f"gossamer stat: {error}")
     except ValueError as reason:
         complain(f"gossamer stat: not a time: {reason}")
     except BrokenPipeError:  # `gossamer stat | head`
@@ -112,6 +110,7 @@ def run(options: Options) -> int:
         printer = LinePrinter(sys.stdout, options)
         table = None
         if options.csv_file is not None:
+            check_change(f"write {options.csv_file}")
             table = CsvPrinter(stack.enter_context(options.csv_file.open("w", newline="")), options.verbose)
         shown = CsvPrinter(sys.stdout, options.verbose) if options.csv_output else printer
         for count, reading in enumerate(feed.readings(), 1):
@@ -146,6 +145,7 @@ class LinePrinter:
         self.rule = "-" if options.style == "ascii" else "─"
         self.colours = options.has_colours and stream.isatty() and "NO_COLOR" not in os.environ
         self.lines = 0
+        self.top_keys: dict[str, str] = {}
         self.members: list[tuple[str, str]] = []
         self.alerts: set[tuple[str, str]] = set()
 
@@ -160,6 +160,7 @@ class LinePrinter:
             self.members = members
             self.lines = 0
         self.show_alerts(reading.alerts)
+        self.show_keys(reading)
         if (
             self.lines
             % (os.get_terminal_size(self.stream.fileno()).lines - 4 if self.colours else HEADER_EVERY)
@@ -195,6 +196,19 @@ class LinePrinter:
                 ]
                 self.say(" ".join(words).rstrip())
         self.say(self.rule * (sum(width_of(name) + 1 for name in self.names) - 1))
+
+    def show_keys(self, reading: Reading) -> None:
+        """Print the biggest and the hottest key whenever another one leads."""
+        keys = reading.keys
+        if keys is None:
+            return
+        for what, rows, unit in (
+            ("biggest", keys.biggest, "bytes"),
+            ("hottest", keys.hottest, keys.heat_unit),
+        ):
+            if rows and self.top_keys.get(what) != rows[0].name:
+                self.top_keys[what] = rows[0].name
+                self.say(f"{what} so far: {rows[0].name} ({rows[0].kind}, {short(rows[0].number)} {unit})")
 
     def show_alerts(self, alerts: list[Alert]) -> None:
         now = {(alert.kind, alert.where) for alert in alerts}

@@ -27,13 +27,19 @@ from textual.widgets import DataTable, Footer, Input, Label, OptionList, Sparkli
 
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import SeveralPrimaries
-from gossamer.ops.common.targets import TargetError, named_target, names_file, parse_address, read_names
+from gossamer.ops.common.targets import (
+    TargetError,
+    names_file,
+    parse_target,
+    read_names,
+)
 from gossamer.ops.monitor import node_actions
 from gossamer.ops.monitor.feed import Feed
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.readings import KeyRow, Reading
 from gossamer.ops.monitor.recording import RecordingError
 from gossamer.ops.monitor.rows import Number, Row
+from gossamer.ops.monitor.samples import Sample
 from gossamer.ops.monitor.stat import Options, open_feed, short
 
 ALERTS_SHOWN: Final = 5
@@ -117,7 +123,7 @@ class TableScreen(ModalScreen[None]):
 
     def on_mount(self) -> None:
         shown = self.query_one(DataTable)
-        for name in self.table[0] if self.table else ["There is nothing."]:
+        for name in self.table[0] if self.table else ["No entries."]:
             shown.add_column(Text(name))
         for entry in self.table:
             shown.add_row(*(Text(value) for value in entry.values()))
@@ -147,7 +153,7 @@ class QuestionScreen(ModalScreen[bool]):
 
 
 class NamesScreen(ModalScreen[str]):
-    """Lets the user choose a system from the file of names."""
+    """Lets the user choose a system from the targets file."""
 
     BINDINGS: ClassVar[list[BindingType]] = [Binding("escape", "dismiss('')", "Back")]
     CSS = """
@@ -192,7 +198,9 @@ class StatScreen(App[None]):
         Binding("c", "clients", "Clients"),
         Binding("f", "fail_over", "Fail over"),
         Binding("k", "keys", "Keys"),
-        Binding("n", "names", "Other system"),
+        Binding("t", "commands", "Top"),
+        Binding("d", "doctor", "Doctor"),
+        Binding("n", "names", "Target"),
         Binding("space", "pause", "Pause"),
         Binding("escape", "clear", "All", show=False),
         Binding("q", "quit", "Quit"),
@@ -253,6 +261,8 @@ class StatScreen(App[None]):
         """Open the feed that the options name. Raises the original error if a system cannot be reached."""
         self.feed, self.monitor = open_feed(self.options, self.stack)
         self.stack.callback(self.feed.stop)
+        if self.monitor is not None:
+            self.monitor.asks_commands = True
         for start in self.options.faces:
             start(self.feed, self.monitor)
 
@@ -366,7 +376,7 @@ class StatScreen(App[None]):
     def action_pause(self) -> None:
         if self.goes_on.is_set():
             self.goes_on.clear()
-            self.notify("paused; space goes on")
+            self.notify("paused; press space to resume")
         else:
             self.goes_on.set()
 
@@ -385,6 +395,23 @@ class StatScreen(App[None]):
     def action_slow_log(self) -> None:
         self.ask_server("slow log", node_actions.slow_log)
 
+    def action_commands(self) -> None:
+        table = [
+            {
+                "command": cost.name,
+                "calls/s": number(cost.calls),
+                "cpu%": share(cost.time_us / 1e4),
+                "mean us": number(cost.time_us / cost.calls),
+                "p99 us": number(cost.p99_us),
+            }
+            for cost in (self.reading.commands if self.reading else [])
+        ]
+        self.push_screen(TableScreen("Commands that took the most time in the last interval", table))
+
+    def action_doctor(self) -> None:
+        self.notify("Examining the servers...", timeout=2)
+        self.ask_server("doctor", lambda monitor, _: node_actions.advice(monitor))
+
     def action_clients(self) -> None:
         self.ask_server("clients", node_actions.clients)
 
@@ -392,7 +419,7 @@ class StatScreen(App[None]):
     def ask_server(self, title: str, tool: Callable[[Monitor, str], node_actions.Table]) -> None:
         address = self.chosen()
         if self.monitor is None:
-            self.call_from_thread(self.notify, "This is a recording: there is nobody to ask.")
+            self.call_from_thread(self.notify, "Not available in a replay.")
             return
         try:
             table = tool(self.monitor, address)
@@ -404,39 +431,36 @@ class StatScreen(App[None]):
     def action_fail_over(self) -> None:
         address, monitor, reading = self.chosen(), self.monitor, self.reading
         if not self.allows_actions or monitor is None or reading is None or reading.sample is None:
-            self.notify("Looking only: start with --allow-actions to fail over.")
+            self.notify("Actions are disabled: start with --allow-actions to fail over.")
             return
         sample = reading.sample
 
         def act(agreed: bool | None) -> None:
             if agreed:
-                try:
-                    self.notify(node_actions.fail_over(monitor, sample, address), markup=False)
-                except node_actions.ActionError as error:
-                    self.notify(str(error), severity="error", markup=False)
+                self.promote(monitor, sample, address)
 
         self.push_screen(QuestionScreen(f"Make {address} the primary of its shard?"), act)
+
+    @work(thread=True)
+    def promote(self, monitor: Monitor, sample: Sample, address: str) -> None:
+        try:
+            self.call_from_thread(self.notify, node_actions.fail_over(monitor, sample, address), markup=False)
+        except node_actions.ActionError as error:
+            self.call_from_thread(self.notify, str(error), severity="error", markup=False)
 
     def action_shell(self) -> None:
         """Open a shell for the selected server. It replaces the screen until it ends."""
         if self.monitor is None or not self.shell:
-            self.notify("There is no server to talk to, or no redis-cli.")
+            self.notify("No shell is available in a replay.")
             return
-        place = parse_address(self.chosen())
-        access = next(
-            link.access for known, link in self.monitor.links.items() if str(known) == self.chosen()
-        )
-        words = [*self.shell, "-h", place.host, "-p", str(place.port)]
-        if access.user:
-            words += ["--user", access.user]
-        if access.tls is not None:
-            words += ["--tls", *(["--cacert", access.tls.ca_file] if access.tls.ca_file else [])]
-        environment = {**os.environ, **({"REDISCLI_AUTH": access.password} if access.password else {})}
         try:
+            arguments, environment = node_actions.shell_arguments(self.monitor, self.chosen())
             with self.suspend():
-                subprocess.run(words, env=environment, check=False)
+                subprocess.run([*self.shell, *arguments], env=environment, check=False)
+        except node_actions.ActionError as error:
+            self.notify(str(error), severity="error", markup=False)
         except SuspendNotSupported:
-            self.notify("This terminal cannot be lent to a shell.")
+            self.notify("This terminal cannot be suspended for a shell.")
 
     def action_names(self) -> None:
         try:
@@ -445,21 +469,21 @@ class StatScreen(App[None]):
             self.notify(str(error), severity="error", markup=False)
             return
         if not names:
-            self.notify(f"There are no names in {names_file()}.", markup=False)
+            self.notify(f"There are no targets in {names_file()}.", markup=False)
             return
         self.push_screen(NamesScreen(names), self.switch)
 
     def switch(self, name: str | None) -> None:
-        """Switch to another system from the file of names."""
+        """Switch to another system from the targets file."""
         if not name:
             return
         former, self.stack = self.stack, ExitStack()
         try:
             self.options = replace(
-                self.options, targets=[named_target(name, names_file(), self.options.targets[0].access)]
+                self.options, targets=[parse_target(f"@{name}", self.options.access)], faces=[]
             )
             self.start_feed()
-        except (TargetError, Unreachable, Refused, SeveralPrimaries) as error:
+        except (TargetError, Unreachable, Refused, SeveralPrimaries, RecordingError) as error:
             self.notify(str(error), severity="error", markup=False)
             self.stack = former
             return
@@ -488,6 +512,8 @@ def run(options: Options, allows_actions: bool, shell: list[str]) -> int:
     """Show the screen until the user leaves it."""
     if options.replay is not None:
         options.speed = options.speed or 1.0
+    if not options.has_colours:
+        os.environ["NO_COLOR"] = "1"  # Textual reads it
     app = StatScreen(options, allows_actions, shell)
     try:
         app.start_feed()  # before the screen opens, so that errors stay visible

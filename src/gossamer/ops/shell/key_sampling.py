@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from gossamer.base.quoting import quote
-from gossamer.ops.common.client import Connection, Reply, text_of
+from gossamer.ops.common.client import Connection, Refused, Reply, text_of
 from gossamer.ops.common.console import printable
 from gossamer.resp.reply_reader import ErrorReply
 
@@ -27,6 +27,7 @@ SIZES: Final = {
     "stream": ("XLEN", "entries"),
     "set": ("SCARD", "members"),
     "zset": ("ZCARD", "members"),
+    "array": ("ARCOUNT", "elements"),
 }
 PAUSE_EVERY: Final = 100  # SCAN requests
 TOLD_EVERY: Final = 1_000_000  # keys
@@ -93,12 +94,14 @@ def biggest_keys(
     """Print each key that is the biggest of its type so far, and totals at the end."""
     say(INTRODUCTION.format(what="biggest"))
     whole = max(1, connection.call_integer("DBSIZE"))
-    seen = {kind: Sums() for kind in SIZES}
+    seen = {kind: Sums() for kind in SIZES if kind != "array"}  # only newer servers have arrays
     sampled = key_bytes = 0
     for keys in scan(connection, pattern, 0, interval_s, PAUSE_EVERY):
         part = 100 * sampled / whole
         types = [printable(text_of(each)) for each in connection.call_each([["TYPE", key] for key in keys])]
         for key, kind, size in zip(keys, types, sizes_of(connection, keys, types, samples), strict=True):
+            if isinstance(size, ErrorReply) and size.code() == b"NOPERM":
+                raise Refused(connection.address, size)
             if kind == "none" or isinstance(size, ErrorReply):
                 continue  # the key is gone, or has another type now
             sums = seen.setdefault(kind, Sums())

@@ -11,8 +11,10 @@ import secrets
 import select
 import sys
 import time
+from collections.abc import Iterator
 from typing import Final
 
+from gossamer.base.text_files import UTF8_MARK
 from gossamer.ops.common.client import Connection, encode, reason_of
 from gossamer.ops.shell.reply_text import ERROR
 from gossamer.resp.reply_reader import KindReply, ReplyReader
@@ -54,23 +56,37 @@ class Counter:
                 sys.stderr.write(reply.text.decode("utf-8", "surrogateescape") + "\n")
 
 
+def chunks_of(descriptor: int) -> Iterator[bytes]:
+    """The input without a byte order mark. Other encodings are refused: converting would change binary values."""
+    head = b""
+    while len(head) <= len(UTF8_MARK) and (data := os.read(descriptor, READ_BYTES)):
+        head += data
+    if head.startswith((b"\xff\xfe", b"\xfe\xff")):
+        raise OSError("the input is UTF-16; save it as UTF-8")
+    if b"\r" in head.partition(b"\n")[0].strip():
+        raise OSError("the input has CR line endings; save it with LF or CRLF")
+    yield head.removeprefix(UTF8_MARK)
+    yield from iter(lambda: os.read(descriptor, READ_BYTES), b"")
+
+
 def load(connection: Connection, timeout_s: float) -> int:
     """Send all of standard input. Returns the exit status.
 
     It is an error if no reply comes for `timeout_s` after the end of the input; 0: wait for ever.
     """
+    connection.check_write("the input of --pipe")  # it goes to the socket directly
     mark = secrets.token_hex(10).encode()
     counter = Counter(mark)
     sock = connection.socket
     sock.setblocking(False)
-    source = sys.stdin.fileno()
+    chunks = chunks_of(sys.stdin.fileno())
     poller = select.poll()
     pending = memoryview(b"")
     at_end = False
     heard = time.monotonic()
     while not counter.is_complete:
         if not pending and not at_end:
-            data = os.read(source, READ_BYTES)
+            data = next(chunks, b"")
             if not data:
                 at_end = True
                 data = b"\r\n" + encode(["ECHO", mark])

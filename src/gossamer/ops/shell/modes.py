@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from gossamer.base.quoting import quote
+from gossamer.base.text_files import plain_text
 from gossamer.ops.common.client import Connection, info_fields, key_count, text_of
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
@@ -43,13 +44,13 @@ def print_keys(connection: Connection, form: str, pattern: bytes, count: int, in
 def evaluate(shell: Shell, path: str, words: Sequence[bytes]) -> int:
     """Run a script. `words`: the keys, a single comma, then the arguments."""
     try:
-        script = Path(path).read_bytes()
+        script = plain_text(Path(path).read_bytes())
     except OSError as error:
         complain(f"Can't open file '{path}': {error.strerror}")
         return 1
     keys = list(words[: words.index(b",")]) if b"," in words else list(words)
     arguments = words[len(keys) + 1 :]
-    return shell.run([b"EVAL", script, b"%d" % len(keys), *keys, *arguments])
+    return shell.run([b"EVAL", script, b"%d" % len(keys), *keys, *arguments], shell.options.repeat)
 
 
 def sample_latency(connection: Connection, form: str, interval_s: float, with_history: bool) -> int:

@@ -17,8 +17,11 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from gossamer.base.quoting import split_arguments
+from gossamer.base.text_files import UTF8_MARK
 from gossamer.ops.common.client import REPLY_LIMIT_BYTES, Connection, Refused, Unreachable, reason_of
 from gossamer.ops.common.console import printable
+from gossamer.ops.common.guard import DryRunStop, ReadOnlyError
+from gossamer.ops.common.read_commands import READING_SUBCOMMANDS, is_read
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.shell.reply_text import ERROR, NULL, PUSH, RAW, STANDARD, formatted
 from gossamer.resp.reply_reader import KindReply, ReplyReader
@@ -33,34 +36,9 @@ TEXTS: Final = frozenset(
     + (b"latency doctor", b"memory doctor", b"memory malloc-stats", b"debug htstats", b"debug htstats-key")
     + (b"debug client-eviction", b"proxy info")
 )
-# These commands have the flag "admin", but change nothing.
-LOOKING: Final = frozenset(
-    (
-        b"config get",
-        b"client list",
-        b"client info",
-        b"client getname",
-        b"slowlog get",
-        b"slowlog len",
-        b"acl list",
-    )
-    + (
-        b"acl getuser",
-        b"acl users",
-        b"acl log",
-        b"acl whoami",
-        b"latency latest",
-        b"latency history",
-        b"monitor",
-    )
-    + (b"latency doctor", b"latency graph", b"latency histogram", b"module list", b"replconf getack")
-)
-# These commands do not have the flag "write", but can change what others see.
-SCRIPTS: Final = frozenset((b"eval", b"evalsha", b"fcall", b"script", b"publish", b"spublish"))
 REDIRECTION: Final = re.compile(rb"(MOVED|ASK) (\d{1,5}) ([!-~]*):(\d{1,5})(?: .*)?")
 # Bytes that control a terminal: errors, status replies and texts from the server may contain them.
 COMMANDING: Final = re.compile(rb"[\x08\x0e\x0f\x1b]|\xc2[\x80-\x9f]")
-READ_ONLY: Final = "this target is read-only (file of names)"
 
 
 @dataclass
@@ -107,7 +85,6 @@ class Shell:
         self.in_transaction = False
         self.database_before = 0
         self.is_asking = False
-        self.harmless: dict[bytes, bool] = {}
         self.tames = sys.stdout.isatty()
 
     # -- the connection -------------------------------------------------------------------------------------
@@ -138,7 +115,7 @@ class Shell:
         try:
             self.address = discover(self.options.target).shards[0].primary.address
         except (Unreachable, Refused, SeveralPrimaries) as error:
-            raise Failed(f"The Sentinels tell no primary: {error}") from None
+            raise Failed(f"Could not get the primary from the Sentinels: {error}") from None
 
     def prepare(self, connection: Connection) -> None:
         """Set login, database and protocol. A refusal is printed, and the session goes on."""
@@ -198,7 +175,10 @@ class Shell:
             done += 1
             try:
                 status = self.run_once(words)
-            except Failed as failure:
+            except DryRunStop as stop:
+                complain(f"Dry run: would {stop}")
+                return 0
+            except (Failed, ReadOnlyError) as failure:
                 complain(str(failure))
                 return 1
             if status:
@@ -210,13 +190,12 @@ class Shell:
     def run_once(self, words: Sequence[bytes]) -> int:
         """Send a request once, and follow the redirections of a cluster."""
         name = words[0].lower()
-        if self.options.target.read_only and not self.only_looks(words):
-            complain(f"{name.decode('utf-8', 'replace')}: {READ_ONLY}")
-            return 1
         if name in SUBSCRIBING and self.options.form != RAW and self.options.program == "Redis":
             self.write(b"Reading messages... (press Ctrl-C to quit)\n")
         for _ in range(REDIRECTIONS_MAX):
             connection = self.connect()
+            if connection.is_guarded() and not is_read(words) and not self.in_transaction:
+                self.ask_whether_read(connection, name)
             try:
                 if self.is_asking:
                     self.is_asking = False
@@ -299,26 +278,18 @@ class Shell:
             self.close()
             self.write(b"\n")
 
-    def only_looks(self, words: Sequence[bytes]) -> bool:
-        """Whether a request changes nothing, according to the server's flags for the command."""
-        name = words[0].lower()
-        both = b" ".join(words[:2]).lower()
-        if both in LOOKING or name in LOOKING:
-            return True
-        if both not in self.harmless:
-            entry = KindReply(NULL, b"", [])
-            for asked in (both.replace(b" ", b"|", 1), name):
-                answer = self.ask("COMMAND", "INFO", asked)
-                if answer.items and isinstance(answer.items[0], KindReply) and answer.items[0].items:
-                    entry = answer.items[0]
-                    break
-            flags = (
-                entry.items[2].items if len(entry.items) > 2 and isinstance(entry.items[2], KindReply) else []
-            )
-            known = {flag.text for flag in flags if isinstance(flag, KindReply)}
-            changes = known & {b"write", b"admin", b"may_replicate"} or name in SCRIPTS
-            self.harmless[both] = bool(entry.items) and (b"readonly" in known or not changes)
-        return self.harmless[both]
+    def ask_whether_read(self, connection: Connection, name: bytes) -> None:
+        """Let the guard pass a command that the server flags as read-only, such as JSON.GET."""
+        entries = self.ask("COMMAND", "INFO", name).items
+        entry = entries[0].items if entries and isinstance(entries[0], KindReply) else []
+        flags = entry[2].items if len(entry) > 2 and isinstance(entry[2], KindReply) else []
+        known = {flag.text for flag in flags if isinstance(flag, KindReply)}
+        if (
+            b"readonly" in known
+            and known.isdisjoint((b"write", b"admin"))
+            and name not in READING_SUBCOMMANDS
+        ):
+            connection.other_reads.add(name)
 
     # -- output ---------------------------------------------------------------------------------------------
 
@@ -428,6 +399,6 @@ def run_lines(shell: Shell) -> int:
     """Run each line from a pipe as it arrives. Returns the exit status."""
     shell.open_quietly()
     for line in sys.stdin.buffer:
-        if not shell.run_line(line.rstrip(b"\r\n")):
+        if not shell.run_line(line.removeprefix(UTF8_MARK).rstrip(b"\r\n")):
             break
     return 0

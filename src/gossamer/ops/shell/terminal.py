@@ -22,7 +22,7 @@ from gossamer.base.quoting import quote
 from gossamer.ops.shell import command_help
 from gossamer.ops.shell.command_help import typed_words
 
-SECRETS: Final = ("auth", "requirepass", "masterauth", "acl setuser", "hello", "migrate")
+SECRETS: Final = ("auth", "requirepass", "masterauth", "acl setuser", "hello", "migrate", "key-file-pass")
 
 Look = Callable[[bytes, bytes], list[bytes]]
 
@@ -147,3 +147,7 @@ class Editor:
     def read_line(self, prompt: str) -> str:
         """Read the next line. Raises KeyboardInterrupt for Ctrl-C and EOFError for Ctrl-D."""
         return self.session.prompt(prompt)
+
+    def read_answer(self, question: str) -> str:
+        """Like `read_line`, without completion and history. `input` can miss a Ctrl-C just after its prompt."""
+        return PromptSession[str]().prompt(question)

@@ -14,12 +14,13 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word
-from gossamer.ops.common.console import ask, printable
+from gossamer.ops.common.console import printable
 from gossamer.ops.shell.reply_text import INTEGER, STANDARD, STRING
 from gossamer.ops.shell.shell import Failed, Shell, ShellOptions, complain
-from gossamer.resp.reply_reader import KindReply
+from gossamer.resp.reply_reader import NOTHING, KindReply
 
 LOOK_TIMEOUT_S: Final = 0.5
+INTERRUPT_CHECK_S: Final = 0.2
 SCAN_ROUNDS: Final = 5
 SCAN_COUNT: Final = 500
 FOUND_MAX: Final = 50
@@ -48,6 +49,16 @@ class TerminalShell(Shell):
             subprocess.run(shlex.split(os.environ.get("PAGER") or "less -FRX"), input=data, check=False)
         except (OSError, ValueError):
             super().write(data)
+
+    def receive(self) -> KindReply:
+        """Wait in short steps: a Ctrl-C just before a blocking call would be noticed only after it."""
+        connection = self.connection
+        assert connection is not None
+        while (reply := connection.next_reply()) is NOTHING:
+            if connection.has_bytes(INTERRUPT_CHECK_S):
+                connection.reader.feed(connection.receive_bytes())
+        assert isinstance(reply, KindReply)
+        return reply
 
     def show(self, reply: KindReply, words: Sequence[bytes]) -> None:
         super().show(reply, words)
@@ -110,68 +121,72 @@ class TerminalShell(Shell):
             except Failed:
                 return True
             if size.kind == INTEGER and int(size.text) > MANY_KEYS:
-                reason = f"keys looks at {int(size.text)} keys while all clients wait (SCAN does not); it"
+                reason = (
+                    f"KEYS blocks all clients while it reads {int(size.text)} keys (SCAN does not). Run it"
+                )
         if not reason:
             return True
         return ask(f"{reason} on {self.address}: are you sure? (yes/no) ").strip().lower() in ("y", "yes")
 
 
 @contextlib.contextmanager
-def keys_kept(descriptor: int) -> Iterator[None]:
-    """Keep typed keys, even Ctrl-C, for the editor while it is being loaded: they have no other effect."""
-    before = termios.tcgetattr(descriptor)
-    quiet = [*before]
-    quiet[3] &= ~(termios.ECHO | termios.ICANON | termios.ISIG | termios.IEXTEN)
-    termios.tcsetattr(descriptor, termios.TCSANOW, quiet)
+def terminal_flags(on: int = 0, off: int = 0) -> Iterator[None]:
+    """Change local modes of the terminal within a block."""
+    before = termios.tcgetattr(sys.stdin)
+    changed = [*before]
+    changed[3] = (changed[3] | on) & ~off
     try:
+        termios.tcsetattr(sys.stdin, termios.TCSANOW, changed)
         yield
     finally:
-        termios.tcsetattr(descriptor, termios.TCSANOW, before)
+        termios.tcsetattr(sys.stdin, termios.TCSANOW, before)
 
 
 def run_terminal(options: ShellOptions) -> int:
     """Read lines until the user leaves. Returns the exit status.
 
-    The first prompt appears at once. Then the editor is loaded, and draws the same prompt over it.
+    The first prompt appears at once. Then the editor is loaded, and draws the same prompt over it. The terminal
+    stays raw between prompts: otherwise a Ctrl-C typed there would be a signal, and a Ctrl-D would be lost.
     """
     options.follows = True
     shell = TerminalShell(options)
     shell.open_quietly()
-    read_line: Callable[[str], str]
-    with keys_kept(sys.stdin.fileno()):
+    with terminal_flags(off=termios.ECHO | termios.ICANON | termios.ISIG | termios.IEXTEN):
         shell.write(shell.prompt().encode("utf-8", "surrogateescape"))
         try:
             from gossamer.ops.shell.terminal import Editor
         except ImportError:
-            complain("\nCompletion and help need prompt_toolkit: pip install 'gossamer[ops]'")
-            read_line = input
+            pass
         else:
-            read_line = Editor(shell.look, shell.help_line).read_line
-        shell.write(b"\r" if os.environ.get("TERM") == "dumb" else b"\r\x1b[K")
-    return read_lines(shell, read_line)
+            editor = Editor(shell.look, shell.help_line)
+            shell.write(b"\r" if os.environ.get("TERM") == "dumb" else b"\r\x1b[K")
+            return read_lines(shell, editor.read_line, editor.read_answer)
+    complain("\nCompletion and help need prompt_toolkit: pip install '.[ops]' in a clone")
+    return read_lines(shell, input, input)
 
 
-def read_lines(shell: TerminalShell, read_line: Callable[[str], str]) -> int:
+def read_lines(
+    shell: TerminalShell, read_line: Callable[[str], str], read_answer: Callable[[str], str]
+) -> int:
     """Read and run lines. Ctrl-C cancels the line or its command; Ctrl-D ends the session."""
+
+    def answer(question: str) -> str:
+        try:
+            return read_answer(question)
+        except (KeyboardInterrupt, EOFError):
+            return ""
+
     while True:
         try:
             line = read_line(shell.prompt())
-        except KeyboardInterrupt:
+            with terminal_flags(on=termios.ISIG):
+                try:
+                    if shell.is_sure(line, answer) and not shell.run_line(os.fsencode(line)):
+                        return 0
+                except KeyboardInterrupt:
+                    shell.close()  # a reply may still arrive on the old connection
+                    shell.open_quietly()
+        except KeyboardInterrupt:  # at the prompt, or a second one while reconnecting
             continue
         except EOFError:
             return 0
-        try:
-            if shell.is_sure(line, ask_here) and not shell.run_line(os.fsencode(line)):
-                return 0
-        except KeyboardInterrupt:
-            shell.close()  # a reply may still arrive on the old connection
-            shell.open_quietly()
-
-
-def ask_here(question: str) -> str:
-    """Ask a question. Ctrl-C gives an empty answer."""
-    try:
-        return ask(question)
-    except KeyboardInterrupt:
-        print()
-        return ""

@@ -20,14 +20,16 @@ def explain(data: bytes, depth: int = 0) -> str:
     name, unpacked = unpack(data) if depth < DEPTH_MAX else ("", b"")
     if name:
         inner = explain(unpacked, depth + 1) or unpacked.decode("utf-8", "backslashreplace")
-        return f"{name}, {len(data)} bytes; unpacked:\n{inner}"
+        return f"{name}, {len(data)} bytes; decompressed:\n{inner}"
     if data[:1] in (b"{", b"["):
         try:
             return json.dumps(json.loads(data), indent=2, ensure_ascii=False)
         except (ValueError, RecursionError):
             return ""
     if len(data) > 2 and data[0] == 0x80 and data[1] in PICKLE_PROTOCOLS and data.endswith(b"."):
-        return f"a pickle of Python, protocol {data[1]}, {len(data)} bytes; it is not loaded, for that could run code"
+        return (
+            f"a Python pickle, protocol {data[1]}, {len(data)} bytes; not loaded, because that could run code"
+        )
     return ""
 
 

@@ -1,0 +1,112 @@
+"""`gossamer acl`: the least-privileged user for a subcommand, from the commands that it declares."""
+
+from __future__ import annotations
+
+import re
+import secrets
+import sys
+from collections.abc import Sequence
+from typing import Final
+
+from gossamer.cli.options import Arguments, Option, UsageError, flag
+from gossamer.cli.runner import run
+from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.cli.tools import all_subcommands
+from gossamer.ops.common.console import complain
+
+ON_SENTINELS: Final = (
+    "info sentinel|masters sentinel|slaves sentinel|sentinels sentinel|get-master-addr-by-name "
+    "sentinel|ckquorum"
+)
+
+
+def main(argv: list[str]) -> int:
+    """Options of the named subcommand, as in `acl restore --follow`, become part of its name."""
+    own = {"--help", "--", *(option.name for option in SUBCOMMANDS[0].options)}
+    return run(
+        SUBCOMMANDS[0], [word if word.partition("=")[0] in own else word.removeprefix("--") for word in argv]
+    )
+
+
+def select(names: Sequence[str]) -> tuple[list[Subcommand], list[str]]:
+    """The subcommand that is named, or all of a tool such as `cluster`; and the options that follow."""
+    known = {name: each for name, each in all_subcommands().items() if each.needs}
+    for length in (2, 1):
+        if (name := " ".join(names[:length])) in known:
+            return [known[name]], [f"--{option}" for option in names[length:]]
+    group = [each for name, each in known.items() if [name.split()[0]] == names]
+    if not group:
+        raise UsageError(
+            f"no subcommand {' '.join(names)} logs in to servers; choose from {', '.join(known)}"
+        )
+    return group, []
+
+
+def needs_of(names: Sequence[str]) -> list[str]:
+    subcommands, flags = select(names)
+    options = [option for each in subcommands for option in each.all_options()]
+    for name in flags:
+        if not any(name in option.flags for option in options):
+            raise UsageError(f"{subcommands[0].name} has no option {name}")
+    parts = [each.needs for each in subcommands]
+    parts += [option.needs for option in options if not set(flags).isdisjoint(option.flags)]
+    needs = " ".join(parts).split()
+    others = {
+        option.name for option in options if not all(covers(needs, each) for each in option.needs.split())
+    }
+    if others and sys.stderr.isatty():
+        complain(
+            f"These options need more permissions; append those that you use: {' '.join(sorted(others))}"
+        )
+    return needs
+
+
+def covers(needs: Sequence[str], command: str) -> bool:
+    return command in needs or command.partition("|")[0] in needs
+
+
+def rules_of(needs: Sequence[str]) -> str:
+    """Redis 6 refuses a subcommand after its whole command, so those are left out."""
+    kept = [each for each in dict.fromkeys(needs) if "|" not in each or each.partition("|")[0] not in needs]
+    return " ".join(each if each[0] in "&-" else f"+{each}" for each in kept)
+
+
+def acl(arguments: Arguments) -> None:
+    names = " ".join(arguments.subcommand).split()
+    needs = needs_of(names)
+    if arguments.sentinel:
+        needs = ON_SENTINELS.split() + (["sentinel|failover"] if "failover" in needs else [])
+    user = arguments.name or "-".join(["gossamer", *names])
+    for word in (user, *arguments.allow):
+        if not re.fullmatch(r"""[^\s"']+""", word):
+            raise UsageError(f"names of users and commands have no spaces or quotes: {word}")
+    print(
+        f"ACL SETUSER {user} on >{secrets.token_urlsafe(24)} ~* resetchannels {rules_of(needs + arguments.allow)}"
+    )
+
+
+SUBCOMMANDS: Final = (
+    Subcommand(
+        "acl",
+        "print the command that creates the least-privileged user for a subcommand",
+        acl,
+        [
+            Option(
+                "subcommand",
+                nargs="+",
+                help="such as stat or cluster check, followed by the options that you use",
+            ),
+            Option("--name", default="", help="the user's name"),
+            Option(
+                "--allow",
+                action="append",
+                metavar="COMMAND",
+                help="also allow this, for cli and cluster call; repeatable",
+            ),
+            flag("--sentinel", help="print the user for the Sentinels instead"),
+        ],
+        Writes.NOTHING,
+        ["gossamer acl backup", "gossamer acl restore --follow", "gossamer acl cluster call --allow dbsize"],
+        details="The user gets a new random password. Run the printed command on every server.",
+    ),
+)

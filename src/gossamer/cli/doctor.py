@@ -1,0 +1,45 @@
+"""Declares `gossamer doctor`. The work is done in `ops/admin/doctor.py`."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, TARGET_HELP, target_of
+from gossamer.cli.options import Arguments, Option, flag
+from gossamer.cli.session import JSON, options_of, run_session
+from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.ops.admin.doctor import KINDS, run_doctor
+
+
+def doctor(arguments: Arguments) -> int:
+    targets = [target_of(arguments, text) for text in arguments.targets or [DEFAULT_TARGET]]
+    ignored = ",".join(arguments.ignore).replace(",", " ").split()
+    for kind in sorted(set(ignored) - set(KINDS)):
+        arguments.warn(f"--ignore {kind} has no effect: the kinds are {', '.join(KINDS)}")
+    return run_session(
+        options_of(arguments), lambda session: run_doctor(session, targets, ignored, arguments.quiet)
+    )
+
+
+SUBCOMMANDS: Final = (
+    Subcommand(
+        "doctor",
+        "find problems and risky settings, and suggest fixes",
+        doctor,
+        [
+            Option("targets", metavar="TARGET", nargs="*", help=f"{TARGET_HELP} (default: {DEFAULT_TARGET})"),
+            Option(
+                "--ignore",
+                action="append",
+                metavar="KIND,...",
+                help="skip these findings; each shows its kind in brackets",
+            ),
+            flag("--quiet", help="print only warnings and critical findings, for cron"),
+            JSON,
+        ],
+        Writes.NOTHING,
+        ["gossamer doctor 10.0.0.1:6379", "gossamer doctor @orders --quiet --ignore no-maxmemory,same-host"],
+        needs=f"{DISCOVERY} cluster|info config|get",
+        exit_status="0 healthy; 1 no server answers; 2 usage error; 3 problems were found",
+    ),
+)

@@ -1,0 +1,48 @@
+"""Declares `gossamer failover`. The work is done in `ops/admin/failover.py`."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gossamer.cli.connection import DISCOVERY, TARGET_HELP, target_of
+from gossamer.cli.options import YES, Arguments, Option, flag
+from gossamer.cli.session import JSON, WAIT, options_of, run_session
+from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.ops.admin.failover import COMMANDS, Wish, run_failover
+from gossamer.ops.common.targets import parse_address
+
+
+def failover(arguments: Arguments) -> int:
+    target = target_of(arguments, arguments.target, writes=True)
+    wish = Wish(parse_address(arguments.to) if arguments.to else None, arguments.step_down, arguments.force)
+    return run_session(options_of(arguments), lambda session: run_failover(session, target, wish))
+
+
+SUBCOMMANDS: Final = (
+    Subcommand(
+        "failover",
+        "promote a replica without losing writes",
+        failover,
+        [
+            Option("target", help=TARGET_HELP),
+            Option(
+                "--to", metavar="HOST:PORT", help="the replica to promote (default: the most up-to-date one)"
+            ),
+            flag(
+                "--step-down",
+                help="fail over only if TARGET is a primary, as before stopping it",
+                not_with="--to",
+            ),
+            flag(
+                "--force", help="proceed without the old primary; writes that it had not replicated are lost"
+            ),
+            WAIT,
+            YES,
+            JSON,
+        ],
+        Writes.SERVERS,
+        ["gossamer failover @orders --to 10.0.0.2:6379", "gossamer failover 10.0.0.1:7000 --step-down --yes"],
+        needs=f"{DISCOVERY} {COMMANDS}",
+        details="Works with plain replication, Sentinel and Cluster. The other replicas follow the new primary.",
+    ),
+)

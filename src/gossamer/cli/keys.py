@@ -1,0 +1,106 @@
+"""Declares the subcommands of `gossamer keys`. The work is done in `ops/admin/keys.py`."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY, TARGET_HELP, target_of
+from gossamer.cli.options import YES, Arguments, Option, UsageError, flag
+from gossamer.cli.session import JSON, WAIT, options_of, run_session
+from gossamer.cli.subcommand import Subcommand, Writes
+from gossamer.cli.values import duration_s, number
+from gossamer.ops.admin.keys import Job, run_keys
+from gossamer.ops.common.targets import with_database
+
+
+def keys(action: str, arguments: Arguments) -> int:
+    *places, pattern = arguments.operands
+    if len(places) > 1:
+        raise UsageError(
+            f"expected one pattern; quote it so that the shell does not expand it: {' '.join(arguments.operands[1:])}"
+        )
+    if not pattern:
+        raise UsageError("the pattern is empty; '*' matches all keys")
+    target = target_of(
+        arguments, places[0] if places else DEFAULT_TARGET, writes=action != "count", uses_database=True
+    )
+    if arguments.db is not None:
+        target = with_database(target, str(arguments.db))
+    if arguments.all_databases and target.names_database:
+        raise UsageError("--all-databases cannot be used with a database number")
+    job = Job(
+        action,
+        os.fsencode(pattern),
+        at_full_speed=arguments.full_speed,
+        in_all_databases=arguments.all_databases,
+    )
+    if action == "expire":
+        job = replace(job, ttl_ms=round(arguments.ttl_s * 1000), extends=arguments.extend)
+    return run_session(options_of(arguments), lambda session: run_keys(session, target, job))
+
+
+OPTIONS: Final = (
+    Option(
+        "operands",
+        metavar="[TARGET] PATTERN",
+        nargs="+",
+        help=f"{TARGET_HELP} (default: {DEFAULT_TARGET}); then a glob such as 'user:*'",
+    ),
+    Option("-n", "--db", type=number, help="the database (default: the target's, or 0)"),
+    flag("--all-databases", help="every database"),
+    flag("--full-speed", help="do not pause between batches"),
+    JSON,
+)
+SCANS: Final = f"{DISCOVERY} scan select"
+USAGE: Final = "[TARGET] PATTERN"
+DETAILS: Final = "Counts the keys first, and asks for confirmation."
+SUBCOMMANDS: Final = (
+    Subcommand(
+        "keys count",
+        "count the matching keys on all primaries",
+        partial(keys, "count"),
+        OPTIONS,
+        Writes.NOTHING,
+        ["gossamer keys count @orders 'session:*'"],
+        needs=SCANS,
+        usage=USAGE,
+    ),
+    Subcommand(
+        "keys delete",
+        "delete the matching keys on all primaries",
+        partial(keys, "delete"),
+        [*OPTIONS, WAIT, YES],
+        Writes.SERVERS,
+        ["gossamer keys delete @orders 'session:*' --dry-run"],
+        needs=f"{SCANS} unlink",
+        usage=USAGE,
+        details=DETAILS,
+    ),
+    Subcommand(
+        "keys expire",
+        "set a TTL on the matching keys on all primaries",
+        partial(keys, "expire"),
+        [
+            *OPTIONS,
+            Option(
+                "--in",
+                dest="ttl_s",
+                type=duration_s,
+                metavar="DURATION",
+                required=True,
+                help="such as 90s, 12h or 1w",
+            ),
+            flag("--extend", help="also lengthen shorter TTLs"),
+            WAIT,
+            YES,
+        ],
+        Writes.SERVERS,
+        ["gossamer keys expire @orders 'cache:*' --in 7d"],
+        needs=f"{SCANS} pttl pexpire",
+        usage=f"{USAGE} --in DURATION",
+        details=DETAILS,
+    ),
+)

@@ -1,0 +1,87 @@
+"""The options of `gossamer cli`: those of redis-cli and valkey-cli. Values stay text; `shell.py` reads them."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from gossamer.cli.options import Option, flag
+
+SAMPLERS: Final = "--bigkeys --memkeys --memkeys-samples --hotkeys"
+SINGLE_RUN_MODES: Final = f"--pipe --latency --latency-history --scan --rdb --functions-rdb {SAMPLERS}"
+MODES: Final = f"--stat {SINGLE_RUN_MODES}"
+UNSUPPORTED: Final = (
+    "--ldb",
+    "--ldb-sync-mode",
+    "--lru-test",
+    "--intrinsic-latency",
+    "--latency-dist",
+    "--replica",
+    "--slave",
+)
+
+
+def option(usage: str, help: str, **settings: Any) -> Option:
+    """`usage` is the flag, and the name of its value if it has one. redis-cli accepts any combination."""
+    name, _, metavar = usage.partition(" ")
+    if metavar:
+        return Option(name, metavar=metavar, help=help, harmless=True, **settings)
+    return flag(name, help=help, harmless=True, **settings)
+
+
+OPTIONS: Final = (
+    option("-h HOST", "server host (default: 127.0.0.1)"),
+    option("-p PORT", "server port (default: 6379)"),
+    option("-s SOCKET", "Unix socket; overrides host and port"),
+    option("-u URL", "redis://user:password@host:port/db, rediss://... or sentinel://host:port/NAME"),
+    option("-n DB", "database number"),
+    option("-t DURATION", "connection timeout"),
+    option("-4", "prefer IPv4", not_with="--via"),
+    option("-6", "prefer IPv6", not_with="--via -4"),
+    option("--read-only", "refuse commands that may change the server"),
+    option("-r TIMES", "repeat the command; -1: forever", not_with=SINGLE_RUN_MODES),
+    option(
+        "-i DURATION", "pause between repeats, samples or SCAN calls", not_with="--pipe --rdb --functions-rdb"
+    ),
+    option("-x", "read the last argument from standard input", not_with=f"-X {MODES}"),
+    option("-X TAG", "replace the argument TAG with standard input", not_with=MODES),
+    option("-c", "follow MOVED and ASK redirections", not_with=MODES, needs="asking"),
+    option("-e", "exit with 1 after an error reply"),
+    option("-2", "use RESP2", not_with="-3"),
+    option("-3", "use RESP3", not_with=MODES),
+    option("--quoted-input", "arguments are quoted strings", not_with=MODES),
+    option("--eval FILE", "run a Lua script with KEY... , ARGUMENT...", not_with=MODES, needs="eval"),
+    option("--raw", "unformatted replies (default unless the output is a terminal)"),
+    option("--no-raw", "formatted replies"),
+    option("--csv", "print CSV", not_with=f"--stat --scan --pipe {SAMPLERS}"),
+    option("--json", "print JSON", not_with=MODES),
+    option("--quoted-json", "print ASCII-only JSON", not_with=MODES),
+    option("-d TEXT", "delimiter between elements of raw replies", not_with=MODES),
+    option("-D TEXT", "delimiter after raw replies", not_with=MODES),
+    option("--show-pushes yes|no", "print RESP3 push messages", not_with=MODES),
+    option("--verbose", "accepted for compatibility"),
+    option("--pipe", "bulk load commands from standard input", needs="echo"),
+    option(
+        "--pipe-timeout DURATION", "wait for the last reply (default: 30s; 0: forever)", only_with="--pipe"
+    ),
+    option("--stat", "print statistics continuously"),
+    option("--latency", "measure the round-trip time"),
+    option("--latency-history", "the same, with one line per interval"),
+    option("--rdb FILE|-", "download a snapshot", needs="psync replconf"),
+    option("--functions-rdb FILE|-", "download only the function libraries", needs="psync replconf"),
+    option("--scan", "list keys", needs="scan"),
+    option(
+        "--pattern GLOB", "only matching keys", only_with=f"--scan {SAMPLERS}", not_with="--quoted-pattern"
+    ),
+    option("--quoted-pattern GLOB", "the same, as a quoted string", only_with=f"--scan {SAMPLERS}"),
+    option("--count N", "keys per SCAN call", only_with="--scan"),
+    option(
+        "--bigkeys",
+        "find the keys with most elements",
+        needs="dbsize scan type strlen llen hlen xlen scard zcard",
+    ),
+    option("--memkeys", "find the keys that use most memory", needs="dbsize scan type memory|usage"),
+    option(
+        "--memkeys-samples N", "the same, sampling N elements of each", needs="dbsize scan type memory|usage"
+    ),
+    option("--hotkeys", "find the most used keys; needs an LFU policy", needs="dbsize scan object|freq"),
+)

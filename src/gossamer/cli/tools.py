@@ -1,0 +1,45 @@
+"""The list of tools. Each is imported only when it is asked for: a server must start quickly."""
+
+from __future__ import annotations
+
+import importlib
+from types import ModuleType
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from gossamer.cli.subcommand import Subcommand
+
+# Name -> its module in this package, and its summary. The module declares SUBCOMMANDS (see subcommand.py). It has
+# a `main` too if it must accept the syntax of another program.
+TOOLS: Final = {
+    "cli": ("shell", "send commands to a server; accepts the options of redis-cli"),
+    "stat": ("stat", "monitor servers in the terminal or a browser, or export Prometheus metrics"),
+    "doctor": ("doctor", "find problems and risky settings, and suggest fixes"),
+    "config": ("config", "get, set and compare the configuration of all servers of a system"),
+    "keys": ("keys", "count, delete or expire keys by pattern on all primaries"),
+    "failover": ("failover", "promote a replica without losing writes, in any topology"),
+    "cluster": (
+        "cluster",
+        "create, check, fix and reshard clusters; accepts the options of redis-cli --cluster",
+    ),
+    "backup": ("backup", "make, list and verify scheduled or continuous backups"),
+    "restore": ("restore", "restore a backup or copy a live system, with point-in-time recovery"),
+    "rdb": ("rdb", "analyze memory use; export, convert, split, merge and diff snapshots"),
+    "check-rdb": ("check", "check an RDB file, and salvage the keys of a damaged one"),
+    "check-aof": ("check", "check an append-only file, and fix a truncated one"),
+    "acl": ("acl", "print the least-privileged ACL user for a subcommand"),
+    "link": ("link", "create links named redis-server, redis-cli and so on"),
+}
+
+
+def module_of(tool: str) -> ModuleType:
+    return importlib.import_module(f"gossamer.cli.{TOOLS[tool][0]}")
+
+
+def subcommands_of(tool: str) -> list[Subcommand]:
+    return [each for each in module_of(tool).SUBCOMMANDS if each.name.split()[0] == tool]
+
+
+def all_subcommands() -> dict[str, Subcommand]:
+    """Every declaration, by name. This imports all tools."""
+    return {each.name: each for tool in TOOLS for each in subcommands_of(tool)}

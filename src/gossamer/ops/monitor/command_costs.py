@@ -1,0 +1,46 @@
+"""Which commands take the servers' time, from the commandstats and latencystats of two samples."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from gossamer.ops.common.console import printable
+from gossamer.ops.monitor.samples import NodeSample, number_of, parts_of
+
+SHOWN: Final = 10
+
+
+@dataclass
+class CommandCost:
+    """One command, over all servers."""
+
+    name: str
+    calls: float = 0.0  # per second
+    time_us: float = 0.0  # per second
+    p99_us: float | None = None  # on the slowest server, since its statistics were last reset
+
+
+def costliest(servers: Iterable[tuple[NodeSample, NodeSample, float]]) -> list[CommandCost]:
+    """`servers`: the earlier and the later sample of each, and the seconds between them."""
+    costs: dict[str, CommandCost] = {}
+    for before, after, passed_s in servers:
+        if not any(field.startswith("cmdstat_") for field in before.fields):
+            continue  # the totals since the start would count as growth
+        for field, text in after.fields.items():
+            if not field.startswith("cmdstat_") or text == before.fields.get(field):
+                continue
+            old, new = parts_of(before.fields.get(field, "")), parts_of(text)
+            calls, time_us = (
+                number_of(new.get(part, "")) - number_of(old.get(part, "")) for part in ("calls", "usec")
+            )
+            if calls <= 0 or time_us < 0:
+                continue  # the statistics were reset
+            name = field.removeprefix("cmdstat_")
+            cost = costs.setdefault(name, CommandCost(printable(name)))
+            cost.calls += calls / passed_s
+            cost.time_us += time_us / passed_s
+            if p99 := parts_of(after.fields.get(f"latency_percentiles_usec_{name}", "")).get("p99"):
+                cost.p99_us = max(cost.p99_us or 0.0, number_of(p99))
+    return sorted(costs.values(), key=lambda cost: -cost.time_us)[:SHOWN]
