@@ -208,3 +208,12 @@ def test_the_document_shows_what_is_printed(servers, tmp_path):
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=environment,
         )  # fmt: skip
         assert done.stdout == shown.replace(":6379", f":{port}"), command
+
+
+def test_a_byte_order_mark_is_no_part_of_a_script_or_of_the_first_command(servers, tmp_path):
+    port, script = ["-p", str(servers[0].port)], tmp_path / "script.lua"
+    script.write_text("return redis.call('INCR', 'marked')", "utf-8-sig")
+    assert ours([*port, "--pipe"], tmp_path, "SET marked 1\r\n".encode("utf-8-sig"))[0] == 0
+    assert b"UTF-16" in ours([*port, "--pipe"], tmp_path, "SET marked 9\r\n".encode("utf-16"))[2]
+    assert ours([*port, "--eval", str(script)], tmp_path)[1] == b"2\n"
+    assert ours(port, tmp_path, "INCR marked\n".encode("utf-8-sig"))[1] == b"3\n"

@@ -43,7 +43,7 @@ class Served:
 
 
 @contextmanager
-def served(*servers: ServerProcess, keys: int = 0, **options: bool) -> Iterator[Served]:
+def served(*servers: ServerProcess, keys: int = 0, **options: bool | str) -> Iterator[Served]:
     with pytest.MonkeyPatch.context() as patch, ExitStack() as stack:
         patch.setenv("GOSSAMER_STAT_PASSWORD", PASSWORD)
         page = Page(PageOptions(port=0, **options))  # type: ignore[arg-type]

@@ -11,6 +11,7 @@ from support.browser import Browser, BrowserAbsent
 from support.clusters import ClusterOfProcesses
 from support.pages import open_page, served
 from support.servers import ServerProcess, wait_until
+from support.tool_runs import succeed
 
 pytestmark = pytest.mark.peers
 HOSTILE = b"<img src=x onerror=alert(1)>\x1b[2J\"'</script>"
@@ -58,6 +59,8 @@ def test_axe_finds_no_fault(browser: Browser, scheme: str, width: int) -> None:
         browser.look_like(width, 900, scheme)
         open_page(browser, page)
         browser.wait_for("document.querySelector('#keys td')")
+        browser.click("document.querySelector('#examine')")
+        browser.wait_for("document.querySelector('#doctor td')")
         cluster.nodes[2].crash()  # alerts, and a row that is down
         browser.wait_for("document.querySelector('#alerts .critical')")
         assert accessibility_faults(browser) == []
@@ -96,3 +99,18 @@ def test_the_keyboard_is_enough(browser: Browser) -> None:
         browser.wait_for("document.querySelector('#details').open")
         browser.press("Escape")
         browser.wait_for("!document.querySelector('#details').open")
+
+
+def test_the_page_has_command_costs_findings_backups_and_slow_log_times(browser, tmp_path):
+    arguments = ["--slowlog-log-slower-than", "0", "--repl-diskless-sync-delay", "0"]
+    with ServerProcess("redis-server", arguments) as server, served(server, backups=str(tmp_path)) as page:
+        succeed(f"backup 127.0.0.1:{server.port} {tmp_path}")
+        open_page(browser, page)
+        browser.wait_for(shows("#commands td", "info"))
+        browser.wait_for(shows("#backups td", "complete"))
+        browser.click("document.querySelector('#examine')")
+        browser.wait_for(shows("#doctor td", "Memory has no limit"))
+        browser.click("document.querySelector('#rows button')")
+        browser.click("document.querySelector('[data-ask=slowlog]')")
+        browser.wait_for("Date.parse(document.querySelector('#answer td')?.textContent) > 0")
+        assert browser.messages == []

@@ -23,6 +23,8 @@ from gossamer.ops.common.targets import Address, access_from_environment, with_s
 
 WRONG_NUMBER: Final = "[ERR] Wrong number of arguments for specified --cluster sub command"
 AFTER_CALL: Final = ("--only-", "--dry-run", "--simulate")  # still options at the end of a called command
+# A subcommand without these options asks nothing and changes nothing, as they demand.
+ALWAYS_MET: Final = ("--yes", "--dry-run", "--simulate", "--no-auth-warning")
 HELP: Final = """\
 usage: gossamer cluster SUBCOMMAND [options] ...
 
@@ -65,8 +67,8 @@ def parse(subcommands: Sequence[Subcommand], argv: list[str]) -> tuple[Subcomman
     arguments.rest = rest[1:]
     connection = {flag for option in CONNECTION_OPTIONS for flag in option.flags}
     for flag in dict(given):
-        if flag in own or flag in ("--yes", "--dry-run", "--simulate", "--no-auth-warning"):
-            continue  # a subcommand without these asks nothing and changes nothing, as they demand
+        if flag in own or flag in ALWAYS_MET:
+            continue
         if subcommand.writes and not known[flag].harmless and flag not in connection:
             raise UsageError(f"{flag} cannot be used with {subcommand.name}")
         arguments.warn(f"{flag} has no effect with {subcommand.name}")

@@ -148,3 +148,80 @@ def test_neither_does_one_about_a_file_or_a_store(capfd: pytest.CaptureFixture[s
         main(words.split())
         out, err = capfd.readouterr()
         assert "ada:***@host" in out + err and "s3cret" not in out + err, words
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "redis://h/5",
+        "redis://h?db=5",
+        "h:1/5",
+        "ada:pw@h:1/5",
+        "unix:///run/r.sock?db=5",
+        "sentinel://a,b:1/orders/5",
+    ],
+)
+def test_no_form_of_a_target_drops_its_database(text):
+    target = parse_target(text)
+    assert (target.database, target.names_database) == (5, True)
+
+
+@pytest.mark.parametrize(
+    "text", ["", "redis://h/5?db=6", "redis://:12#x@h", "redis://:12/3?@h", "redis://h:0"]
+)
+def test_an_ambiguous_target_is_not_guessed(text):
+    with pytest.raises(TargetError):
+        parse_target(text)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "ada:p@s3c@h:1",
+        ":s3c@h:1",
+        "p@s3c@h:1",
+        "h:1/s3c",
+        "redis://p@s3c@h",
+        "redis://h?db=1&sentinel_password=s3c",
+    ],
+)
+def test_a_password_is_hidden_whole_in_every_form(text):
+    assert "s3c" not in str(TargetError(f"{text}: failed"))
+
+
+@pytest.mark.parametrize(
+    "line", ['read-only = "true"', "read-only = 1", 'tls = "false"', "password = 1", "db = true"]
+)
+def test_a_value_of_the_wrong_type_is_an_error_that_names_the_key(tmp_path, line):
+    with pytest.raises(TargetError, match=f"{line.split()[0]} must be"):
+        named_target("a", write_names(tmp_path, f"[a]\nseeds = ['h']\n{line}"), Access())
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize(
+    "line", ["password = 'sécret'", "password-file = 'pw'", "password-command = 'cat pw'"]
+)
+def test_the_file_comes_after_options_and_before_the_environment(tmp_path, monkeypatch, encoding, line):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("GOSSAMER_TARGETS", "names")
+    monkeypatch.setenv("REDISCLI_AUTH", "environment")
+    Path("pw").write_text("sécret\r\n", encoding)
+    Path("names").write_text(f"[a]\r\nseeds = ['h']\r\n{line}\r\n", encoding)
+    option = Access(password="option")
+    targets = [
+        parse_target("redis://:url@h", option),
+        parse_target("@a", option),
+        parse_target("@a"),
+        parse_target("h"),
+    ]
+    assert [target.access.password for target in targets] == ["url", "option", "sécret", "environment"]
+
+
+def test_a_targets_file_of_the_first_release_keeps_its_meaning():
+    path = Path(__file__).parents[2] / "data/released/targets.toml"
+    orders, sessions = (named_target(name, path, Access()) for name in ("orders", "sessions"))
+    assert orders.access == Access(
+        "operator", "secret", Tls("ca.crt", "client.crt", "client.key"), "ssh://ada@jump", read_only=True
+    )
+    assert (sessions.seeds, sessions.sentinel_name) == ((Address("10.0.0.5", 26379),), "mymaster")
+    assert sessions.access == Access("", "other", Tls())

@@ -74,3 +74,11 @@ def test_a_name_that_is_markup_stays_a_name(browser: Browser, page: Path) -> Non
     assert browser.read("document.title") == "What fills the memory"
     assert browser.read("document.images.length") == 0
     assert browser.messages == []
+
+
+def test_keys_without_a_prefix_have_a_tile(browser: Browser, page: Path) -> None:
+    browser.open(page)
+    assert browser.read(
+        "[...document.querySelectorAll('.tile')].some(t => t.title.startsWith('(no prefix)'))"
+    )
+    assert sum(map(int, column(browser, "prefixes", 1))) == 47

@@ -74,7 +74,7 @@ def test_the_next_run_is_there_whole_behind_one_that_was_killed(tmp_path: Path, 
 
 def test_two_runs_do_not_record_into_one_file(tmp_path: Path) -> None:
     recorder = Recorder(tmp_path / "a")
-    with pytest.raises(RecordingError, match="another run"):
+    with pytest.raises(RecordingError, match="another process"):
         Recorder(tmp_path / "a")
     recorder.close()
     Recorder(tmp_path / "a").close()

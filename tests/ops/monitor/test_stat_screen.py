@@ -123,3 +123,16 @@ def test_a_recording_is_shown_at_its_own_pace(tmp_path: Path) -> None:
         await until(pilot, lambda: app.feed is not None and app.feed.number == 3)
 
     use(Options([], replay=tmp_path / "a", speed=1.0), story)
+
+
+def test_the_top_commands_and_the_findings_open_as_tables():
+    async def story(app, pilot):
+        await until(pilot, lambda: bool(app.reading.commands))
+        for key, text in (("t", "info"), ("d", "Memory has no limit")):
+            await pilot.press(key)
+            await until(pilot, lambda: isinstance(app.screen, TableScreen))
+            assert text in str(app.screen.table)
+            await pilot.press("escape")
+
+    with ServerProcess("gossamer") as server:
+        use(options_for(server), story)

@@ -21,7 +21,8 @@ READS: Final = frozenset(
     zcard zcount zdiff zinter zintercard zlexcount zmscore zrandmember zrange zrangebylex zrangebyscore zrank
     zrevrange zrevrangebylex zrevrangebyscore zrevrank zscan zscore zunion
     geodist geohash geopos georadius_ro georadiusbymember_ro geosearch xinfo xlen xpending xrange xread xrevrange
-    ft._list ft.info
+    arcount arget argetrange argrep arinfo arlastitems arlen armget arnext arop arscan clusterscan vcard vdim
+    vemb vgetattr vinfo vismember vlinks vrandmember vrange vsim ft._list ft.info
     """.split()
 )
 READING_SUBCOMMANDS: Final = {

@@ -1,0 +1,53 @@
+"""The guard holds for code that knows nothing about it."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from gossamer.ops.common.client import Connection, encode
+from gossamer.ops.common.guard import DryRunStop, ReadOnlyError, dry_run
+from gossamer.ops.common.read_commands import is_read
+from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.common.whole_file import WholeFile
+from support.servers import ServerProcess
+
+
+@pytest.fixture(scope="module")
+def address():
+    with ServerProcess("gossamer") as server:
+        yield Address("127.0.0.1", server.port)
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        encode(["GET", "a"]) + encode(["set", "a", 1]),
+        b"SET a 1\r\n",
+        encode(["SET", "a", 1])[:-4],
+        encode(["ACL", "LOG", "RESET"]),
+        encode(["SHUTDOWN"]),
+        encode(["NOSUCH"]),
+    ],
+)
+def test_a_read_only_connection_sends_no_part_of_a_write(address, data):
+    with Connection(address, Access(read_only=True)) as connection:
+        with pytest.raises(ReadOnlyError):
+            connection.send_bytes(data)
+        assert connection.call_each([["EXISTS", encode(["DEL", "a"])], ["DBSIZE"]]) == [0, 0]
+
+
+def test_a_dry_run_covers_threads_and_files_but_not_scratch_servers(address, tmp_path):
+    with Connection(address) as connection, ThreadPoolExecutor() as pool:
+        with dry_run(), Connection(address, Access(is_scratch=True)) as scratch:
+            assert isinstance(pool.submit(connection.call, "SET", "a", 1).exception(), DryRunStop)
+            assert isinstance(pool.submit(WholeFile, tmp_path / "new").exception(), DryRunStop)
+            assert scratch.call("DEL", "a") == 0
+        assert connection.call("DEL", "a") == 0 and not list(tmp_path.iterdir())
+
+
+def test_the_allowlist_agrees_with_the_command_table(address):
+    with Connection(address) as connection:
+        table = connection.call("COMMAND")
+    for name, _, flags, *_ in [entry for command in table for entry in command[9] or [command]]:
+        if b"write" in flags or b"readonly" in flags:
+            assert is_read(name.split(b"|")) == (b"readonly" in flags), name
