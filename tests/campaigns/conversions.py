@@ -254,7 +254,9 @@ class Campaign:
         files = [str(server.directory / "dump.rdb") for server in (source, target)]
         said = io.StringIO()
         with contextlib.redirect_stderr(said):
-            status = gossamer(["rdb", "convert", "--force", "--to", MAKES[target.kind], *files])
+            status = gossamer(
+                ["rdb", "convert", "--allow-loss", "--force", "--to", MAKES[target.kind], *files]
+            )
         if status:
             return [f"status {status}: {said.getvalue()}"]
         with target.client() as client:

@@ -29,7 +29,15 @@ def test_a_data_set_goes_over_to_the_other_make(source: str, target: str, name: 
             fill(client, seed)
             wanted = content(client)
             assert client.call("SAVE").raw == b"+OK\r\n"
-            words = ["convert", "--force", "--to", name, str(theirs / "dump.rdb"), str(ours / "dump.rdb")]
+            words = [
+                "convert",
+                "--allow-loss",
+                "--force",
+                "--to",
+                name,
+                str(theirs / "dump.rdb"),
+                str(ours / "dump.rdb"),
+            ]
             assert main(["rdb", *words]) == 0
             with ServerProcess(target, directory=ours) as second, second.client() as other:
                 assert content(other) == wanted, f"seed {seed}"

@@ -12,7 +12,7 @@ from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import duration_s
 
 SNAPSHOT_COMMANDS: Final = f"{DISCOVERY} psync replconf"
-SCAN_COMMANDS: Final = "scan dump pttl select time readonly function|list"
+SCAN_COMMANDS: Final = "scan dump pttl pexpiretime select asking readonly function|list"
 RETENTION_STATUS: Final = "0 success; 1 error; 2 usage error; 3 retention skipped: the key count collapsed"
 CHECK_STATUS: Final = "0 success; 1 error; 2 usage error; 3 a check failed"
 
@@ -49,7 +49,12 @@ def take(arguments: Arguments) -> int:
     from gossamer.ops.backup.create import Options
 
     options = Options(
-        key_of(arguments), arguments.keep, arguments.scan, arguments.system, arguments.allow_shrink
+        key_of(arguments),
+        arguments.keep,
+        arguments.scan,
+        arguments.system,
+        arguments.allow_shrink,
+        arguments.allow_loss,
     )
     return jobs.take(target_of(arguments, arguments.source), arguments.store, options)
 
@@ -90,8 +95,10 @@ def prune(arguments: Arguments) -> int:
 
 def verify(arguments: Arguments) -> int:
     from gossamer.ops.backup import restore_jobs
+    from gossamer.ops.backup.origins import Choice
 
-    return restore_jobs.prove(arguments.store, key_of(arguments), arguments.progress)
+    choice = Choice(key_of(arguments), system=arguments.system, replay_server=arguments.replay_server)
+    return restore_jobs.run_verify(arguments.store, choice, arguments.progress)
 
 
 SOURCE: Final = Option("source", help=f"any server of the system: {TARGET_HELP}")
@@ -108,6 +115,12 @@ KEEP: Final = Option(
     default={},
     metavar="RULES",
     help="retention policy: daily=7,weekly=4,monthly=12; also last, hourly, yearly",
+)
+REPLAY_SERVER: Final = Option(
+    "--replay-server",
+    default="",
+    metavar="COMMAND",
+    help="the server that replays an archive, if it needs modules: 'redis-server --loadmodule ...'",
 )
 SYSTEM: Final = Option(
     "--system", default="", metavar="NAME", help="the name that groups one system's backups in the store"
@@ -129,6 +142,7 @@ SUBCOMMANDS: Final = (
             *RETENTION,
             KEY_FILE,
             flag("--scan", help="use SCAN and DUMP; not a point-in-time snapshot", needs=SCAN_COMMANDS),
+            flag("--allow-loss", help="make a backup even if SCAN cannot read search indexes or libraries"),
         ],
         Writes.FILES,
         ["gossamer backup 10.0.0.1:6379 /var/backups/redis --keep daily=7,weekly=4"],
@@ -206,10 +220,12 @@ SUBCOMMANDS: Final = (
     ),
     Subcommand(
         "backup verify",
-        "restore a backup into a temporary local server and compare the data",
+        "restore a backup into a temporary server, compare the data, and replay its archive",
         verify,
         [
             Option("store", metavar="STORE[/NAME]", help="the newest backup, or the named one"),
+            SYSTEM,
+            REPLAY_SERVER,
             KEY_FILE,
             PROGRESS,
         ],

@@ -15,9 +15,11 @@ from pathlib import Path
 from typing import Final
 
 from gossamer.cli import cluster_options as option
+from gossamer.cli.backup import SCAN_COMMANDS
 from gossamer.cli.cluster_syntax import WRONG_NUMBER, Line, run_cluster
 from gossamer.cli.connection import DEFAULT_TARGET, DISCOVERY
 from gossamer.cli.options import YES, Arguments, Option
+from gossamer.cli.restore import WRITE_COMMANDS
 from gossamer.cli.session import JSON, WAIT, Job, run_session
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.ops.cluster.session import Stop
@@ -164,7 +166,7 @@ def set_timeout(line: Line) -> Job:
 
 
 def import_keys(line: Line) -> Job:
-    from gossamer.ops.cluster.data import run_import
+    from gossamer.ops.cluster.importing import run_import
 
     line.after_seed(0)
     given = line.arguments
@@ -172,10 +174,7 @@ def import_keys(line: Line) -> Job:
         raise Stop("[ERR] Option '--cluster-from' is required for subcommand 'import'.", to_stderr=True)
     password = getpass.getpass("Please input source's password: ") if given.from_askpass else given.from_pass
     source = target_of_text(given.source, Access(given.from_user, password))
-    if source.database:
-        raise Stop("[ERR] --from cannot select a database; use gossamer restore --db.", to_stderr=True)
-    line.options.source_access = source.access
-    return lambda session: run_import(session, source.seeds[0])
+    return lambda session: run_import(session, source)
 
 
 def backup(line: Line) -> Job:
@@ -345,6 +344,7 @@ SUBCOMMANDS: Final = (
         import_keys,
         [*option.IMPORT, option.REPLACE, option.TIMEOUT],
         "10.0.0.1:7000 --from 10.0.0.9:6379 --copy",
+        needs=f"{CHANGES} {SCAN_COMMANDS} {WRITE_COMMANDS} watch multi exec",
     ),
     declare(
         "backup HOST:PORT DIRECTORY",

@@ -19,8 +19,23 @@ if TYPE_CHECKING:
     from gossamer.ops.data.sources import Source
     from gossamer.ops.files.rdb_reading import Selection
 
-TYPES: Final = ("string", "list", "set", "sortedset", "hash", "stream", "module")  # as in rdb/measure.py
-ONLY_FOR_COMMAND: Final = {"-b": "memory", "-l": "memory", "-x": "protocol", "-a": "protocol"}
+TYPES: Final = (
+    "string",
+    "list",
+    "set",
+    "sortedset",
+    "hash",
+    "stream",
+    "module",
+    "array",
+)  # as in rdb/measure.py
+ONLY_FOR_COMMAND: Final = {
+    "-b": "memory",
+    "-l": "memory",
+    "-x": "protocol",
+    "-a": "protocol",
+    "--allow-loss": "protocol",
+}
 SOURCE_HELP: Final = (
     "a file (plain, gzip or zstd), 'PATTERN*', a directory, - for standard input, an object such as "
     "s3://BUCKET/KEY, or a live system: HOST:PORT, redis://..., sentinel://..., @NAME"
@@ -49,10 +64,11 @@ def slot_ranges(text: str) -> list[tuple[int, int]]:
 
 
 def failures() -> tuple[type[Exception], ...]:
+    from gossamer.ops.data.dataset import DataError
     from gossamer.ops.data.sources import SourceError
     from gossamer.ops.files.rdb_reading import ToolError
 
-    return ToolError, SourceError, OSError
+    return ToolError, SourceError, DataError
 
 
 def selection_of(arguments: Arguments) -> Selection:
@@ -102,12 +118,10 @@ def report(arguments: Arguments) -> None:
         not arguments.no_expire,
         arguments.amend_expire,
         arguments.sizes_of,
+        arguments.allow_loss,
     )
-    output = rdb_tool.Output(arguments.file)
-    try:
+    with rdb_tool.Output(arguments.file) as output:
         rdb_tool.write_text(sources, text, output, progress)
-    finally:
-        output.close()
 
 
 def diff(arguments: Arguments) -> None:
@@ -133,11 +147,19 @@ def convert(arguments: Arguments) -> None:
 
     sources = find(arguments, [arguments.source])
     if len(sources) != 1:
-        raise ToolError(f"{len(sources)} snapshots are there; gossamer rdb merge makes one of them")
+        raise ToolError(
+            f"found {len(sources)} snapshots; convert takes one, gossamer rdb merge takes several"
+        )
     progress = Progress(sys.stderr, arguments.progress)
     say_all(
         rdb_files.convert(
-            sources[0], arguments.output, arguments.to, progress, arguments.force, arguments.keep_modules
+            sources[0],
+            arguments.output,
+            arguments.to,
+            progress,
+            arguments.force,
+            arguments.keep_modules,
+            arguments.allow_loss,
         )
     )
 
@@ -154,6 +176,7 @@ def merge(arguments: Arguments) -> None:
             arguments.duplicates,
             Progress(sys.stderr, arguments.progress),
             arguments.force,
+            arguments.allow_loss,
         )
     )
 
@@ -171,11 +194,13 @@ def split(arguments: Arguments) -> None:
     if not ranges or len(ranges) > 1000:
         raise ToolError("1 to 1000 files can be written")
     if len(ranges) > 1 and "{}" not in arguments.output:
-        raise ToolError("the name of the files needs {} where their number is to stand")
+        raise ToolError("the output name needs {} as a placeholder for the file number")
     paths = [arguments.output.replace("{}", str(index)) for index in range(len(ranges))]
     progress = Progress(sys.stderr, arguments.progress)
     sources = find(arguments, arguments.sources)
-    say_all(rdb_files.split(sources, paths, ranges, arguments.to, progress, arguments.force))
+    say_all(
+        rdb_files.split(sources, paths, ranges, arguments.to, progress, arguments.force, arguments.allow_loss)
+    )
 
 
 def export_option(*flags: str, help: str, **settings: Any) -> Option:
@@ -236,6 +261,7 @@ REPORT_OPTIONS: Final = (
     export_option(
         "-l", "--largest", type=number, default=0, metavar="N", help="with -c memory: the N largest keys"
     ),
+    export_option("--allow-loss", action="store_true", help="with -c protocol: leave out search indexes"),
     export_option("-x", "--no-expire", action="store_true", help="with -c protocol: drop expiry times"),
     export_option(
         "-a",
@@ -248,9 +274,11 @@ REPORT_OPTIONS: Final = (
     PROGRESS,
 )
 TO_HELP: Final = (
-    "the server that will load it: redis-6.2, redis-7.0, redis-7.2, redis-7.4, redis-8, valkey-8, valkey-9"
+    "the server that will load it: redis-6.2, redis-7.0, redis-7.2, redis-7.4, redis-8, redis-8.6, "
+    "redis-8.8, valkey-8, valkey-9"
 )
 TO: Final = Option("--to", default="", metavar="SERVER", help=f"{TO_HELP} (default: as the sources)")
+ALLOW_LOSS: Final = flag("--allow-loss", help="write the file even if it cannot hold everything")
 FORCE: Final = flag("--force", help="overwrite an existing file")
 
 REPORT: Final = Subcommand(
@@ -297,8 +325,9 @@ SUBCOMMANDS: Final = (
             Option("source", help=SOURCE_HELP),
             Option("output", help="the new file; - for standard output"),
             Option("--to", required=True, metavar="SERVER", help=TO_HELP),
-            flag("--keep-modules", help="keep module values; the server must have the modules"),
+            flag("--keep-modules", help="keep module values and aux data; the server must have the modules"),
             FORCE,
+            ALLOW_LOSS,
             PROGRESS,
         ],
         Writes.FILES,
@@ -321,6 +350,7 @@ SUBCOMMANDS: Final = (
             ),
             TO,
             FORCE,
+            ALLOW_LOSS,
             PROGRESS,
         ],
         Writes.FILES,
@@ -354,6 +384,7 @@ SUBCOMMANDS: Final = (
             Option("--like", default="", metavar="SERVER", help="one file for each shard of this cluster"),
             TO,
             FORCE,
+            ALLOW_LOSS,
             PROGRESS,
         ],
         Writes.FILES,

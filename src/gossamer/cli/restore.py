@@ -4,70 +4,135 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 import threading
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from gossamer.cli.backup import KEY_FILE, SNAPSHOT_COMMANDS, failures, key_of
+from gossamer.cli.backup import (
+    KEY_FILE,
+    REPLAY_SERVER,
+    SCAN_COMMANDS,
+    SNAPSHOT_COMMANDS,
+    SYSTEM,
+    failures,
+    key_of,
+)
 from gossamer.cli.connection import access_of, target_of
 from gossamer.cli.options import PROGRESS, Arguments, Option, UsageError, flag
 from gossamer.cli.runner import stop_event
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import moment_ms, number
 
+if TYPE_CHECKING:
+    from gossamer.ops.backup.restore import Options
+
+SOURCE_HELP: Final = "STORE, STORE/NAME, RDB files, or a live server or cluster"
+# Values that are too large for one RESTORE are built by the commands of their types.
+WRITE_COMMANDS: Final = (
+    "restore exists del function|load rename renamenx pexpireat append strlen rpush llen sadd scard zadd zcard "
+    "@hash @stream"
+)
+
+
+def point_in_time(text: str) -> int:
+    from gossamer.ops.backup.origins import LATEST
+
+    return LATEST if text.lower() in ("latest", "now") else max(moment_ms(text), 0)
+
+
+def database_of(arguments: Arguments, place: str, chosen: int, option: str) -> int:
+    """The database that an option or the address of a server selects; -1 for none."""
+    from gossamer.ops.data.sources import is_server
+
+    target = target_of(arguments, place, uses_database=True) if is_server(place) else None
+    if target is None or not target.names_database:
+        return chosen
+    if chosen not in (-1, target.database):
+        raise UsageError(
+            f"{option} {chosen} conflicts with database {target.database} in the address of {target}"
+        )
+    return target.database
+
+
+def options_of(arguments: Arguments, source: str, target: str) -> Options:
+    """What DATA_SET_OPTIONS, --ttl and the two addresses say."""
+    from gossamer.ops.backup.restore import Options
+
+    return Options(
+        key=key_of(arguments),
+        to_ms=arguments.to,
+        system=arguments.system,
+        replay_server=arguments.replay_server,
+        keys=tuple(map(os.fsencode, arguments.keys)),
+        db=database_of(arguments, source, arguments.db, "--db"),
+        into_db=database_of(arguments, target, arguments.into_db, "--into-db"),
+        ttl=arguments.ttl,
+        merges=arguments.into_db >= 0,
+    )
+
 
 def restore(arguments: Arguments) -> int:
-    from gossamer.ops.backup.restore import Options
-    from gossamer.ops.backup.restore_jobs import SNAPSHOT_ENDING, bring_back, copy_live
+    from gossamer.ops.backup.jobs import tell
+    from gossamer.ops.backup.live_copy import LiveCopy
+    from gossamer.ops.backup.restore_jobs import run_restore
+    from gossamer.ops.common.progress import Progress
 
-    access = access_of(arguments)
-    if not arguments.target.endswith(SNAPSHOT_ENDING):
-        target = target_of(arguments, arguments.target, writes=True, uses_database=True)
-        if target.database:
-            if arguments.follow or arguments.into_db not in (-1, target.database):
-                raise UsageError("the target's database number conflicts with --follow or --into-db")
-            arguments.into_db = target.database
-    if arguments.follow:
-        stop, switch = stop_event(), threading.Event()
-        signal.signal(signal.SIGUSR1, lambda *_: switch.set())
-        return copy_live(arguments.backup, arguments.target, access, stop, switch, arguments.progress)
-    options = Options(
-        key_of(arguments),
-        arguments.to,
-        tuple(os.fsencode(pattern) for pattern in arguments.keys),
-        arguments.db,
-        arguments.into_db,
-        arguments.ttl,
-        arguments.replace,
-        arguments.if_empty,
-        arguments.if_backup_exists,
-        arguments.dry_run,
-    )
-    return bring_back(arguments.backup, arguments.target, access, options, arguments.progress)
+    options = options_of(arguments, arguments.backup, arguments.target)
+    options.replaces, options.allows_loss = arguments.replace, arguments.allow_loss
+    options.if_empty, options.if_backup_exists = arguments.if_empty, arguments.if_backup_exists
+    options.dry_run = arguments.dry_run
+    progress = Progress(sys.stderr, arguments.progress)
+    target = arguments.target
+    if not target.endswith(".rdb"):
+        target = target_of(arguments, target, writes=True, uses_database=True)
+    if not arguments.follow:
+        return run_restore(arguments.backup, target, access_of(arguments), options, progress)
+    if isinstance(target, str) or os.path.isfile(arguments.backup) or os.path.isdir(arguments.backup):
+        raise UsageError("--follow needs a live system on both sides")
+    if options.ttl == "drop":
+        raise UsageError("--ttl drop cannot be used with --follow: the source deletes the keys that expire")
+    stop, switch = stop_event(), threading.Event()
+    signal.signal(signal.SIGUSR1, lambda *_: switch.set())
+    source = target_of(arguments, arguments.backup, uses_database=True)
+    LiveCopy(source, target, progress, tell, options=options).run(stop, switch)
+    return 0
 
 
-OPTIONS: Final = (
-    Option("backup", help="STORE, STORE/NAME, an RDB file, or a live server"),
-    Option("target", help="a server, any node of a cluster, or FILE.rdb"),
-    Option("--to", type=moment_ms, default=-1, metavar="TIME", help="point in time: '2026-11-22 07:00:00'"),
+DATA_SET_OPTIONS: Final = (
+    Option(
+        "--to",
+        type=point_in_time,
+        default=-1,
+        metavar="TIME",
+        help="replay the archive up to a point in time ('2026-11-22 07:00:00'), or to its end (latest)",
+    ),
     Option("--keys", action="append", metavar="PATTERN", help="only matching keys; repeatable"),
-    Option("--db", type=number, default=-1, help="only this database"),
-    Option("--into-db", type=number, default=-1, metavar="DB", help="write all keys into this database"),
+    Option("--db", type=number, default=-1, help="only this database of the source"),
+    Option("--into-db", type=number, default=-1, metavar="DB", help="the database of the keys in the target"),
+    SYSTEM,
+    KEY_FILE,
+    REPLAY_SERVER,
+)
+OPTIONS: Final = (
+    Option("backup", help=SOURCE_HELP),
+    Option("target", help="a server, any node of a cluster, or FILE.rdb"),
+    *DATA_SET_OPTIONS,
     Option(
         "--ttl",
         choices=("shift", "keep", "drop"),
         default="shift",
         help="keys get the TTL they had left (default), their original expiry time, or none",
     ),
-    flag("--replace", help="overwrite existing keys"),
+    flag("--replace", help="overwrite existing keys; with --follow, restart an interrupted copy"),
+    flag("--allow-loss", help="succeed even if the target evicts keys or cannot hold everything"),
     flag("--if-empty", help="do nothing if the target holds data"),
     flag("--if-backup-exists", help="do nothing if there is no backup"),
     flag(
         "--follow",
         help="copy a live system, then keep applying its writes; SIGUSR1 switches over",
-        not_with="--to --keys --db --into-db --ttl --replace --if-empty --if-backup-exists --key-file",
-        needs="@write multi exec client|pause client|unpause",
+        not_with="--to --system --replay-server --if-backup-exists --key-file",
+        needs="@write command publish spublish multi exec client|pause client|unpause",
     ),
-    KEY_FILE,
     PROGRESS,
 )
 SUBCOMMANDS: Final = (
@@ -81,7 +146,7 @@ SUBCOMMANDS: Final = (
             "gossamer restore /var/backups/redis 10.0.0.1:6379",
             "gossamer restore s3://backups/orders @staging --to '2026-11-22 07:00:00' --keys 'cart:*'",
         ],
-        needs=f"{SNAPSHOT_COMMANDS} select restore get set del dump function|load",
+        needs=f"{SNAPSHOT_COMMANDS} {SCAN_COMMANDS} {WRITE_COMMANDS} get set",
         failures=failures,
     ),
 )

@@ -11,7 +11,7 @@ Must not know where the entries go.
 from collections.abc import Callable
 from typing import final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.limits import Limits
 from gossamer.rdb.input import Input
@@ -48,22 +48,41 @@ def skip_value(source: Input, value_type: i64, is_valkey: bool) -> None:
     type_at(source, value_type, is_valkey).skip(source, value_type, is_valkey)
 
 
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Gatherer:
+    """Joins the pieces of a value that spans several reads."""
+
+    def __init__(self) -> None:
+        self.pieces: list[bytes] = []
+
+    def add(self, piece: bytes) -> None:
+        self.pieces.append(piece)
+
+    def take(self) -> bytes:
+        """All that was added since the last call."""
+        value = b"".join(self.pieces)
+        self.pieces = []
+        return value
+
+
 @final
 class _Collector(Passer):
     """Keeps the entries that passed since the last batch."""
 
-    def __init__(self) -> None:
+    def __init__(self, gatherer: Gatherer) -> None:
+        self.gatherer: Gatherer = gatherer
+        self.add_piece: Callable[[bytes], object] = gatherer.add
         self.is_valkey: bool = False
         self.entries: list[Entry] = []
 
     def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
-        pieces: list[bytes] = []
-        source.begin_copy(pieces.append)
+        start: i64 = source.offset()
+        source.begin_copy(self.add_piece)
         skip_value(source, attributes.value_type, self.is_valkey)
         value = source.end_copy()
-        if pieces:
-            pieces.append(value)
-            value = b"".join(pieces)
+        if i64(len(value)) < source.offset() - start:
+            self.gatherer.add(value)
+            value = self.gatherer.take()
         self.entries.append(Entry(key, value, attributes))
 
 
@@ -94,8 +113,10 @@ class _Head(Visitor):
 class EntryReader:
     """The entries of one file, in batches. Damage raises CorruptError, a wrong check sum at the very end."""
 
-    def __init__(self, read: Callable[[int], bytes], verify_checksum: bool = True) -> None:
-        self.collector: _Collector = _Collector()
+    def __init__(
+        self, read: Callable[[int], bytes], verify_checksum: bool = True, gatherer: Gatherer | None = None
+    ) -> None:
+        self.collector: _Collector = _Collector(Gatherer() if gatherer is None else gatherer)
         self.head: _Head = _Head(self.collector)
         source = Input(b"", read)
         self.reader: Reader = Reader(source, self.head, Limits(), verify_checksum, self.collector)

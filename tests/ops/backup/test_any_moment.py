@@ -18,12 +18,12 @@ from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.base.limits import Limits
 from gossamer.datatypes.lists import List
 from gossamer.ops.backup.archive import Window, frames_of, window_of
+from gossamer.ops.backup.origins import Choice, parts_of
 from gossamer.ops.backup.records import backups_in, open_shard
-from gossamer.ops.backup.restore import Options, parts_of, pour_all
-from gossamer.ops.backup.restore_target import Result
-from gossamer.ops.backup.scratch import UnitCutter
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access
+from gossamer.ops.data.dataset import Ledger, Scope
+from gossamer.ops.data.reader import DataReader
 from gossamer.ops.stores.stores import open_place
 from gossamer.rdb.entries import Entry, EntryReader
 from gossamer.rdb.payload import restore
@@ -89,19 +89,12 @@ class Collected:
     """Takes restored keys."""
 
     def __init__(self) -> None:
-        self.result = Result()
         self.content: dict[bytes, Content] = {}
 
-    def begin(self, functions: list[bytes]) -> None:
-        pass
-
-    def take(self, entry: Entry, db_index: int, expire_at_ms: int) -> None:
+    def take(self, entry: Entry) -> None:
         value = restore(entry.payload(), Limits())
         assert isinstance(value, bytes | List)
         self.content[entry.key] = value if isinstance(value, bytes) else tuple(value.elements())
-
-    def finish(self) -> None:
-        pass
 
 
 def archive_of(place: Path, history: History, kind: str) -> Window:
@@ -131,9 +124,9 @@ def played(place: Path, window: Window, at_ms: int) -> dict[bytes, Content]:
         reader = EntryReader(open_shard(store, manifest, shard, None).read)
         while batch := reader.batch(1 << 20):
             for entry in batch:
-                found.take(entry, 0, -1)
+                found.take(entry)
         parser = RequestParser(Limits())
-        for data in UnitCutter().whole(frames_of(store, segments, shard.offset, at_ms, None)):
+        for data in frames_of(store, segments, shard.offset, at_ms, None):
             parser.feed(data)
             while (argv := parser.next()) is not None:
                 play(found.content, argv)
@@ -173,7 +166,8 @@ def test_any_moment_is_what_history_says(tmp_path: Path) -> None:
     assert lags[-1] < SECOND_MS
     for at_ms in moments[: int(os.environ.get("GOSSAMER_MOMENTS", "2"))]:
         found = Collected()
-        parts = parts_of(str(tmp_path), Access(), Options(to_ms=at_ms), lambda line: None)
-        pour_all(parts, found, Options(), Progress(sys.stderr, False))
+        parts = parts_of(str(tmp_path), Access(), Choice(to_ms=at_ms), lambda line: None)
+        for entry in DataReader(parts, Scope(), Ledger(), Progress(sys.stderr, False)).entries():
+            found.take(entry)
         assert check(at_ms, found.content) < SECOND_MS
         assert found.content == played(tmp_path, window, at_ms)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import http.client
 import http.server
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -16,12 +16,14 @@ from gossamer.cli.main import main
 from gossamer.ops.backup import records as backup_records
 from gossamer.ops.backup.create import BackupError, Options, check_path, take_backup
 from gossamer.ops.backup.records import Manifest, backups_in, free_name
-from gossamer.ops.backup.restore import MARKER, pour_all, restore
+from gossamer.ops.backup.restore import MARKER, restore
 from gossamer.ops.backup.restore import Options as RestoreOptions
-from gossamer.ops.backup.restore_target import RestoreError, Result
 from gossamer.ops.backup.verify import verify
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, parse_target
+from gossamer.ops.data.dataset import DataError, Ledger
+from gossamer.ops.data.destination import Destination
+from gossamer.ops.data.writer import KeyWriter
 from gossamer.ops.stores.stores import Store, StoreError, open_place
 from support.clusters import ClusterOfProcesses
 from support.data_set import content, fill
@@ -46,7 +48,7 @@ def save(server: ServerProcess, place: Path | str, options: Options | None = Non
     return take_backup(target, open_place(str(place)), options or Options(), lambda line: None)
 
 
-def bring(word: object, server: ServerProcess, **options: Any) -> Result | None:
+def bring(word: object, server: ServerProcess, **options: Any) -> Ledger | None:
     target = parse_target(f"127.0.0.1:{server.port}")
     return restore(str(word), target, Access(), RestoreOptions(**options), quiet(), lambda line: None)
 
@@ -76,7 +78,7 @@ def test_a_restore_that_wrote_nothing_leaves_nothing(tmp_path: Path) -> None:
     dump = Path(__file__).resolve().parents[2] / "data" / "rdb" / "redis-7.0.rdb"
     (tmp_path / "cut.rdb").write_bytes(dump.read_bytes()[:300])
     with ServerProcess("redis-server") as server, server.client() as client:
-        with pytest.raises(RestoreError, match="damaged"):
+        with pytest.raises(DataError, match="damaged"):
             bring(tmp_path / "cut.rdb", server)
         assert client.call("DBSIZE").plain() == 0
         bring(dump, server)
@@ -157,7 +159,7 @@ def test_where_nobody_may_replicate_keys_are_scanned_and_it_says_so(tmp_path: Pa
         lines: list[str] = []
         target = parse_target(f"127.0.0.1:{server.port}")
         manifest = take_backup(target, open_place(str(tmp_path)), Options(), lines.append)
-        assert manifest.method == "scan" and "no point in time" in lines[0]
+        assert manifest.method == "scan" and "not a point-in-time" in lines[0]
         assert manifest.key_count() == len(data_of(server))
         assert all(works for works, _ in check_path(target, open_place(str(tmp_path)), Options()))
 
@@ -167,7 +169,7 @@ def test_only_some_keys_go_into_a_live_server(filled: ServerProcess, tmp_path: P
     save(filled, tmp_path)
     with ServerProcess("redis-server") as other, other.client() as client:
         client.call("SET", "string:1", "mine")
-        with pytest.raises(RestoreError, match="holds 1 keys"):
+        with pytest.raises(DataError, match="holds 1 keys"):
             bring(tmp_path, other)
         assert bring(tmp_path, other, if_empty=True) is None
         result = bring(tmp_path, other, keys=(b"string:1", b"string:4", b"list:*"), db=0)
@@ -191,7 +193,7 @@ def test_keys_keep_the_time_that_they_had_left(tmp_path: Path, monkeypatch: pyte
         save(server, tmp_path)
         at_ms = client.call("PEXPIRETIME", "short").plain()
         later_s = at_ms / 1000 + 5000
-        monkeypatch.setattr("gossamer.ops.backup.restore.time.time", lambda: later_s)
+        monkeypatch.setattr("gossamer.ops.data.dataset.time.time", lambda: later_s)
         client.call("FLUSHALL")
         bring(tmp_path, server)
         assert 0 <= client.call("PEXPIRETIME", "short").plain() - later_s * 1000 <= 100_000
@@ -206,23 +208,18 @@ def test_keys_keep_the_time_that_they_had_left(tmp_path: Path, monkeypatch: pyte
 def test_a_restore_that_was_killed_goes_on_where_it_was(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from gossamer.ops.backup import restore as module
-
     with ServerProcess("redis-server", AT_ONCE) as server, server.client() as client:
         fill(client)
         save(server, tmp_path)
         wanted = data_of(server)
         client.call("FLUSHALL")
-        real = module.pour
 
-        def dies(part: Any, sink: Any, chooser: Any, progress: Any) -> None:
-            real(part, sink, chooser, progress)
+        def dies(destination: Destination) -> None:
             raise KeyboardInterrupt
 
-        monkeypatch.setattr(module, "pour", dies)
-        with pytest.raises(KeyboardInterrupt):
+        with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+            patch.setattr(Destination, "reconcile", dies)
             bring(tmp_path, server)
-        monkeypatch.setattr(module, "pour", real)
         assert client.call("EXISTS", MARKER).plain() == 1
         client.call("DEL", "string:1")
         bring(tmp_path, server, if_empty=True)
@@ -237,19 +234,15 @@ def test_the_proof_finds_what_is_not_equal(
     manifest = save(filled, tmp_path)
     assert verify(store, manifest, None, quiet()).is_equal
 
-    def leaves_one_out(
-        parts: Sequence[Any], sink: Any, options: RestoreOptions, progress: Progress
-    ) -> Result:
-        result = pour_all(parts, sink, options, progress)
-        sink.call(b"counter", "DEL", "counter")
-        return result
-
-    monkeypatch.setattr("gossamer.ops.backup.verify.pour_all", leaves_one_out)
+    add = KeyWriter.add
+    monkeypatch.setattr(
+        KeyWriter, "add", lambda writer, entry: entry.key != b"counter" and add(writer, entry)
+    )
     assert not verify(store, manifest, None, quiet()).is_equal
     shard = f"{manifest.name}/{manifest.shards[0].file}"
     data = store.get(shard)
     store.put(shard, data[:5000] + bytes([data[5000] ^ 1]) + data[5001:])
-    with pytest.raises((StoreError, RestoreError)):
+    with pytest.raises((StoreError, DataError)):
         verify(store, manifest, None, quiet())
 
 

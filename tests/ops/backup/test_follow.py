@@ -27,10 +27,10 @@ from gossamer.ops.backup.follow import FollowOptions, follow
 from gossamer.ops.backup.records import backups_in
 from gossamer.ops.backup.restore import Options as RestoreOptions
 from gossamer.ops.backup.restore import restore
-from gossamer.ops.backup.restore_target import RestoreError
-from gossamer.ops.backup.scratch import UnitCutter
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, parse_target
+from gossamer.ops.data.dataset import DataError
+from gossamer.ops.data.write_stream import WriteStream
 from gossamer.ops.stores.stores import open_place
 from support.clusters import ClusterOfProcesses
 from support.data_set import change, content, fill
@@ -125,7 +125,7 @@ def test_a_restore_ends_at_the_moment_that_was_asked_for(kind: str, tmp_path: Pa
             bring(tmp_path, other, to_ms=at_ms, key=key, ttl="keep")
             assert content(client) == wanted
         for at_ms in (history[0][0] - 3_600_000, now_ms() + 1000):
-            with pytest.raises(RestoreError, match="nothing leads to .* there is 20"):
+            with pytest.raises(DataError, match="no archive covers .* recovery windows: 20"):
                 bring(tmp_path, other, to_ms=at_ms, key=key)
 
 
@@ -272,9 +272,10 @@ def test_only_whole_commands_and_transactions_pass() -> None:
     ping, multi = b"*1\r\n$4\r\nPING\r\n", b"*1\r\n$5\r\nMULTI\r\n"
     command, run = b"*2\r\n$3\r\nDEL\r\n$5\r\na\r\nbc\r\n", b"*1\r\n$4\r\nexec\r\n"
     stream = ping + multi + command + command + run + command + multi + command
-    ends = {len(ping), len(stream) - len(multi + command), len(stream) - len(command + multi + command)}
+    ends = {len(stream) - len(command + multi + command): 2, len(stream) - len(multi + command): 1}
     for cut in range(len(stream) + 1):
-        pieces = [stream[start : min(start + 7, cut)] for start in range(0, cut, 7)]
-        passed = b"".join(UnitCutter().whole(pieces))
-        assert stream.startswith(passed)
-        assert len(passed) == max([end for end in ends if end <= cut], default=0)
+        writes = WriteStream(3)
+        units = [
+            unit for start in range(0, cut, 7) for unit in writes.units(stream[start : min(start + 7, cut)])
+        ]
+        assert units == [[(3, [b"DEL", b"a\r\nbc"])] * count for end, count in ends.items() if end <= cut]

@@ -11,7 +11,6 @@ import pytest
 
 from gossamer.ops.backup.live_copy import LiveCopy
 from gossamer.ops.backup.restore import MARKER
-from gossamer.ops.backup.restore_target import RestoreError
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import parse_target
 from support.clusters import ClusterOfProcesses
@@ -109,16 +108,3 @@ def test_a_server_becomes_a_cluster_and_a_cluster_a_server() -> None:
             running.end()
             assert running.problem is None
             assert content_of(back) == wanted
-
-
-@pytest.mark.peers
-def test_what_the_target_cannot_do_ends_the_copy_with_the_command() -> None:
-    with ServerProcess("redis-server", AT_ONCE) as source, ClusterOfProcesses(["redis-server"], 2) as cluster:
-        with source.client() as client, copying(source.port, cluster.nodes[0].port) as running:
-            client.call("SET", "a", 1)
-            client.call("RENAME", "a", "b")
-            wait_until(lambda: running.problem is not None, 20.0)
-            assert isinstance(running.problem, RestoreError)
-            assert "RENAME a b" in str(running.problem)
-        with copying(source.port, cluster.nodes[0].port) as running:
-            assert "broken off" in str(running.problem)

@@ -40,7 +40,7 @@ def plain(path: Path, with_times: bool = True) -> dict:
 @pytest.mark.parametrize("target", TARGETS)
 def test_a_converted_snapshot_has_the_content_or_says_what_it_lost(name, target, tmp_path, capfd):
     source, made = DATA / f"{name}.rdb", tmp_path / "made.rdb"
-    status, account = run(capfd, "convert", "--to", target, source, made)
+    status, account = run(capfd, "convert", "--allow-loss", "--to", target, source, made)
     assert status == 0
     is_whole = "nothing is lost" in account
     assert plain(made, is_whole) == plain(source, is_whole)
@@ -52,7 +52,10 @@ def test_a_converted_snapshot_has_the_content_or_says_what_it_lost(name, target,
 @pytest.mark.parametrize("name", ["redis-8.0", "valkey-9.1"])
 @pytest.mark.parametrize("target", PEERS)
 def test_the_real_server_loads_what_was_made_for_it(name, target, tmp_path, capfd):
-    assert run(capfd, "convert", "--to", target, DATA / f"{name}.rdb", tmp_path / "dump.rdb")[0] == 0
+    assert (
+        run(capfd, "convert", "--allow-loss", "--to", target, DATA / f"{name}.rdb", tmp_path / "dump.rdb")[0]
+        == 0
+    )
     try:
         with ServerProcess(PEERS[target], directory=tmp_path) as server, server.client() as client:
             sizes = client.call("INFO", "keyspace").plain().decode()

@@ -1,7 +1,7 @@
 """`gossamer backup`: saves a server, a primary with replicas, or a cluster into a store.
 
-Owns the choice of the node that is asked, the proof that the backup is complete, and the order of the steps:
-the manifest is written last. No snapshot is trusted: each is read up to its check sum on its way to the
+Owns the proof that the backup is complete, and the order of the steps:
+the manifest is written last. No snapshot is trusted: each is read up to its checksum on its way to the
 store, and its keys are counted.
 """
 
@@ -9,29 +9,39 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from functools import partial
 from typing import Final, Protocol
 
-from gossamer.base.errors import CorruptError
+from gossamer.base.errors import NewerVersionError
 from gossamer.ops.backup.records import Manifest, ShardRecord, free_name, read_catalog, write_manifest
-from gossamer.ops.backup.retention import apply_retention, is_baseline
+from gossamer.ops.backup.retention import apply_retention, is_baseline, remove_backup
 from gossamer.ops.backup.systems import identify
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
-from gossamer.ops.common.discovery import Connect, Node, Shard, System, discover
+from gossamer.ops.common.discovery import Connect, Node, Shard, System
 from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.targets import Target
-from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
+from gossamer.ops.data.dataset import DataError, Readable, key_text
+from gossamer.ops.data.live_source import READ_FAILURES, LiveSource
+from gossamer.ops.data.reader import Discarding
+from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
+from gossamer.ops.data.server_facts import check_count, databases_in, info_of
+from gossamer.ops.data.shards import SlotsMoved, check_coverage, data_shards
 from gossamer.ops.stores.encryption import SealedWriter
 from gossamer.ops.stores.stores import Store, StoreError
+from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.entries import EntryReader
+from gossamer.rdb.format import OPCODE_EOF
 
 BATCH_BYTES: Final = 1 << 20
 REST_BYTES: Final = 1 << 18
-SLOTS_SHOWN: Final = 5
+CHECKSUM_BYTES: Final = 8
+ATTEMPTS: Final = 3
+RETRY_S: Final = 2.0
 
 Say = Callable[[str], None]
 
@@ -47,6 +57,7 @@ class Options:
     scans: bool = False  # use SCAN and DUMP even if replication is allowed
     system: str = ""  # the name that groups the backups; empty: recognize the system
     allows_shrink: bool = False  # apply retention even after a collapse in key count
+    allows_loss: bool = False  # accept that SCAN cannot read search indexes, or is denied the libraries
 
 
 class Snapshot(Protocol):
@@ -59,29 +70,44 @@ class Passing:
     def __init__(self, snapshot: Snapshot, writer: SealedWriter) -> None:
         self.snapshot = snapshot
         self.writer = writer
+        self.checksum = 0
+        self.tail = b""
 
     def read(self, size: int) -> bytes:
         data = self.snapshot.read(size)
         if data:
             self.writer.write(data)
+            self.checksum = crc64(data, self.checksum)
+            self.tail = (self.tail + data[-CHECKSUM_BYTES - 1 :])[-CHECKSUM_BYTES - 1 :]
         return data
+
+    def check_end(self) -> None:
+        """Check a snapshot without parsing it: the CRC of any data followed by its own CRC is zero."""
+        if self.tail[0] != OPCODE_EOF or self.checksum:
+            what = "is wrong" if any(self.tail[1:]) else "is absent (rdbchecksum no)"
+            raise DataError(f"the snapshot has an unknown RDB version, and its checksum {what}")
 
 
 def store_snapshot(
     snapshot: Snapshot, store: Store, name: str, key: bytes | None, shard: ShardRecord
 ) -> None:
-    """Store a snapshot, and record what it holds. Raises CorruptError if it is damaged."""
+    """Store a snapshot, and record what it holds. Raises CorruptError or DataError if it is damaged."""
     path = f"{name}/{shard.file}"
     upload = store.begin(path)
     try:
         writer = SealedWriter(upload, path, key)
         passing = Passing(snapshot, writer)
-        reader = EntryReader(passing.read)
         keys: Counter[int] = Counter()
-        while batch := reader.batch(BATCH_BYTES):
-            keys.update(int(entry.db_index) for entry in batch)
+        try:
+            reader = EntryReader(passing.read, True, Discarding())
+            while batch := reader.batch(BATCH_BYTES):
+                keys.update(int(entry.db_index) for entry in batch)
+        except NewerVersionError:
+            shard.is_parsed = False
         while passing.read(REST_BYTES):
             pass
+        if not shard.is_parsed:
+            passing.check_end()
         writer.finish()
     except BaseException:
         upload.abandon()
@@ -92,35 +118,21 @@ def store_snapshot(
     shard.sha256 = writer.sha256()
 
 
-# -- which nodes --------------------------------------------------------------------------------------------
+def check_omitted(snapshot: Snapshot, options: Options, say: Say) -> None:
+    if isinstance(snapshot, ScanSnapshot) and snapshot.omitted:
+        text = f"SCAN cannot read {', '.join(map(key_text, snapshot.omitted))} of {snapshot.node.address}"
+        if not options.allows_loss:
+            raise BackupError(f"no backup: {text}; --allow-loss saves the keys alone")
+        say(f"warning: {text}")
 
 
 def shards_to_save(system: System) -> list[Shard]:
-    """The shards that hold data. Raises BackupError if a part of the data cannot be reached."""
-    missing = system.uncovered_slots()
-    if missing:
-        shown = ", ".join(map(str, missing[:SLOTS_SHOWN])) + (" ..." if len(missing) > SLOTS_SHOWN else "")
-        raise BackupError(f"no backup: no node serves {len(missing):,} slots ({shown})")
-    return [shard for shard in system.shards if system.kind != "cluster" or shard.primary.slots]
-
-
-def candidates(shard: Shard) -> list[Node]:
-    """The nodes that can give the snapshot. Replicas come first, to spare the primary."""
-    attached = [node for node in shard.replicas if node.is_connected and not node.is_failing()]
-    return [*attached, shard.primary]
-
-
-def slots_of(system: System) -> dict[str, list[tuple[int, int]]]:
-    """The slots of each node, and the slots that are being moved."""
-    owners = {shard.primary.node_id: sorted(shard.primary.slots) for shard in system.shards}
-    for shard in system.shards:
-        owners[shard.primary.node_id + " moving"] = [(slot, slot) for slot in sorted(shard.primary.migrating)]
-    return {owner: slots for owner, slots in owners.items() if slots}
-
-
-def same_slots(before: System, after: System) -> bool:
-    """Whether every slot stayed in its shard. A failover moves no slots."""
-    return sorted(map(str, slots_of(before).values())) == sorted(map(str, slots_of(after).values()))
+    """The shards that may hold data. Raises BackupError if slots are not served."""
+    try:
+        check_coverage(system)
+    except DataError as error:
+        raise BackupError(f"no backup: {error}") from None
+    return data_shards(system)
 
 
 def server_name(connection: Connection) -> str:
@@ -143,8 +155,11 @@ class Backup:
         self.options = options
         self.say = say
         self.connect = connect
-        self.system = discover(target, connect)
-        self.shards = shards_to_save(self.system)
+        try:
+            self.source = LiveSource(target, connect, say, options.scans)
+        except DataError as error:
+            raise BackupError(f"no backup: {error}") from None
+        self.system, self.shards = self.source.layout.system, self.source.layout.shards
         now = datetime.now(UTC)
         self.manifest = Manifest(
             free_name(store, now),
@@ -162,41 +177,37 @@ class Backup:
         slots = [list(each) for each in shard.primary.slots]
         return ShardRecord(f"shard-{index}{ending}", "", "", slots, 0)
 
-    def save(self, index: int) -> ShardRecord:
-        """Store the snapshot of one shard, from the first node that delivers a complete one."""
-        problem: Exception | None = None
-        refusals: list[str] = []
-        for node in candidates(self.shards[index]):
-            record = self.record_of(index)
+    def save_all(self) -> None:
+        """Store the shards one after the other, so that the servers do not all fork at once."""
+        for index, shard in enumerate(self.shards):
             try:
-                with self.snapshot_of(node, record) as snapshot:
-                    store_snapshot(snapshot, self.store, self.manifest.name, self.options.key, record)
-                return record
-            except (Unreachable, Refused, SnapshotRefused, CorruptError) as error:
-                problem = error
-                if isinstance(error, SnapshotRefused):
-                    refusals.append(str(error))
-        assert problem is not None
-        if refusals and all(is_forbidden(text) for text in refusals) and not self.options.scans:
-            self.say(f"{refusals[-1]}: reading it by SCAN and DUMP; this is no point in time")
-            self.manifest.method = "scan"
-            self.options.scans = True
-            return self.save(index)
-        raise BackupError(str(problem)) from problem
+                record = self.source.read_shard(shard, partial(self.save, index))
+            except READ_FAILURES as error:
+                with suppress(Unreachable, Refused):
+                    self.source.layout.check_unchanged()  # the better explanation
+                raise BackupError(f"no backup: {error}") from error
+            self.manifest.shards.append(record)
+            self.say(shard_line(index, len(self.shards), record))
+        self.source.layout.check_unchanged()
 
-    @contextmanager
-    def snapshot_of(self, node: Node, record: ShardRecord) -> Iterator[Snapshot]:
+    def save(self, index: int, node: Node, snapshot: Readable) -> ShardRecord:
+        record = self.record_of(index)
+        record.node, record.role, record.taken_ms = str(node.address), node.role, int(time.time() * 1000)
+        if isinstance(snapshot, ReplicaSnapshot):
+            record.replication_id, record.offset = snapshot.replication_id, snapshot.offset
+        else:
+            self.manifest.method = "scan"
+        with closing(snapshot):
+            store_snapshot(snapshot, self.store, self.manifest.name, self.options.key, record)
+        check_omitted(snapshot, self.options, self.say)
         with self.connect(node.address, self.target.access) as connection:
             self.manifest.server = server_name(connection)
-            record.node, record.role = str(node.address), node.role
-            if self.options.scans:
-                record.taken_ms = int(time.time() * 1000)
-                yield ScanSnapshot(connection)
-            else:
-                snapshot = ReplicaSnapshot(connection)
-                record.taken_ms = int(time.time() * 1000)
-                record.replication_id, record.offset = snapshot.replication_id, snapshot.offset
-                yield snapshot
+            after = info_of(connection)
+        if record.is_parsed:
+            check_count(record.node, record.key_count(), self.source.info, after)
+        else:
+            record.keys = {str(db_index): count for db_index, count in databases_in(after).items()}
+        return record
 
     def finish(self) -> Manifest:
         """Write the manifest: it declares that all shards are stored."""
@@ -214,22 +225,21 @@ class Backup:
         return manifest
 
 
-def is_forbidden(refusal: str) -> bool:
-    """Whether the server forbids replication, as managed services do."""
-    return any(part in refusal for part in ("unknown command", "NOPERM", "not allowed", "not supported"))
-
-
 def take_backup(
     target: Target, store: Store, options: Options, say: Say, connect: Connect = Connection
 ) -> Manifest:
-    """Back up all shards, one after the other, so that the servers do not all prepare snapshots at once."""
-    backup = Backup(target, store, options, say, connect)
-    for index in range(len(backup.shards)):
-        record = backup.save(index)
-        backup.manifest.shards.append(record)
-        say(shard_line(index, len(backup.shards), record))
-    if backup.system.kind == "cluster" and not same_slots(backup.system, discover(target, connect)):
-        raise BackupError("no backup: slots moved meanwhile, and keys with them; run it again when they rest")
+    """Make a backup and apply retention. If slots move meanwhile, it starts over."""
+    for attempt in range(1, ATTEMPTS + 1):
+        backup = Backup(target, store, options, say, connect)
+        try:
+            backup.save_all()
+            break
+        except SlotsMoved as error:
+            remove_backup(store, backup.manifest.name)
+            if attempt == ATTEMPTS:
+                raise BackupError(f"no backup: {error}") from None
+            say("slots moved meanwhile; starting over")
+            time.sleep(RETRY_S * attempt)
     manifest = backup.finish()
     say(summary_line(manifest))
     apply_retention(store, manifest, options.keep, options.key, say)
@@ -241,6 +251,11 @@ def shard_line(index: int, count: int, record: ShardRecord) -> str:
     return (
         f"shard {index + 1} of {count}: {record.node} ({record.role}){', slots ' + slots if slots else ''}: "
         f"{record.key_count():,} keys, {size_text(record.snapshot_bytes)} stored as {size_text(record.stored_bytes)}"
+        + (
+            ""
+            if record.is_parsed
+            else "; its RDB version is newer than this release reads: checksum verified"
+        )
     )
 
 
@@ -252,42 +267,40 @@ def summary_line(manifest: Manifest) -> str:
     )
 
 
-# -- before the first night ---------------------------------------------------------------------------------
+# -- backup check -------------------------------------------------------------------------------------------
 
 
 def check_path(
     target: Target, store: Store, options: Options, connect: Connect = Connection
 ) -> Iterator[tuple[bool, str]]:
     """Try each step of a backup without making one. Gives, for each step, whether it works and a line."""
-    system = discover(target, connect)
     try:
-        shards = shards_to_save(system)
-    except BackupError as error:
+        source = LiveSource(target, connect, lambda line: None, options.scans)
+    except DataError as error:
         yield False, str(error)
         return
-    yield True, f"{target}: {system.kind}, {len(shards)} shard{'s' if len(shards) != 1 else ''}"
+    shards = source.layout.shards
+    yield True, f"{target}: {source.layout.system.kind}, {len(shards)} shard{'s' if len(shards) != 1 else ''}"
     for shard in shards:
-        yield try_shard(candidates(shard), target, connect)
+        try:
+            yield True, source.read_shard(shard, partial(try_snapshot, options))
+        except (*READ_FAILURES, BackupError) as error:
+            yield False, str(error)
     yield try_store(store, options.key)
 
 
-def try_shard(nodes: Sequence[Node], target: Target, connect: Connect) -> tuple[bool, str]:
-    """Whether one of the nodes starts to send a snapshot, and a line about it."""
-    problem = ""
-    for node in nodes:
+def try_snapshot(options: Options, node: Node, snapshot: Readable) -> str:
+    """Read the first keys of a snapshot. Returns a line about it."""
+    line = f"{node.address} ({node.role}) gives a snapshot"
+    if isinstance(snapshot, ScanSnapshot):
+        line += " by SCAN and DUMP, which is not a point in time"
+    with closing(snapshot):
         try:
-            with connect(node.address, target.access) as connection:
-                head = ReplicaSnapshot(connection).read(9)
-            if head.startswith((b"REDIS", b"VALKEY")):
-                return True, f"{node.address} ({node.role}) gives a snapshot"
-            problem = f"{node.address}: what it sends is no snapshot"
-        except (Unreachable, Refused) as error:
-            problem = str(error)
-        except SnapshotRefused as error:
-            problem = str(error)
-            if is_forbidden(problem):
-                return True, f"{problem}; it will be read by SCAN and DUMP, which is no point in time"
-    return False, problem
+            EntryReader(snapshot.read, True, Discarding()).batch(1)
+        except NewerVersionError as error:
+            line += f"; it can be stored, but not restored: {error.reason}"
+    check_omitted(snapshot, options, lambda line: None)
+    return line
 
 
 def try_store(store: Store, key: bytes | None) -> tuple[bool, str]:

@@ -25,11 +25,12 @@ from gossamer.ops.backup.retention import apply_retention
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.targets import Target
+from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.stores.stores import Store, StoreError
 
 RETRY_S: Final = 10.0
-FAILURES: Final = (Unreachable, Refused, SnapshotRefused, StoreError, CorruptError, BackupError)
+FAILURES: Final = (Unreachable, Refused, SnapshotRefused, StoreError, CorruptError, BackupError, DataError)
 
 
 @dataclass

@@ -16,7 +16,6 @@ from gossamer.base.errors import CorruptError
 from gossamer.ops.backup.create import (
     BackupError,
     Options,
-    candidates,
     check_path,
     shards_to_save,
     take_backup,
@@ -24,16 +23,16 @@ from gossamer.ops.backup.create import (
 from gossamer.ops.backup.follow import FollowOptions, follow
 from gossamer.ops.backup.listing import list_backups
 from gossamer.ops.backup.records import Manifest, ShardRecord, backups_in, read_catalog, write_manifest
-from gossamer.ops.backup.restore_target import RestoreError
 from gossamer.ops.backup.retention import Collapsed, apply_retention, read_back, removable
-from gossamer.ops.backup.scratch import ScratchError
 from gossamer.ops.backup.systems import identify
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, key_count, text_of
 from gossamer.ops.common.console import complain, say
 from gossamer.ops.common.discovery import SeveralPrimaries, discover
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.targets import Target, TargetError
+from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
+from gossamer.ops.data.shards import candidates
 from gossamer.ops.data.sources import SourceError
 from gossamer.ops.files.rdb_reading import ToolError
 from gossamer.ops.stores.object_store import is_object_url
@@ -42,7 +41,7 @@ from gossamer.ops.stores.stores import Store, StoreError, open_place
 UNHEALTHY: Final = 3
 OBJECTS_EVERY_S: Final = 10.0
 FAILURES: Final = (
-    BackupError, StoreError, RestoreError, ScratchError, SourceError, SnapshotRefused, SeveralPrimaries, ToolError,
+    BackupError, StoreError, DataError, SourceError, SnapshotRefused, SeveralPrimaries, ToolError,
     TargetError, Unreachable, Refused, CorruptError,
 )  # fmt: skip
 

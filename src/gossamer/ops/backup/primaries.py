@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from gossamer.ops.backup.create import BackupError, candidates, shards_to_save
+from gossamer.ops.backup.create import BackupError, shards_to_save
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import (
     Connect,
@@ -23,6 +23,7 @@ from gossamer.ops.common.discovery import (
     replication_fields,
 )
 from gossamer.ops.common.targets import Address, Target
+from gossamer.ops.data.shards import candidates
 
 REDISCOVER_S: Final = 10.0
 

@@ -41,6 +41,7 @@ class ShardRecord:
     snapshot_bytes: int = 0
     stored_bytes: int = 0
     sha256: str = ""
+    is_parsed: bool = True  # false for an RDB version that was unknown; `keys` is then from INFO
 
     def key_count(self) -> int:
         return sum(self.keys.values())

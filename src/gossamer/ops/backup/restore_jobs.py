@@ -1,71 +1,122 @@
-"""The output and exit status of `gossamer restore` and `gossamer backup verify`."""
+"""The output and exit status of `gossamer restore`, `gossamer compare` and `gossamer backup verify`."""
 
 from __future__ import annotations
 
+import json
 import sys
-import threading
 import time
-from typing import Final
+from contextlib import ExitStack, closing
+from dataclasses import replace
 
-from gossamer.ops.backup.jobs import UNHEALTHY, tell
-from gossamer.ops.backup.live_copy import LiveCopy
-from gossamer.ops.backup.records import backups_in, read_manifest
-from gossamer.ops.backup.restore import Options as RestoreOptions
-from gossamer.ops.backup.restore import restore, store_and_name
+from gossamer.ops.backup.jobs import UNHEALTHY
+from gossamer.ops.backup.origins import NEWEST_SNAPSHOT, Choice, may_be_store, parts_of
+from gossamer.ops.backup.records import backups_at
+from gossamer.ops.backup.restore import Options, restore
 from gossamer.ops.backup.verify import verify
+from gossamer.ops.common.client import Connection
 from gossamer.ops.common.console import complain, say
 from gossamer.ops.common.progress import Progress, duration_text
-from gossamer.ops.common.targets import Access, parse_target
-from gossamer.ops.stores.stores import StoreError, open_place
+from gossamer.ops.common.targets import Access, Target, parse_target
+from gossamer.ops.data.compare import Comparison, Side, live_side
+from gossamer.ops.data.dataset import DataError, Scope, key_text, loss_lines
+from gossamer.ops.data.destination import CLOCK_TOLERANCE_MS
+from gossamer.ops.data.sources import is_server
+from gossamer.ops.stores.stores import StoreError
+from gossamer.rdb.conversion import Losses
 
-SNAPSHOT_ENDING: Final = ".rdb"
 
-
-def prove(word: str, key: bytes | None, show_progress: bool | None) -> int:
-    place, name = store_and_name(word)
-    store = open_place(place)
-    backups = [read_manifest(store, name, key)] if name else backups_in(store, key)
+def run_verify(word: str, choice: Choice, show_progress: bool | None) -> int:
+    store, backups = backups_at(word, choice.key, choice.system)
     if not backups:
-        raise StoreError(f"{place}: no backup")
+        raise StoreError(f"{store.place}: no backup")
+    manifest = backups[-1]
     begun_s = time.monotonic()
-    verdict = verify(store, backups[-1], key, Progress(sys.stderr, show_progress))
-    say(f"backup   {verdict.backup}")
-    say(f"saved    {verdict.saved}")
-    say(f"restored {verdict.restored}")
-    for loss, count in verdict.losses.items():
-        say(f"lost     {count:,}: {loss}")
+    say(f"backup   {manifest.name}")
+    try:
+        verdict = verify(
+            store, manifest, choice.key, Progress(sys.stderr, show_progress), choice.replay_server
+        )
+    except (DataError, StoreError) as error:
+        if manifest.encrypted != (choice.key is not None):  # the command is wrong, not the backup
+            raise
+        complain(f"FAILED: {error}")
+        return UNHEALTHY
+    for line in [*verdict.lines, *verdict.problems]:
+        say(line)
     say(f"{'equal' if verdict.is_equal else 'NOT EQUAL'}, after {duration_text(time.monotonic() - begun_s)}")
     return 0 if verdict.is_equal else UNHEALTHY
 
 
-def bring_back(
-    word: str, target: str, access: Access, options: RestoreOptions, show_progress: bool | None
+def run_restore(
+    word: str, destination: Target | str, access: Access, options: Options, progress: Progress
 ) -> int:
-    destination = target if target.endswith(SNAPSHOT_ENDING) else parse_target(target, access)
-    result = restore(word, destination, access, options, Progress(sys.stderr, show_progress), say)
-    if result is None:
+    ledger = restore(word, destination, access, options, progress, say)
+    if ledger is None:
         return 0
-    verb = "would be written" if options.dry_run else "written"
-    say(f"{result.written:,} keys {verb}")
-    if result.expired:
-        say(f"{result.expired:,} keys had expired")
-    if result.existing:
-        complain(
-            f"{result.existing:,} keys are in the target already and were left alone; --replace writes over them"
-        )
-    for loss, count in result.losses.items():
-        complain(f"lost: {count:,} {loss}")
-    return 1 if result.existing or result.losses else 0
+    say(f"{ledger.written:,} keys {'would be written' if options.dry_run else 'written'}")
+    say(f"{'dry run' if options.dry_run else 'checked'}: {ledger}")
+    for line in loss_lines(ledger.notes):
+        say(f"note: {line}")
+    for line in loss_lines(ledger.losses):
+        complain(f"lost: {line}")
+    return 1 if ledger.losses.counts and not options.allows_loss else 0
 
 
-def copy_live(
-    source: str,
-    target: str,
-    access: Access,
-    stop: threading.Event,
-    switch: threading.Event,
-    show_progress: bool | None,
+def run_compare(
+    words: tuple[str, str], access: Access, options: Options, rounds: int, as_json: bool, progress: Progress
 ) -> int:
-    progress = Progress(sys.stderr, show_progress)
-    LiveCopy(parse_target(source, access), parse_target(target, access), progress, tell).run(stop, switch)
-    return 0
+    stores = [word for word in words if may_be_store(word)]
+    if not stores and (options.key or options.system or options.to_ms != NEWEST_SNAPSHOT):
+        raise DataError("neither side is a backup store, which --to, --system and --key-file need")
+    scope = options.scope()
+    with ExitStack() as resources:
+
+        def side(word: str, keys: Scope, choice: Choice) -> Side:
+            if is_server(word):
+                return resources.enter_context(
+                    live_side(parse_target(word, access), keys, Connection, complain)
+                )
+            return Side(parts_of(word, access, choice if word in stores else Choice(), complain))
+
+        source = side(words[0], scope, options)
+        choice = replace(options, to_ms=NEWEST_SNAPSHOT) if words[0] in stores else options
+        target = side(words[1], scope.in_target(), choice)
+        if source.router:
+            scope = scope.for_one_database({index for part in source.parts for index in part.databases or ()})
+        comparison = resources.enter_context(
+            closing(Comparison(source, target, scope, options.ttl, progress))
+        )
+        comparison.scan()
+        comparison.recheck(rounds)
+        differences = comparison.differences()
+    (print_document if as_json else print_comparison)(comparison, differences)
+    return UNHEALTHY if differences.counts else 0
+
+
+def print_comparison(comparison: Comparison, differences: Losses) -> None:
+    say(f"source {comparison.source_keys:,} keys, target {comparison.target_keys:,} keys")
+    if comparison.expired:
+        say(f"{comparison.expired:,} keys are on one side only because they have expired")
+    if comparison.settled:
+        say(f"{comparison.settled:,} keys changed meanwhile and were equal when rechecked")
+    if (shift_ms := max(comparison.shifts_ms.values(), default=0)) > CLOCK_TOLERANCE_MS:
+        say(f"keys expire {duration_text(shift_ms / 1000)} later in the target, as after a restore")
+    for line in loss_lines(differences):
+        say(line)
+    say("NOT EQUAL" if differences.counts else "equal")
+
+
+def print_document(comparison: Comparison, differences: Losses) -> None:
+    document = {
+        "equal": not differences.counts,
+        "source_keys": comparison.source_keys,
+        "target_keys": comparison.target_keys,
+        "expired": comparison.expired,
+        "equal_when_rechecked": comparison.settled,
+        "expiry_shift_ms": max(comparison.shifts_ms.values(), default=0),
+        "differences": [
+            {"what": what, "count": count, "examples": list(map(key_text, differences.examples[what]))}
+            for what, count in sorted(differences.counts.items())
+        ],
+    }
+    print(json.dumps(document, indent=1))

@@ -1,120 +1,103 @@
-"""`gossamer backup verify`: restores a backup into a temporary server, and compares the two.
-
-Owns the digest of the content, which does not depend on how a server stores it. Must not know where backups
-are kept.
-"""
+"""`gossamer backup verify`: restores a backup into a temporary server, compares the two, and replays its archive."""
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable
-from dataclasses import dataclass
+from contextlib import closing
+from dataclasses import dataclass, field
 from typing import Final
 
-from gossamer.base.compat import REDIS_72
-from gossamer.base.digests import Digest
-from gossamer.base.errors import CorruptError
-from gossamer.base.limits import Limits
-from gossamer.engine.debug.digest import add_value
-from gossamer.ops.backup.records import Manifest, open_shard
-from gossamer.ops.backup.restore import Options, pour_all
-from gossamer.ops.backup.restore import Part as RestorePart
-from gossamer.ops.backup.restore_target import LiveSink, RestoreError
-from gossamer.ops.backup.scratch import ScratchServer
+from gossamer.ops.backup.archive import archive_of, moment_text, read_segment
+from gossamer.ops.backup.origins import LATEST, Choice, replayed_parts, snapshot_parts
+from gossamer.ops.backup.records import Manifest
+from gossamer.ops.backup.scratch import SCRATCH, ScratchServer
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.common.targets import Target
-from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
+from gossamer.ops.data.compare import Comparison, Side
+from gossamer.ops.data.dataset import TIME_MAX_MS, Ledger, Part, Scope, key_text, loss_lines
+from gossamer.ops.data.destination import load_libraries
+from gossamer.ops.data.reader import DataReader
+from gossamer.ops.data.router import Router
+from gossamer.ops.data.writer import KeyWriter
 from gossamer.ops.stores.stores import Store
-from gossamer.rdb.entries import Entry, EntryReader
-from gossamer.rdb.payload import restore
+from gossamer.rdb.entries import Entry
+from gossamer.rdb.format import TYPE_MODULE_2
 
-BATCH_BYTES: Final = 1 << 20
-
-
-class Content:
-    """The keys of a data set by database, and a digest of all content, which does not depend on the order."""
-
-    def __init__(self) -> None:
-        self.keys: Counter[int] = Counter()
-        self.digest = 0
-        self.limits = Limits()
-
-    def add(self, entry: Entry) -> None:
-        mixed = Digest()
-        mixed.mix(b"%d" % entry.db_index)
-        mixed.mix(entry.key)
-        try:
-            value = restore(entry.payload(), self.limits)
-            add_value(mixed, value, int(entry.expire_at_ms >= 0), REDIS_72)
-        except CorruptError:  # a value of a module: its bytes are compared
-            mixed.mix(entry.value)
-        self.keys[int(entry.db_index)] += 1
-        self.digest ^= int.from_bytes(mixed.state, "big")
-
-    def read(self, read: Callable[[int], bytes], expired_ms: int = -1) -> None:
-        """Add the keys of a snapshot, without those that had expired by `expired_ms`."""
-        reader = EntryReader(read)
-        while batch := reader.batch(BATCH_BYTES):
-            for entry in batch:
-                if entry.expire_at_ms < 0 or entry.expire_at_ms > expired_ms:
-                    self.add(entry)
-
-    def __eq__(self, other: object) -> bool:
-        return isinstance(other, Content) and self.keys == other.keys and self.digest == other.digest
-
-    __hash__ = None  # type: ignore[assignment]
-
-    def __str__(self) -> str:
-        return f"{sum(self.keys.values()):,} keys, digest {self.digest:040x}"
+POSTPONED_MS: Final = 100 * 365 * 86_400_000  # so that no key expires before it is compared
 
 
 @dataclass
 class Verdict:
-    """The result of the comparison."""
+    lines: list[str] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
 
-    backup: str
-    saved: str
-    restored: str
-    is_equal: bool
-    losses: dict[str, int]
+    @property
+    def is_equal(self) -> bool:
+        return not self.problems
 
 
-def verify(store: Store, manifest: Manifest, key: bytes | None, progress: Progress) -> Verdict:
-    """Restore the whole backup, and compare. Raises RestoreError and StoreError for damage."""
-    saved, restored = Content(), Content()
-    parts = []
-    for shard in manifest.shards:
-        stored = open_shard(store, manifest, shard, key)
-        progress.begin(f"reading {shard.file}", shard.snapshot_bytes)
+def verify(
+    store: Store, manifest: Manifest, key: bytes | None, progress: Progress, replay_server: str = ""
+) -> Verdict:
+    """Raises DataError and StoreError for damage."""
+    verdict = Verdict()
+    with ScratchServer(manifest.server, (), replay_server) as server:
+        verify_snapshots(snapshot_parts(store, manifest, key), server, progress, verdict)
+    if manifest.follows:
+        verify_archive(store, manifest, Choice(key, LATEST, "", replay_server), progress, verdict)
+    return verdict
 
-        def read(size: int, stored: object = stored) -> bytes:
-            data: bytes = stored.read(size)  # type: ignore[attr-defined]
-            progress.advance(len(data))
-            return data
 
-        try:
-            saved.read(read, shard.taken_ms)
-            while read(BATCH_BYTES):
-                pass  # read to the end, where the check sum is compared
-        except CorruptError as error:
-            raise RestoreError(f"{shard.file}: damaged: {error}") from None
-        finally:
-            progress.end()
-            stored.close()
-        parts.append(
-            RestorePart(
-                shard.file,
-                shard.snapshot_bytes,
-                shard.taken_ms,
-                lambda shard=shard: open_shard(store, manifest, shard, key),  # type: ignore[misc]
-            )
+def prepare(entry: Entry) -> bool:
+    """Postpone the expiry of a key. Returns False for a module's value, which only its module can load."""
+    if entry.expire_at_ms >= 0:
+        entry.expire_at_ms = min(int(entry.expire_at_ms) + POSTPONED_MS, TIME_MAX_MS)
+    return entry.value_type != TYPE_MODULE_2
+
+
+def verify_snapshots(parts: list[Part], server: ScratchServer, progress: Progress, verdict: Verdict) -> None:
+    ledger = Ledger()
+    reader = DataReader(parts, Scope(), ledger, progress)
+    opaque = 0
+    with Router(server.address, SCRATCH, Connection) as router:
+        writer = KeyWriter(router, ledger, False)
+        for entry in reader.entries():
+            if prepare(entry):
+                writer.add(entry)
+            else:
+                opaque += 1
+        writer.flush()
+        load_libraries(router, reader.extras.libraries, False, ledger.losses)
+    restored = Side([Part("the restored data", -1, 0, server.snapshot, is_live=True)])
+    with closing(Comparison(Side(parts), restored, Scope(), "keep", progress)) as comparison:
+        comparison.scan(prepare)
+        differences = comparison.differences(with_modules=False)
+    verdict.lines += [f"saved    {ledger.read:,} keys", f"restored {comparison.target_keys:,} keys"]
+    if ledger.expired or ledger.duplicates or ledger.filtered:
+        verdict.lines.append(f"         {ledger}")
+    if opaque or reader.extras.modules:
+        verdict.lines.append(
+            f"modules  {opaque:,} values and {len(reader.extras.modules)} aux records, checked by checksum only"
         )
-    with ScratchServer(manifest.server) as server:
-        sink = LiveSink(Target((server.address,)), False)
-        try:
-            result = pour_all(parts, sink, Options(), progress)
-        finally:
-            sink.close()
-        restored.read(ReplicaSnapshot(Connection(server.address)).read)
-    return Verdict(manifest.name, str(saved), str(restored), saved == restored, dict(result.losses))
+    verdict.lines += [f"omitted  {key_text(each)}" for each in sorted(reader.extras.omitted)]
+    verdict.problems += dict.fromkeys([*loss_lines(ledger.losses), *loss_lines(differences)])
+
+
+def verify_archive(
+    store: Store, manifest: Manifest, choice: Choice, progress: Progress, verdict: Verdict
+) -> None:
+    window = archive_of(store, manifest)
+    verdict.problems += window.damage
+    segments = [segment for chain in window.segments for segment in chain]
+    end_ms = 0
+    if window.periods():
+        parts = replayed_parts(store, manifest, window, choice)
+        count = sum(1 for _ in DataReader(parts, Scope(), Ledger(), progress).entries())
+        end_ms = parts[0].taken_ms
+        verdict.lines.append(
+            f"archive  {len(segments):,} segments replayed to {moment_text(end_ms)}: {count:,} keys"
+        )
+    else:
+        verdict.lines.append("archive  no recovery window")
+    for segment in segments:
+        if segment.first_ms > end_ms:
+            read_segment(store, segment, choice.key)

@@ -1,4 +1,4 @@
-"""`call`, `set-timeout`, `import`, `backup` and `where`: one request to all nodes, and keys in and out.
+"""`call`, `set-timeout`, `backup` and `where`: one request to all nodes, snapshots, and the place of keys.
 
 Owns the output of these verbs. The snapshots of a backup are transferred as to a replica.
 """
@@ -14,16 +14,13 @@ from gossamer.base.crc16 import key_slot
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import refusal
 from gossamer.ops.cluster.session import Session, Stop
-from gossamer.ops.cluster.slot_mover import migrate_words
-from gossamer.ops.cluster.view import ClusterView, Member, place
-from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, info_fields, text_of
-from gossamer.ops.common.targets import Address
+from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.common.client import Refused, Reply, Unreachable, text_of
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
 from gossamer.resp.reply_reader import ErrorReply
 
 NODE_TIMEOUT_MIN_MS = 100
-SCAN_KEYS = 1000
 READ_BYTES = 1 << 18
 
 
@@ -92,83 +89,6 @@ def run_set_timeout(session: Session, timeout_ms: int) -> int:
         session.say(f">>> New node timeout set. {done} OK, {len(view.members) - done} ERR.")
         session.document.update(ok=done, errors=len(view.members) - done)
         return 0
-
-
-# -- import -------------------------------------------------------------------------------------------------
-
-
-def run_import(session: Session, source_at: Address) -> int:
-    """Bring the keys of a single server into the cluster. Keys from an earlier run are no conflict."""
-    session.say(f">>> Importing data from {place(source_at)} to cluster {place(session.options.seeds[0])}")
-    with session.view() as view:
-        if not check(session, view).is_healthy():
-            return 1
-        try:
-            source = session.connect(source_at, session.options.source_access)
-        except Unreachable as error:
-            session.complain_of(error)
-            return 1
-        with source:
-            if info_fields(text_of(source.call("INFO", "cluster"))).get("cluster_enabled") == "1":
-                raise Stop("[ERR] The source node should not be a cluster node.")
-            total = source.call("DBSIZE")
-            session.say(f"*** Importing {total} keys from DB 0")
-            session.document["keys"] = total
-            if session.options.dry_run:
-                return 0
-            source.set_timeout(session.options.timeout_ms / 1000 * 2 + 5)
-            import_keys(session, view, source)
-        return 0
-
-
-def import_keys(session: Session, view: ClusterView, source: Connection) -> None:
-    owners = {slot: members[0] for slot, members in view.owners().items()}
-    cursor: Reply = b"0"
-    while True:
-        reply = source.call("SCAN", text_of(cursor), "COUNT", SCAN_KEYS)
-        assert isinstance(reply, list)
-        cursor, keys = reply
-        groups: dict[str, list[bytes]] = {}
-        for key in keys:
-            groups.setdefault(owners[key_slot(key)].node_id, []).append(key)
-        for node_id, group in groups.items():
-            target = view.find(node_id)
-            assert target is not None
-            import_group(session, source, target, group)
-        if cursor == b"0":
-            return
-
-
-def import_group(session: Session, source: Connection, target: Member, keys: list[bytes]) -> None:
-    """Send some keys to their owner together. If that fails, send them one by one to find the cause."""
-    options = session.options
-
-    def send(group: list[bytes], replaces: bool) -> None:
-        host, port = target.address.host, target.address.port
-        words = migrate_words(host, port, options.timeout_ms, options.access, replaces, options.copy)
-        source.call(*words, "KEYS", *group)
-
-    try:
-        send(keys, options.replace)
-        for key in keys:
-            session.say(f"Migrating {text_of(key)} to {target}: OK")
-        return
-    except Refused as error:
-        if "BUSYKEY" not in refusal(error):
-            raise Stop(f"Source {place(source.address)} replied with error:\n{refusal(error)}") from None
-    for key in keys:
-        try:
-            send([key], options.replace)
-        except Refused as error:
-            ours, theirs = target.call("DUMP", key), source.call("DUMP", key)
-            is_same = isinstance(ours, bytes) and isinstance(theirs, bytes) and ours[:-10] == theirs[:-10]
-            if not is_same:
-                raise Stop(
-                    f"Migrating {text_of(key)} to {target}: Source {place(source.address)} replied with error:\n"
-                    f"{refusal(error)}"
-                ) from None
-            send([key], True)
-        session.say(f"Migrating {text_of(key)} to {target}: OK")
 
 
 # -- backup -------------------------------------------------------------------------------------------------

@@ -70,7 +70,6 @@ class Options:
     wait_s: float = 60.0
     zones: dict[str, str] = field(default_factory=dict)
     restart_command: str = ""
-    source_access: Access = field(default_factory=Access)
     via: str = ""
     dns: str = ""
     resolver: str = ""

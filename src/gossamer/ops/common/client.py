@@ -28,9 +28,15 @@ if TYPE_CHECKING:
 TIMEOUT_S: Final = 5.0
 TUNNEL_TIMEOUT_S: Final = 20.0  # ssh has to log in first
 READ_BYTES: Final = 1 << 16
+SEND_BYTES: Final = 1 << 20
 REPLY_LIMIT_BYTES: Final = 1 << 30
 
-Word = bytes | str | int | float
+
+class LargeWord(tuple[bytes, ...]):
+    """An argument of the last request of `call_each`, in pieces that are sent without being joined."""
+
+
+Word = bytes | str | int | float | LargeWord
 Reply = object  # bytes, int, float, bool, None, ErrorReply, or a list of them
 
 
@@ -192,8 +198,23 @@ class Connection:
 
     def call_each(self, requests: Sequence[Sequence[Word]]) -> list[Reply]:
         """Send several requests together. Returns their replies; an error is an ErrorReply in its place."""
-        self.send_bytes(b"".join([encode(words) for words in requests]))
+        if requests and LargeWord in map(type, requests[-1]):
+            self.send_bytes(b"".join([encode(words) for words in requests[:-1]]))
+            self.send_large(requests[-1])
+        else:
+            self.send_bytes(b"".join([encode(words) for words in requests]))
         return [self.receive() for _ in requests]
+
+    def send_large(self, words: Sequence[Word]) -> None:
+        self.check_write(text_of(words[0]))
+        self.send_bytes(b"*%d\r\n" % len(words))
+        for word in words:
+            if not isinstance(word, LargeWord):
+                self.send_bytes(encode([word]).removeprefix(b"*1\r\n"))
+                continue
+            for piece in (b"$%d\r\n" % sum(map(len, word)), *word, b"\r\n"):
+                for start in range(0, len(piece), SEND_BYTES):  # the timeout applies to each
+                    self.send_bytes(piece[start : start + SEND_BYTES])
 
     def send(self, words: Sequence[Word]) -> None:
         self.send_bytes(encode(words))

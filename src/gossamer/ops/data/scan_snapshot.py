@@ -1,18 +1,31 @@
-"""A snapshot of a server that forbids replication, as managed services do. It is read by SCAN and DUMP.
+"""A snapshot of one node read by SCAN and DUMP, for servers that forbid replication, as managed services do.
 
-Returns the bytes of an RDB file, as `ReplicaSnapshot` does. It does not show a single point in time: what is
-written meanwhile may or may not be included.
+Returns the bytes of an RDB file, as `ReplicaSnapshot` does. It is not a point in time: keys written meanwhile
+may or may not be included. Every other key is there exactly once, or reading fails. What exists outside keys
+and cannot be read is named in AUX_OMITTED fields.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from typing import Final
 
-from gossamer.ops.common.client import Connection, Word, info_fields, text_of
+from gossamer.ops.common.client import Connection, Refused, Word
+from gossamer.ops.common.discovery import Connect, Node
+from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.data.dataset import AUX_OMITTED, DataError, Name, Scope, key_text, now_ms
+from gossamer.ops.data.key_reader import KeyReader
+from gossamer.ops.data.key_table import KeyTable
+from gossamer.ops.data.router import Router
+from gossamer.ops.data.server_facts import (
+    check_count,
+    databases_of,
+    expiring_hashes,
+    info_of,
+    libraries_of,
+    search_indexes_of,
+)
 from gossamer.rdb.format import (
-    PAYLOAD_FOOTER_BYTES,
     VERSION_DEFAULT,
     VERSION_OLDEST_WRITTEN,
     VERSION_VALKEY,
@@ -20,85 +33,113 @@ from gossamer.rdb.format import (
 )
 from gossamer.rdb.writer import Writer
 
-KEYS_AT_ONCE: Final = 200
-TIMEOUT_S: Final = 60.0
+SCAN_KEYS: Final = 500
+
+
+def scan_names(node: Router, db_index: int) -> Iterator[list[Name]]:
+    """The keys of one database of one node. A key may come more than once."""
+    cursor = b"0"
+    while True:
+        match node.call(db_index, b"", "SCAN", cursor, "COUNT", SCAN_KEYS):
+            case [bytes(cursor), list(keys)]:
+                yield [(db_index, key) for key in keys]
+            case _:
+                raise DataError(f"{node.owners[0]}: unexpected reply to SCAN")
+        if cursor == b"0":
+            return
 
 
 class ScanSnapshot:
-    """A snapshot made key by key. `read(size)` returns up to `size` bytes, none at the end."""
+    """`read(size)` returns up to `size` bytes, none at the end. Keys outside `scope` are not fetched."""
 
-    def __init__(self, connection: Connection) -> None:
-        self.connection = connection
-        self.written: list[bytes] = []
-        self.buffer = b""
-        connection.set_timeout(TIMEOUT_S)
+    def __init__(self, node: Node, access: Access, connect: Connect, scope: Scope | None = None) -> None:
+        self.node = node
+        self.connect = connect
+        self.scope = scope
+        self.router = Router(node.address, access, self.open, bool(node.importing))
+        self.link = self.router.link(node.address)
+        self.written = bytearray()
+        self.omitted: list[bytes] = []
+        self.version = 0  # of the file; 0 until its header is written
+        self.writer = Writer(self.written.extend, VERSION_DEFAULT, False)
         self.steps = self.run()
 
+    def open(self, address: Address, access: Access) -> Connection:
+        connection = self.connect(address, access)
+        commands: list[list[Word]] = [["CLIENT", "NO-TOUCH", "ON"]]  # keeps LRU data as it is, since 7.2
+        if self.node.node_id:
+            commands.append(["READONLY"])  # if a replica refuses this, its DUMP fails and is reported
+        connection.call_each(commands)
+        return connection
+
     def read(self, size: int) -> bytes:
-        while not self.buffer:
-            goes_on = next(self.steps, False)
-            self.buffer = b"".join(self.written)
-            self.written.clear()
-            if not goes_on:
-                break
-        data = self.buffer[:size]
-        self.buffer = self.buffer[size:]
+        while not self.written and next(self.steps, False):
+            pass
+        data = bytes(self.written[:size])
+        del self.written[:size]
         return data
 
-    def run(self) -> Iterator[bool]:
-        """Write the file, a few hundred keys at each step."""
-        writer: Writer | None = None
-        fields = info_fields(text_of(self.connection.call("INFO", "keyspace")))
-        for index in sorted(int(name[2:]) for name in fields if re.fullmatch(r"db\d+", name)):
-            if index or len(fields) > 1:
-                self.connection.call("SELECT", index)
-            is_selected = False
-            for keys in self.names():
-                requests: list[list[Word]] = [["TIME"]]
-                for key in keys:
-                    requests += ["PTTL", key], ["DUMP", key]
-                clock, *replies = self.connection.call_each(requests)
-                now_ms = milliseconds(clock)
-                for key, ttl, payload in zip(keys, replies[::2], replies[1::2], strict=True):
-                    if not isinstance(payload, bytes) or not isinstance(ttl, int):
-                        continue  # the key has been deleted meanwhile
-                    if writer is None:
-                        writer = self.begin(int.from_bytes(payload[-10:-8], "little"))
-                    if not is_selected:
-                        writer.select(index)
-                        is_selected = True
-                    at_ms = now_ms + ttl if ttl >= 0 else -1
-                    writer.raw_key(key, payload[0], payload[1:-PAYLOAD_FOOTER_BYTES], at_ms, -1, -1)
+    def run(self) -> Generator[bool]:
+        before = info_of(self.link)
+        reader = KeyReader(self.router)
+        count, selected = 0, -1
+        for names in self.names():
+            wanted = [name for name in names if self.scope is None or self.scope.covers(*name)]
+            count += len(names) - len(wanted)
+            for (db_index, key), entry in reader.read(wanted):
+                if entry is None:
+                    continue
+                self.begin(reader.version, before)
+                if reader.version > self.version:
+                    raise DataError(f"{self.node.address}: key {key_text(key)} needs a newer RDB version")
+                if db_index != selected:
+                    self.writer.select(db_index)
+                    selected = db_index
+                self.writer.raw_key(key, entry.value_type, entry.value, entry.expire_at_ms, -1, -1)
+                count += 1
                 yield True
-        (writer or self.begin(VERSION_DEFAULT)).end()
+        after = info_of(self.link)
+        if after.get("run_id") != before.get("run_id"):
+            raise DataError(f"{self.node.address} restarted while it was read")
+        if self.scope is None or self.scope.db < 0:
+            check_count(str(self.node.address), count, before, after)
+        self.begin(VERSION_DEFAULT, before)
+        self.writer.end()
 
-    def begin(self, version: int) -> Writer:
-        """Begin the file, in the same RDB version as the server's values."""
-        if version != VERSION_VALKEY:
-            version = max(VERSION_OLDEST_WRITTEN, min(version, VERSION_WITH_FIELD_EXPIRY))
-        writer = Writer(self.written.append, version)
-        writer.begin()
-        libraries = self.connection.call_each([["FUNCTION", "LIST", "WITHCODE"]])[0]
-        for library in libraries if isinstance(libraries, list) else []:
-            facts = dict(zip(library[::2], library[1::2], strict=False))
-            if b"library_code" in facts:
-                writer.function(facts[b"library_code"])
-        return writer
+    def names(self) -> Iterator[list[Name]]:
+        """Each key once. Database 0 is always scanned: some services list no databases in INFO."""
+        with KeyTable() as seen:
+            for db_index in sorted({0, *databases_of(self.link)}):
+                if self.scope is None or self.scope.covers_db(db_index):
+                    for names in scan_names(self.router, db_index):
+                        yield [name for name in names if seen.add(name)]
 
-    def names(self) -> Iterator[list[bytes]]:
-        cursor = b"0"
-        while True:
-            cursor, keys = self.connection.scan(cursor, "COUNT", KEYS_AT_ONCE)
-            if keys:
-                yield list(dict.fromkeys(keys))
-            if cursor == b"0":
-                return
+    def begin(self, version: int, info: dict[str, str]) -> None:
+        """Write what precedes the keys, once. The version is the server's, even if it is unknown to us."""
+        if self.version:
+            return
+        if expiring_hashes(info):  # Gossamer dumps only these in a newer version
+            version = max(version, VERSION_VALKEY if "valkey_version" in info else VERSION_WITH_FIELD_EXPIRY)
+        self.version = max(version, VERSION_OLDEST_WRITTEN)
+        writer = self.writer
+        writer.raw((b"VALKEY%03d" if version >= VERSION_VALKEY else b"REDIS%04d") % self.version)
+        for product in ("redis", "valkey"):
+            if f"{product}_version" in info:
+                writer.aux(f"{product}-ver".encode(), info[f"{product}_version"].encode("ascii", "replace"))
+        writer.aux(b"ctime", b"%d" % (now_ms() // 1000))
+        try:
+            for code in libraries_of(self.link):
+                writer.function(code)
+        except Refused:
+            self.omitted.append(b"function libraries (FUNCTION LIST is denied)")
+        try:
+            for name in search_indexes_of(self.link):
+                self.omitted.append(b"search index " + name)
+        except Refused:
+            self.omitted.append(b"search indexes (FT._LIST is denied)")
+        for text in self.omitted:
+            writer.aux(AUX_OMITTED, text)
 
     def close(self) -> None:
-        self.connection.close()
-
-
-def milliseconds(reply: object) -> int:
-    """The reply to TIME, in ms since the epoch."""
-    seconds, microseconds = reply if isinstance(reply, list) else (b"0", b"0")
-    return int(seconds) * 1000 + int(microseconds) // 1000
+        self.steps.close()
+        self.router.close()

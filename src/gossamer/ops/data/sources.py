@@ -24,12 +24,22 @@ import re
 import stat
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from typing import Final, Protocol
+from contextlib import suppress
+from typing import Final
 
 from gossamer.ops.common.client import Connection, Refused, Unreachable
-from gossamer.ops.common.discovery import Connect, Node, Shard, discover
-from gossamer.ops.common.targets import Access, PlaceError, Target, TargetError, parse_target
-from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
+from gossamer.ops.common.console import complain
+from gossamer.ops.common.discovery import Connect
+from gossamer.ops.common.targets import (
+    Access,
+    PlaceError,
+    TargetError,
+    parse_target,
+    without_passwords,
+)
+from gossamer.ops.data.dataset import DataError, Readable
+from gossamer.ops.data.live_source import LiveSource
+from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.stores.object_store import ExtraMissing, ObjectReader, is_object_url, is_signed, open_store
 
 ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[\w.-]*):\d{1,5}")
@@ -43,12 +53,8 @@ class SourceError(PlaceError):
     """A source cannot be found or read; the text names it and says why."""
 
 
-class Readable(Protocol):
-    """Anything that bytes can be read from: up to `size` of them, none at the end."""
-
-    def read(self, size: int, /) -> bytes: ...
-
-    def close(self) -> None: ...
+class NothingThere(SourceError):
+    """The place could be examined, and has no snapshot."""
 
 
 class Stream:
@@ -117,7 +123,7 @@ class Failures:
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: object) -> None:
         if error is None or isinstance(error, SourceError | KeyboardInterrupt | AssertionError | MemoryError):
             return
-        if isinstance(error, Unreachable | Refused | SnapshotRefused | ExtraMissing):
+        if isinstance(error, Unreachable | Refused | SnapshotRefused | ExtraMissing | DataError):
             raise SourceError(str(error)) from None
         if isinstance(error, Exception):
             reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
@@ -166,6 +172,7 @@ class Source:
         self.size_bytes = size_bytes
         self.opener = opener
         self.is_live = is_live  # each reading gives a new snapshot
+        self.database = -1  # the only one that its address selects
         self.path = ""  # only for a local file, which other processes can read too
 
     def open(self) -> Stream:
@@ -186,32 +193,43 @@ def sources_of(
     return [source for word in words for source in sources_of_word(word, access, connect)]
 
 
+def is_server(word: str) -> bool:
+    """Whether an argument names a live system, as opposed to files, objects or a store."""
+    if is_object_url(word) or word.startswith("sftp://"):
+        return False
+    if "://" in word or word.startswith("@"):
+        return True
+    if os.path.exists(word):
+        return stat.S_ISSOCK(os.stat(word).st_mode)
+    return ADDRESS.fullmatch(word.rpartition("@")[2]) is not None
+
+
 def sources_of_word(word: str, access: Access | None, connect: Connect) -> Iterator[Source]:
     if word == "-":
         yield Source("standard input", -1, lambda: sys.stdin.buffer)
     elif is_object_url(word):
         with Failures(word):
             yield from objects(word)
-    elif "://" in word or word.startswith("@"):
+    elif is_server(word):
         yield from servers(word, access, connect)
     elif os.path.isdir(word):
         found = sorted(
             path for p in FOLDER_PATTERNS for path in glob.glob(os.path.join(glob.escape(word), p))
         )
         if not found:
-            raise SourceError(f"{word}: no .rdb file in this folder")
+            raise NothingThere(f"{word}: no .rdb file in this folder")
         yield from map(file_source, found)
     elif os.path.lexists(word):
         yield file_source(word)
     elif glob.has_magic(word):
         found = sorted(glob.glob(word, recursive=True))
         if not found:
-            raise SourceError(f"{word}: nothing matches")
+            raise NothingThere(f"{word}: nothing matches")
         yield from map(file_source, found)
-    elif ADDRESS.fullmatch(word):
-        yield from servers(word, access, connect)
     else:
-        raise SourceError(f"{word}: no such file (a server is HOST:PORT or redis://HOST)")
+        with Failures(without_passwords(word)), suppress(FileNotFoundError):
+            os.stat(word)  # a directory above it may be unreadable
+        raise NothingThere(f"{word}: no such file (a server is HOST:PORT or redis://HOST)")
 
 
 def file_source(path: str) -> Source:
@@ -246,7 +264,7 @@ def objects(url: str) -> Iterator[Source]:
             if any(fnmatch.fnmatchcase(entry["path"].rpartition("/")[2], each) for each in wanted)
         }
         if not paths:
-            raise SourceError(f"{url}: nothing matches")
+            raise NothingThere(f"{url}: nothing matches")
     for each, size in paths.items():
         if size < 0:
             size = store.head(each)["size"]
@@ -267,35 +285,8 @@ def servers(word: str, access: Access | None, connect: Connect) -> Iterator[Sour
     except TargetError as error:
         raise SourceError(str(error)) from None
     with Failures(word):
-        system = discover(target, connect)
-    for shard in system.shards:
-        if system.kind != "cluster" or shard.primary.slots:
-            yield shard_source(shard, target, connect)
-
-
-def shard_source(shard: Shard, target: Target, connect: Connect) -> Source:
-    """The snapshot of one shard: from a connected replica, else from the primary."""
-    nodes = [node for node in shard.replicas if node.is_connected and not node.is_failing()]
-    nodes.append(shard.primary)
-
-    def opener() -> Readable:
-        problem: Exception | None = None
-        for node in nodes:
-            try:
-                return snapshot_of(node, target.access, connect)
-            except (Unreachable, Refused, SnapshotRefused) as error:
-                problem = error
-        assert problem is not None
-        raise problem
-
-    return Source(str(nodes[0].address), -1, opener, True)
-
-
-def snapshot_of(node: Node, access: Access, connect: Connect = Connection) -> ReplicaSnapshot:
-    """Get the snapshot of one node."""
-    connection = connect(node.address, access)
-    try:
-        return ReplicaSnapshot(connection)
-    except BaseException:
-        connection.close()
-        raise
+        parts = LiveSource(target, connect, complain).parts()
+    for part in parts:
+        source = Source(part.name, -1, part.opener, True)
+        source.database = target.database if target.names_database else -1
+        yield source

@@ -1,35 +1,35 @@
 """Makes new snapshots from others: converted for another server, split by slot, or merged into one.
 
-Owns which RDB version each server reads, the files that are written, and the list of what they cannot hold. A
-file gets its name only when it is complete: a killed run leaves NAME.incomplete, which the next run
-overwrites.
+Owns which RDB version each server reads, and which losses fail the job. Values stream through
+`rdb/conversion.py` in constant memory.
 """
 
 from __future__ import annotations
 
-import os
-import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
-from types import TracebackType
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from typing import Final
 
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import discover
+from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, TargetError, parse_target
-from gossamer.ops.common.whole_file import WholeFile
+from gossamer.ops.data.dataset import key_text, loss_lines
+from gossamer.ops.data.extras import Extras
+from gossamer.ops.data.key_table import KeyTable
+from gossamer.ops.data.snapshot_file import SnapshotFile
 from gossamer.ops.data.sources import Source
 from gossamer.ops.files.key_parts import KeyParts, parts_for
 from gossamer.ops.files.rdb_reading import Head, Selection, ToolError, read_source
 from gossamer.ops.files.rdb_text import backslashed
-from gossamer.rdb.conversion import Converter
+from gossamer.rdb.conversion import LOST_MODULE, Converter
 from gossamer.rdb.format import (
     VERSION_LAST,
     VERSION_OLDEST_WRITTEN,
     VERSION_VALKEY,
-    VERSION_WITH_LISTPACKS,
     common_version,
 )
 from gossamer.rdb.writer import Writer
@@ -48,7 +48,7 @@ TARGETS: Final = {
     "valkey-9": VERSION_VALKEY,
 }
 KEPT_AUX: Final = ("redis-ver", "valkey-ver", "redis-bits", "ctime")
-LOST_FUNCTIONS: Final = "function libraries"
+BOOKKEEPING: Final = "streams without"  # losses of counters and times, which leave entries and groups whole
 DUPLICATES: Final = ("refuse", "first", "last")
 
 Ranges = Sequence[tuple[int, int]]
@@ -62,98 +62,81 @@ def target_version(name: str) -> int:
     raise ToolError(f"no such server: {name}; known are {', '.join(TARGETS)}")
 
 
-class SnapshotFile:
-    """A snapshot that is being written."""
-
-    def __init__(self, path: str, version: int, replaces: bool = False) -> None:
-        self.path = path
-        self.file: WholeFile | None = None
-        if path != "-":
-            if os.path.isfile(path) and not replaces:
-                raise ToolError(f"{path} is there already; --force writes over it")
-            self.file = WholeFile(path)
-        self.writer = Writer(self.write, version)
-        self.writer.begin()
-
-    def write(self, data: bytes) -> None:
-        if self.file is None:
-            sys.stdout.buffer.write(data)
-        else:
-            self.file.write(data)
-
-    def finish(self) -> None:
-        """Complete the file, and give it its name durably."""
-        self.writer.end()
-        if self.file is None:
-            sys.stdout.buffer.flush()
-        else:
-            self.file.finish()
-
-    def __enter__(self) -> SnapshotFile:
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        if kind is not None and self.file is not None:
-            self.file.abandon()
-
-
 class Transfer:
-    """Writes the keys of snapshots into files. `route` chooses the file for each key."""
+    """Writes the keys of snapshots into files. `route` chooses the file for each key, or leaves it out."""
 
     def __init__(
         self,
-        writers: Sequence[Writer],
-        version: int,
+        files: Sequence[SnapshotFile],
         route: Callable[[int, bytes], Writer | None],
-        keeps_modules: bool = False,
+        keeps_modules: bool = True,
     ) -> None:
-        self.writers = writers
-        self.converter = Converter(route, version, keeps_modules, int(time.time() * 1000))
-        self.version = version
-        self.functions: set[bytes] = set()
-        self.has_aux = False
+        self.files = files
+        self.route = route
+        self.keeps_modules = keeps_modules
+        self.converter = Converter(self.count, files[0].version, keeps_modules, int(time.time() * 1000))
+        self.extras = Extras()
+        self.read = 0
+        self.filtered = 0
 
-    def add(self, source: Source, progress: Progress) -> None:
-        read_source(source, self.converter, TransferHead(self), progress)
+    def count(self, database: int, key: bytes) -> Writer | None:
+        writer = self.route(database, key)
+        self.read += 1
+        self.filtered += writer is None
+        return writer
 
-    def take_function(self, code: bytes) -> None:
-        if self.version < VERSION_WITH_LISTPACKS:
-            self.converter.losses.add(LOST_FUNCTIONS, code.partition(b"\n")[0])
-        elif code not in self.functions:
-            self.functions.add(code)
-            for writer in self.writers:
-                writer.function(code)
+    def add_extras(self) -> None:
+        for file in self.files:
+            file.add_extras(self.extras, self.keeps_modules)
 
-    def lines(self) -> Iterator[str]:
-        """Lines that say what was done, and what the target cannot hold."""
-        converter = self.converter
-        yield f"{converter.keys:,} keys, {converter.rewritten:,} of them in another form"
-        if not converter.losses.counts:
-            yield "nothing is lost"
-        for what, count in sorted(converter.losses.counts.items()):
-            names = ", ".join(backslashed(name[:60]).decode() for name in converter.losses.examples[what])
-            yield f"lost: {count:,} {what}: {names}{' ...' if count > len(converter.losses.examples[what]) else ''}"
+    def run(self, sources: Sequence[Source], progress: Progress, allows_loss: bool) -> list[str]:
+        """Complete the files, and return the report. A loss raises ToolError unless `allows_loss`."""
+        for source in sources:
+            read_source(source, self.converter, TransferHead(self, source is sources[0]), progress)
+        converter, losses = self.converter, self.converter.losses
+        self.read += losses.counts.get(LOST_MODULE, 0)
+        dropped = self.read - self.filtered - converter.keys
+        self.files[0].report(self.extras, losses, self.keeps_modules)
+        if not allows_loss and not all(what.startswith(BOOKKEEPING) for what in losses.counts):
+            drops_modules = not self.keeps_modules and (self.extras.modules or LOST_MODULE in losses.counts)
+            advice = "--keep-modules carries the data of modules, " if drops_modules else ""
+            raise ToolError(
+                f"this would lose {'; '.join(loss_lines(losses))} ({advice}--allow-loss accepts it)"
+            )
+        for file in self.files:
+            file.finish()
+        counts = (
+            f"{converter.keys:,} {'would be ' * is_dry_run()}written ({converter.rewritten:,} re-encoded)"
+        )
+        counts += f", {self.filtered:,} filtered out" * bool(self.filtered) + f", {dropped:,} dropped" * bool(
+            dropped
+        )
+        lost = [f"lost: {line}" for line in loss_lines(losses)]
+        return [f"{self.read:,} keys read: {counts}", *(lost or ["nothing is lost"] * (not self.filtered))]
 
 
 class TransferHead(Head):
-    """Copies what stands before the keys in a snapshot."""
+    """Copies what a snapshot holds beside its keys."""
 
-    def __init__(self, transfer: Transfer) -> None:
+    def __init__(self, transfer: Transfer, is_first: bool) -> None:
         super().__init__(transfer.converter)
         self.transfer = transfer
-        self.is_first = not transfer.has_aux
-        transfer.has_aux = True
+        self.extras = transfer.extras
+        self.is_first = is_first
 
     def on_aux(self, name: bytes, value: bytes) -> None:
         super().on_aux(name, value)
         if self.is_first and name.decode("latin-1") in KEPT_AUX:
-            for writer in self.transfer.writers:
-                writer.aux(name, value)
+            for file in self.transfer.files:
+                file.writer.aux(name, value)
 
     def on_function(self, code: bytes) -> None:
-        self.transfer.take_function(code)
+        super().on_function(code)
+        self.transfer.add_extras()
+
+    def on_module_aux_data(self, module_type: bytes, data: bytes) -> None:
+        super().on_module_aux_data(module_type, data)
+        self.transfer.add_extras()
 
 
 def version_like(source: Source) -> int:
@@ -178,20 +161,26 @@ def known_version(sources: Sequence[Source], target: str) -> int:
     if target:
         return target_version(target)
     if any(source.size_bytes < 0 for source in sources):
-        raise ToolError("this source can be read only once: say with --to for which server the file is")
+        raise ToolError(
+            "this source can be read only once: name the server that will load the file with --to"
+        )
     return common_version([version_like(source) for source in sources])
 
 
 def convert(
-    source: Source, path: str, target: str, progress: Progress, replaces: bool, keeps_modules: bool
+    source: Source,
+    path: str,
+    target: str,
+    progress: Progress,
+    replaces: bool,
+    keeps_modules: bool,
+    allows_loss: bool,
 ) -> list[str]:
     """Write a snapshot for another server. Returns the report."""
     version = target_version(target)
     with SnapshotFile(path, version, replaces) as file:
-        transfer = Transfer([file.writer], version, lambda database, key: file.writer, keeps_modules)
-        transfer.add(source, progress)
-        file.finish()
-    return list(transfer.lines())
+        transfer = Transfer([file], lambda database, key: file.writer, keeps_modules)
+        return transfer.run([source], progress, allows_loss)
 
 
 def equal_ranges(parts: int) -> list[Ranges]:
@@ -218,14 +207,12 @@ def split(
     target: str,
     progress: Progress,
     replaces: bool,
+    allows_loss: bool,
 ) -> list[str]:
     """Write each key into the file of its slot. Keys outside all ranges are omitted, which is reported."""
     version = known_version(sources, target)
-    files: list[SnapshotFile] = []
-    left_out = 0
-    try:
-        for path in paths:
-            files.append(SnapshotFile(path, version, replaces))
+    with ExitStack() as resources, KeyTable() as seen:
+        files = [resources.enter_context(SnapshotFile(path, version, replaces)) for path in paths]
         owners: list[Writer | None] = [None] * SLOT_COUNT
         for file, each in zip(files, ranges, strict=True):
             for first, last in each:
@@ -234,24 +221,21 @@ def split(
         names = {file.writer: file.path for file in files}
 
         def route(database: int, key: bytes) -> Writer | None:
-            nonlocal left_out
             writer = owners[key_slot(key)]
-            if writer is None:
-                left_out += 1
-            else:
+            if writer is not None:
+                if len(sources) > 1 and not seen.add((database, key)):
+                    raise ToolError(
+                        f"key {key_text(key)} is in several snapshots; use gossamer rdb merge first"
+                    )
                 counts[names[writer]] += 1
             return writer
 
-        transfer = Transfer([file.writer for file in files], version, route, True)
-        for source in sources:
-            transfer.add(source, progress)
-        for file in files:
-            file.finish()
-    except BaseException as error:
-        for file in files:
-            file.__exit__(type(error), error, None)
-        raise
-    lines = [f"{path}: {count:,} keys" for path, count in counts.items()]
+        transfer = Transfer(files, route)
+        _, *losses = transfer.run(sources, progress, allows_loss)
+    left_out = transfer.filtered
+    lines = [
+        f"{path}: {count:,} keys{' would be written' * is_dry_run()}" for path, count in counts.items()
+    ] + losses
     return lines + ([f"{left_out:,} keys belong to none of the slots, and were left out"] if left_out else [])
 
 
@@ -271,19 +255,25 @@ def repeated_keys(sources: Sequence[Source], progress: Progress) -> dict[tuple[i
 
 
 def merge(
-    sources: Sequence[Source], path: str, target: str, duplicates: str, progress: Progress, replaces: bool
+    sources: Sequence[Source],
+    path: str,
+    target: str,
+    duplicates: str,
+    progress: Progress,
+    replaces: bool,
+    allows_loss: bool,
 ) -> list[str]:
     """Write several snapshots into one file."""
     if any(source.size_bytes < 0 for source in sources):
         raise ToolError(
-            "to merge, each source is read twice: save what is live, packed or piped to files first"
+            "merge reads each source twice, so it needs files; for a live system use gossamer restore SOURCE OUT.rdb"
         )
     version = known_version(sources, target)
     repeated = repeated_keys(sources, progress) if len(sources) > 1 else {}
     if repeated and duplicates == "refuse":
         example = backslashed(next(iter(repeated))[1][:60]).decode()
         raise ToolError(
-            f"{len(repeated):,} keys stand in several snapshots, {example} for one; --duplicates first or last chooses"
+            f"{len(repeated):,} keys are in several snapshots, such as {example}; --duplicates first or last chooses"
         )
     with SnapshotFile(path, version, replaces) as file:
         left = dict(repeated)
@@ -296,8 +286,4 @@ def merge(
             wanted = repeated[name] - 1 if duplicates == "first" else 0
             return file.writer if left[name] == wanted else None
 
-        transfer = Transfer([file.writer], version, route, True)
-        for source in sources:
-            transfer.add(source, progress)
-        file.finish()
-    return list(transfer.lines())
+        return Transfer([file], route).run(sources, progress, allows_loss)

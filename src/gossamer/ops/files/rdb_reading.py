@@ -15,10 +15,13 @@ from typing import Final, Protocol
 from gossamer.base.errors import CorruptError, UnsupportedError
 from gossamer.base.limits import Limits
 from gossamer.ops.common.progress import Progress
+from gossamer.ops.data.dataset import AUX_OMITTED
+from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.sources import Source
+from gossamer.rdb.entries import skip_value
 from gossamer.rdb.input import Input
 from gossamer.rdb.measure import FactsVisitor, KeyFilter, Measurer
-from gossamer.rdb.reader import Passer, Reader, Visitor
+from gossamer.rdb.reader import KeyAttributes, Passer, Reader, Visitor
 
 SERVERS: Final = ("auto", "redis", "valkey")  # whose memory sizes to report; auto: the writer's
 
@@ -66,6 +69,7 @@ class Head(Visitor):
         self.aux: dict[str, str] = {}
         self.functions: list[bytes] = []
         self.module_types: set[bytes] = set()
+        self.extras = Extras()
 
     def on_header(self, version: int, is_valkey: bool) -> None:
         self.version = version
@@ -76,18 +80,41 @@ class Head(Visitor):
 
     def on_aux(self, name: bytes, value: bytes) -> None:
         self.aux[name.decode("latin-1")] = value.decode("latin-1")
+        if name == AUX_OMITTED:
+            self.extras.omitted.add(value)
         if name == b"valkey-ver" and self.on_writer is not None:
             self.on_writer(True)
 
     def on_function(self, code: bytes) -> None:
         self.functions.append(code)
+        self.extras.add_library(code)
 
     def on_module_aux(self, module_type: bytes) -> None:
         self.module_types.add(module_type)
 
+    def on_module_aux_data(self, module_type: bytes, data: bytes) -> None:
+        self.extras.add_module_record(data)
+
+
+class OneDatabase(Passer):
+    """Passes on only the keys of the database that a server's address names."""
+
+    def __init__(self, passer: Passer, head: Head, db_index: int) -> None:
+        self.passer = passer
+        self.head = head
+        self.db_index = db_index
+
+    def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
+        if attributes.db_index == self.db_index:
+            self.passer.take(source, key, attributes)
+        else:
+            skip_value(source, attributes.value_type, self.head.is_valkey)
+
 
 def read_source(source: Source, passer: Passer, head: Head, progress: Progress) -> None:
     """Pass a whole snapshot through a passer. Raises ToolError for damage, SourceError if reading fails."""
+    if source.database >= 0:
+        passer = OneDatabase(passer, head, source.database)
     progress.begin(os.path.basename(source.name), source.size_bytes)
     try:
         with source.open() as stream:
@@ -103,6 +130,7 @@ def read_source(source: Source, passer: Passer, head: Head, progress: Progress) 
             reader = Reader(Input(b"", read), head, Limits(), True, passer)
             try:
                 reader.read_all()
+                read(1)  # live and compressed sources make their own checks at the end
             except UnsupportedError as error:
                 raise ToolError(f"{source.name}: {error.describe()}") from None
             except CorruptError as error:

@@ -9,11 +9,14 @@ import json
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import BinaryIO, Final
+from typing import Final
 
-from gossamer.ops.common.console import printable, say
+from gossamer.ops.common.console import complain, printable, say
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.whole_file import WholeFile
+from gossamer.ops.data.dataset import loss_lines
+from gossamer.ops.data.extras import Extras
+from gossamer.ops.data.snapshot_file import writing
 from gossamer.ops.data.sources import Source
 from gossamer.ops.files.rdb_diff import (
     CSV_HEADER,
@@ -35,6 +38,7 @@ from gossamer.ops.files.rdb_text import (
     TextVisitor,
     spelled_cell,
 )
+from gossamer.rdb.conversion import Losses
 from gossamer.rdb.elements import ElementReader
 from gossamer.rdb.entries import skip_value
 from gossamer.rdb.input import Input
@@ -57,6 +61,7 @@ class TextWish:
     expires: bool = True
     later_s: int = 0
     server: str = "auto"
+    allows_loss: bool = False
 
 
 class Output:
@@ -64,7 +69,7 @@ class Output:
 
     def __init__(self, path: str = "") -> None:
         self.path = path
-        self.file: BinaryIO = open(path, "wb", BUFFER_BYTES) if path else sys.stdout.buffer
+        self.file = WholeFile(path) if path else None
         self.is_terminal = not path and sys.stdout.isatty()
         self.pieces: list[bytes] = []
         self.size = 0
@@ -80,15 +85,24 @@ class Output:
         if self.is_terminal:
             text = data.decode("utf-8", "backslashreplace")
             data = "\n".join([printable(line.rstrip("\r")) for line in text.split("\n")]).encode()
-        self.file.write(data)
-        self.file.flush()
+        with writing(self.path or "standard output"):
+            (self.file or sys.stdout.buffer).write(data)
+            sys.stdout.buffer.flush()
         self.pieces = []
         self.size = 0
 
-    def close(self) -> None:
-        self.flush()
-        if self.path:
-            self.file.close()
+    def __enter__(self) -> Output:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        """After an error, an earlier file of that name stays as it was."""
+        if self.file is None:
+            self.flush()
+        elif kind is not None:
+            self.file.abandon()
+        else:
+            with writing(self.path), self.file:
+                self.flush()
 
 
 class KeysPasser(Passer):
@@ -124,14 +138,35 @@ def write_text(sources: Sequence[Source], wish: TextWish, output: Output, progre
         "protocol": lambda: ProtocolText(write, wish.escape, wish.expires, wish.later_s),
     }
     text = texts[wish.command]()
+    extras = Extras()
     for source in sources:
         passer: KeysPasser | ElementReader
         if wish.command == "justkeys":
             passer = KeysPasser(text, wish.selection)
         else:
             passer = ElementReader(text, wish.selection.key_filter())
-        read_source(source, passer, Head(passer), progress)
+        head = Head(passer)
+        head.extras = extras
+        read_source(source, passer, head, progress)
     text.finish()
+    if isinstance(text, ProtocolText):
+        write_extras(text, extras, wish)
+
+
+def write_extras(text: ProtocolText, extras: Extras, wish: TextWish) -> None:
+    """Libraries become commands too, unless only some keys are exported. No command loads module aux data."""
+    is_whole = wish.selection == Selection()
+    losses = Losses()
+    extras.report(losses, carries_modules=False)
+    for name, code in extras.libraries.items():
+        if is_whole:
+            text.emit(b"FUNCTION", b"LOAD", b"REPLACE", code)
+        else:
+            losses.add("function libraries", name)
+    for line in loss_lines(losses):
+        if is_whole and not wish.allows_loss:
+            raise ToolError(f"commands cannot carry {line} (--allow-loss accepts it)")
+        complain(f"left out: {line}")
 
 
 def report(

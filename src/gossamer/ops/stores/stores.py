@@ -24,7 +24,7 @@ from urllib.parse import unquote, urlsplit
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.targets import PlaceError
 from gossamer.ops.common.whole_file import INCOMPLETE, WholeFile, sync_directory
-from gossamer.ops.data.sources import Readable
+from gossamer.ops.data.dataset import Readable
 from gossamer.ops.stores.object_store import (
     PART_BYTES,
     ExtraMissing,

@@ -1,0 +1,64 @@
+"""The marker key of a live copy. It changes twice a second, which tells a running copy from an interrupted one."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Final
+
+from gossamer.ops.common.client import Refused
+from gossamer.ops.common.targets import Target
+from gossamer.ops.data.dataset import MARKER, DataError
+from gossamer.ops.data.router import SystemRouter
+
+HEARTBEAT_S: Final = 0.5
+MISSED_HEARTBEATS: Final = 6
+
+
+class CopyMarker:
+    """`router` is for the marker alone: the heartbeat has its own thread."""
+
+    def __init__(self, router: SystemRouter, db_index: int, source: Target) -> None:
+        self.router = router
+        self.db_index = db_index
+        self.text = f"copy of {source}".encode()
+
+    def call(self, command: str, *words: bytes) -> object:
+        return self.router.call(self.db_index, MARKER, command, MARKER, *words)
+
+    def finds_interrupted_copy(self) -> bool:
+        """Whether a copy of the same source was interrupted there. Raises DataError for any other job."""
+        found = self.call("GET")
+        if not isinstance(found, bytes):
+            return False
+        for _ in range(MISSED_HEARTBEATS):
+            time.sleep(HEARTBEAT_S)
+            if self.call("GET") != found:
+                raise DataError(f"{self.router.target}: another copy into it is running")
+        if found.partition(b"\n")[0] != self.text:
+            raise DataError(
+                f"{self.router.target}: a restore, or a copy of another source, is unfinished there"
+            )
+        return True
+
+    @contextmanager
+    def held(self, takes_over: bool) -> Iterator[None]:
+        """The marker is removed only if the block succeeds."""
+        if self.call("SET", self.text, *[b"NX"] * (not takes_over)) is None:
+            raise DataError(f"{self.router.target}: another copy into it is running")
+        stop = threading.Event()
+        thread = threading.Thread(target=self.beat, args=(stop,), name="heartbeat")
+        thread.start()
+        try:
+            yield
+        finally:
+            stop.set()
+            thread.join()
+        self.call("DEL")
+
+    def beat(self, stop: threading.Event) -> None:
+        while not stop.wait(HEARTBEAT_S):
+            with suppress(DataError, Refused):  # the copy itself meets the same failure, and reports it
+                self.call("SET", b"%b\n%d" % (self.text, time.time_ns()))

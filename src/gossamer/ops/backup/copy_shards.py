@@ -1,0 +1,224 @@
+"""Follows every shard of a live copy's source, through failovers, gaps, and shards that come and go.
+
+Each shard has a thread that writes its snapshot and then hands its stream to the `Applier`. A thread is matched
+to its shard by replication ID, which survives a failover.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from contextlib import closing
+from typing import Final
+
+from gossamer.base.crc16 import key_slot
+from gossamer.ops.backup.applier import Applier
+from gossamer.ops.backup.primaries import ShardNodes
+from gossamer.ops.common.client import Unreachable
+from gossamer.ops.common.discovery import Shard
+from gossamer.ops.common.progress import Progress
+from gossamer.ops.data.dataset import (
+    DataError,
+    Ledger,
+    Part,
+    Say,
+    loss_lines,
+)
+from gossamer.ops.data.destination import Destination
+from gossamer.ops.data.live_source import is_forbidden
+from gossamer.ops.data.reader import DataReader
+from gossamer.ops.data.replica_feed import Gap, ReplicaFeed
+from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
+from gossamer.ops.data.router import PATIENCE_S, SystemRouter
+from gossamer.ops.data.server_facts import info_of, number_in
+from gossamer.ops.data.shards import data_shards
+from gossamer.ops.data.write_stream import WriteStream, first_database
+
+TURN_S: Final = 0.1
+SURVEY_S: Final = 1.0
+RESTARTS_MAX: Final = 10
+
+
+class Reporter:
+    """Ends the copy at the first loss, or with `allows_loss` prints each kind of loss once."""
+
+    def __init__(self, say: Say, progress: Progress, allows_loss: bool) -> None:
+        self.say = say
+        self.progress = progress
+        self.allows_loss = allows_loss
+        self.reported: set[str] = set()
+
+    def report(self, ledger: Ledger) -> None:
+        if ledger.losses.counts and not self.allows_loss:
+            raise DataError(f"the target cannot hold everything: {'; '.join(loss_lines(ledger.losses))}")
+        for title, losses in (("note", ledger.notes), ("lost", ledger.losses)):
+            if not self.reported.issuperset(losses.counts):
+                self.reported.update(losses.counts)
+                self.say(f"{title}: {'; '.join(loss_lines(losses))}")
+
+
+def slots_of(shard: Shard) -> set[int] | None:
+    node = shard.primary
+    return {slot for a, b in node.slots for slot in range(a, b + 1)} if node.node_id else None
+
+
+class Kept:
+    """A snapshot whose connection stays open: the stream follows on it."""
+
+    def __init__(self, snapshot: ReplicaSnapshot) -> None:
+        self.read = snapshot.read
+
+    def close(self) -> None:
+        pass
+
+
+class ShardCopy:
+    """Follows one shard of the source, in its own thread."""
+
+    def __init__(self, copy: SourceShards, shard: Shard) -> None:
+        self.copy = copy
+        self.name = str(shard.primary.address)
+        self.slots = slots_of(shard)
+        self.feed = ReplicaFeed(
+            ShardNodes(copy.reading.target, shard, copy.reading.connect),
+            copy.reading.target.access,
+            copy.reading.connect,
+        )
+        self.ledger = Ledger()
+        self.is_loaded = threading.Event()
+        self.stopping = threading.Event()
+        self.problem: BaseException | None = None
+        self.done_offset = -1
+        self.thread = threading.Thread(target=self.run, name=f"copy of {self.name}")
+
+    def run(self) -> None:
+        try:
+            stream = WriteStream(self.load())
+            self.is_loaded.set()
+            while not self.stopping.is_set():
+                self.done_offset = self.feed.offset
+                if data := self.feed.read(TURN_S):
+                    self.copy.applier.apply(stream.units(data), self.slots)
+        except BaseException as error:  # raised in the calling thread
+            self.problem = error
+        finally:
+            self.feed.close()
+            self.is_loaded.set()
+
+    def load(self) -> int:
+        """Write the snapshot. Returns the database in which the stream begins."""
+        copy, ledger = self.copy, self.ledger
+        part = Part(self.name, -1, 0, lambda: Kept(self.feed.begin()), is_live=True)
+        reader = DataReader([part], copy.applier.scope, ledger, copy.reporter.progress)
+        destination = Destination(copy.writing, ledger, True, copy.reporter.allows_loss)
+        with closing(destination), closing(reader.entries()) as entries:
+            for entry in entries:
+                if self.stopping.is_set():
+                    raise DataError("stopped before everything was copied")
+                if self.slots is None or key_slot(entry.key) in self.slots:
+                    destination.add(entry)
+                else:
+                    copy.applier.mark_stale([(copy.applier.scope.source_db(entry.db_index), entry.key)])
+            destination.writer.flush()
+        reader.extras.report(ledger.losses, carries_modules=False)
+        copy.applier.has_new_libraries |= bool(reader.extras.libraries)
+        return first_database(reader.aux)
+
+    def stop(self) -> None:
+        self.stopping.set()
+        self.thread.join()
+
+
+class SourceShards:
+    """The threads of all shards. `reading` and `writing` belong to the calling thread."""
+
+    def __init__(
+        self,
+        reading: SystemRouter,
+        writing: SystemRouter,
+        applier: Applier,
+        reporter: Reporter,
+        stop: threading.Event,
+    ) -> None:
+        self.reading = reading
+        self.writing = writing
+        self.applier = applier
+        self.reporter = reporter
+        self.stop = stop
+        self.shards: list[ShardCopy] = []
+        self.restarts = 0  # of threads, since all last caught up
+        self.is_following = False
+
+    def catch_up(self) -> None:
+        """Wait until the streams have been applied up to the current offsets of the source's primaries."""
+        goals: dict[ShardCopy, tuple[Shard, int]] = {}
+        offsets, moved_s = [-1], time.monotonic()
+        while True:
+            goals = {copy: goals.get(copy, goal) for copy, goal in self.survey().items()}
+            survey_s = time.monotonic() + SURVEY_S
+            while time.monotonic() < survey_s:
+                if all(copy.done_offset >= offset for copy, (_, offset) in goals.items()):
+                    for copy, (shard, _) in goals.items():
+                        copy.slots = slots_of(shard)
+                    self.restarts, self.is_following = 0, True
+                    return
+                time.sleep(TURN_S / 10)
+            behind = [copy.done_offset for copy, (_, offset) in goals.items() if copy.done_offset < offset]
+            if behind != offsets:
+                offsets, moved_s = behind, time.monotonic()
+            elif time.monotonic() - moved_s > PATIENCE_S:
+                raise DataError(f"the writes of {self.reading.target} no longer arrive")
+
+    def survey(self) -> dict[ShardCopy, tuple[Shard, int]]:
+        """Give every shard a thread. Returns each thread with its shard and the offset of its primary."""
+        while True:
+            for failed in [copy for copy in self.shards if copy.problem is not None]:
+                self.drop(failed)
+            self.reading.refresh()
+            infos = self.reading.on_primaries(lambda link: info_of(link, "replication"))
+            found: dict[ShardCopy, tuple[Shard, int]] = {}
+            for shard in data_shards(self.reading.system):
+                fields = infos[shard.primary.address]
+                histories = (fields.get("master_replid"), fields.get("master_replid2"))
+                copy = next((c for c in self.shards if c.feed.replication_id in histories), None)
+                if copy is None:
+                    self.start(shard)
+                    break
+                found.setdefault(copy, (shard, number_in(fields, "master_repl_offset")))
+            else:
+                for gone in [copy for copy in self.shards if copy not in found]:
+                    self.drop(gone)
+                return found
+
+    def start(self, shard: Shard) -> None:
+        """Waits for the snapshot, so that servers do not all fork at once. The thread borrows `writing`."""
+        self.restarts += 1
+        if self.restarts > len(self.reading.addresses) + RESTARTS_MAX:
+            raise DataError(f"cannot follow {shard.primary.address}: its replication keeps starting over")
+        copy = ShardCopy(self, shard)
+        self.shards.append(copy)
+        copy.thread.start()
+        while not copy.is_loaded.wait(TURN_S):
+            if self.stop.is_set() and not self.is_following:
+                raise DataError("stopped before everything was copied")
+        if copy.problem is None:
+            self.reporter.report(copy.ledger)
+            self.reporter.say(f"{copy.name}: {copy.ledger.written:,} keys copied")
+            # A new shard's keys came from other shards, whose deletions may be applied after this snapshot.
+            self.applier.needs_repair |= self.is_following and copy.ledger.read > 0
+
+    def drop(self, copy: ShardCopy) -> None:
+        """End a thread whose shard is gone, or whose stream cannot continue."""
+        copy.stop()
+        self.shards.remove(copy)
+        self.applier.needs_repair = True
+        problem = copy.problem
+        if problem is not None:
+            if not isinstance(problem, Gap | Unreachable | SnapshotRefused) or is_forbidden(problem):
+                raise problem
+            self.reporter.say(f"{problem}; copying this shard again")
+            time.sleep(SURVEY_S)
+
+    def close(self) -> None:
+        for copy in self.shards:
+            copy.stop()

@@ -1,0 +1,134 @@
+"""Keeps the target of a live copy equal to its source where replaying writes is not enough.
+
+It copies stale keys and function libraries, and repairs the target by comparison when unknown keys may differ:
+after a gap in a stream, a flush, or a failover of the target.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import ExitStack, closing
+from typing import Final
+
+from gossamer.ops.backup.copy_shards import SURVEY_S, SourceShards
+from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.data.compare import Comparison, live_side
+from gossamer.ops.data.dataset import (
+    DataError,
+    Ledger,
+    Name,
+    library_name,
+)
+from gossamer.ops.data.destination import Census, carry_libraries
+from gossamer.ops.data.key_reader import KeyReader
+from gossamer.ops.data.live_source import is_forbidden
+from gossamer.ops.data.router import PATIENCE_S, Link, Request
+from gossamer.ops.data.server_facts import libraries_of
+from gossamer.ops.data.shards import SlotsMoved, with_nodes
+from gossamer.ops.data.writer import KeyWriter
+
+BATCH_KEYS: Final = 1000
+
+
+class Mirror:
+    def __init__(self, shards: SourceShards) -> None:
+        self.shards = shards
+        self.reading, self.writing = shards.reading, shards.writing
+        self.applier, self.scope = shards.applier, shards.applier.scope
+        self.say, self.report = shards.reporter.say, shards.reporter.report
+        self.census = Census(self.writing)
+        self.libraries: set[bytes] = set()  # the names of those that were copied
+
+    def synchronize(self) -> None:
+        """Bring every write that the source has made so far into the target."""
+        self.shards.catch_up()
+        self.check_target()
+        while self.applier.needs_repair:
+            self.applier.needs_repair = False
+            self.say("comparing all keys to repair the copy")
+            with closing(self.compare()) as comparison:
+                self.applier.mark_stale(self.in_source(name) for name, _ in comparison.differing_keys())
+        if self.applier.has_new_libraries:
+            self.copy_libraries()
+        if names := self.applier.take_stale():
+            for start in range(0, len(names), BATCH_KEYS):
+                self.copy_keys(names[start : start + BATCH_KEYS])
+            self.shards.catch_up()
+            with self.applier.lock:
+                self.applier.settling.clear()
+
+    def check_target(self) -> None:
+        self.writing.refresh()
+        before, self.census = self.census, Census(self.writing)
+        self.applier.needs_repair |= not before.processes() <= self.census.processes()
+        self.applier.has_new_libraries |= before.processes() != self.census.processes()
+        if evictions := self.census.evictions_since(before):
+            ledger = Ledger()
+            ledger.losses.add("target out of memory", evictions.encode())
+            self.report(ledger)
+
+    def in_source(self, name: Name) -> Name:
+        return self.scope.source_db(name[0]), name[1]
+
+    def copy_keys(self, names: list[Name]) -> None:
+        """Give keys the values that they have in the source now."""
+        unwritten = {(self.scope.target_db(db_index), key) for db_index, key in names}
+        writer = KeyWriter(
+            self.writing, Ledger(), True, lambda entry: unwritten.discard((entry.db_index, entry.key))
+        )
+        for (db_index, _), entry in KeyReader(self.reading).read(names):
+            if entry is not None:
+                entry.db_index = self.scope.target_db(db_index)
+                writer.add(entry)
+        writer.flush()
+        self.report(writer.ledger)
+        deletions = [Request(db_index, key, [("DEL", key)]) for db_index, key in sorted(unwritten)]
+        self.writing.run(deletions)
+        for request in deletions:
+            if error := request.error():
+                raise Refused(self.writing.owner_of(request.key), error)
+
+    def copy_libraries(self) -> None:
+        self.applier.has_new_libraries = False
+        nodes = self.reading.on_primaries(libraries_of).values()
+        libraries = {library_name(code): code for codes in nodes for code in codes}
+        ledger = Ledger()
+        carry_libraries(self.writing, libraries, self.scope, True, ledger)
+        self.report(ledger)
+        deleted, self.libraries = self.libraries - set(libraries), set(libraries)
+
+        def delete(link: Link) -> None:
+            for name in deleted.intersection(map(library_name, libraries_of(link))):
+                link.call("FUNCTION", "DELETE", name)
+
+        if deleted and self.scope.is_whole():
+            self.writing.on_primaries(delete)
+
+    def compare(self) -> Comparison:
+        """Compare all keys once. It starts over while slots move or nodes fail."""
+        deadline_s = 0.0
+        while True:
+            places = [with_nodes(each.target, each.system) for each in (self.reading, self.writing)]
+            try:
+                with (
+                    live_side(
+                        places[0], self.scope, self.reading.connect, self.say, pins_replica=False
+                    ) as source,
+                    live_side(
+                        places[1], self.scope.in_target(), self.reading.connect, self.say, pins_replica=False
+                    ) as target,
+                    ExitStack() as on_failure,
+                ):
+                    source.router, target.router = self.reading, self.writing
+                    comparison = Comparison(source, target, self.scope, "keep", self.shards.reporter.progress)
+                    on_failure.callback(comparison.close)
+                    comparison.scan()
+                    on_failure.pop_all()
+                    return comparison
+            except (DataError, Unreachable) as error:
+                deadline_s = deadline_s or time.monotonic() + PATIENCE_S
+                waits_for_slots = isinstance(error, SlotsMoved) and not self.shards.stop.is_set()
+                if is_forbidden(error) or (time.monotonic() > deadline_s and not waits_for_slots):
+                    raise
+                self.say(f"the comparison starts over: {error}")
+                time.sleep(SURVEY_S)

@@ -1,0 +1,159 @@
+"""Finds the data set that a command line argument names: a backup, a point in time, files or a live system."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
+
+from gossamer.ops.backup.archive import (
+    UNENDING_MS,
+    Window,
+    archive_damage,
+    frames_of,
+    moment_text,
+    window_of,
+    window_text,
+)
+from gossamer.ops.backup.records import Manifest, backups_at, open_shard, snapshot_damage
+from gossamer.ops.backup.replay import Replayed
+from gossamer.ops.common.client import Connection
+from gossamer.ops.common.discovery import Connect
+from gossamer.ops.common.targets import Access, parse_target, without_passwords
+from gossamer.ops.data.dataset import DataError, Part, Readable, Say
+from gossamer.ops.data.live_source import LiveSource
+from gossamer.ops.data.sources import NothingThere, is_server, sources_of
+from gossamer.ops.stores.object_store import is_object_url
+from gossamer.ops.stores.stores import Absent, Store
+
+NEWEST_SNAPSHOT: Final = -1
+LATEST: Final = UNENDING_MS
+
+
+@dataclass
+class Choice:
+    """Which backup of a store is read, and how."""
+
+    key: bytes | None = None
+    to_ms: int = NEWEST_SNAPSHOT  # or LATEST, or a point in time
+    system: str = ""
+    replay_server: str = ""  # the command that starts the server which replays an archive; empty: Gossamer
+
+
+class NoBackup(DataError):
+    """The place could be examined, and holds no backup."""
+
+
+def may_be_store(word: str) -> bool:
+    is_remote = is_object_url(word) and not word.partition("?")[0].endswith((".rdb", ".gz", ".zst"))
+    return word.startswith("sftp://") or is_remote or os.path.isdir(word)
+
+
+def parts_of(
+    word: str, access: Access, choice: Choice, say: Say, connect: Connect = Connection
+) -> list[Part]:
+    """The parts of the data set. Raises NoBackup only if nothing is there, never because of an error."""
+    try:
+        if may_be_store(word):
+            store, backups = backups_at(word, choice.key, choice.system)
+            if backups:
+                return parts_of_backups(store, backups, choice, say)
+            if word.startswith("sftp://"):
+                raise NothingThere(without_passwords(word))
+        if is_server(word):
+            parts = LiveSource(parse_target(word, access), connect, say).parts()
+        else:
+            sources = sources_of([word], access, connect)
+            parts = [Part(s.name, s.size_bytes, 0, s.open, is_repeatable=s.size_bytes >= 0) for s in sources]
+    except (NothingThere, Absent) as error:
+        raise NoBackup(f"no backup: {error}") from None
+    if choice.to_ms != NEWEST_SNAPSHOT or choice.system:
+        raise DataError(f"{without_passwords(word)} is not a backup store, which --to and --system need")
+    if choice.key is not None:
+        say(f"warning: {without_passwords(word)} is not a backup store, so --key-file has no effect")
+    return parts
+
+
+def parts_of_backups(store: Store, backups: Sequence[Manifest], choice: Choice, say: Say) -> list[Part]:
+    manifest, window = backups[-1], None
+    if choice.to_ms == LATEST:
+        manifest, window = latest_archive(store, backups) or (manifest, None)
+        for damage in archive_damage(store, manifest):
+            raise DataError(f"backup {manifest.name} is damaged: {damage}; choose an earlier time with --to")
+    elif choice.to_ms != NEWEST_SNAPSHOT:
+        manifest, window = archive_with(store, backups, choice.to_ms)
+    for damage in snapshot_damage(store, manifest):
+        raise DataError(f"backup {manifest.name} is damaged: {damage}")
+    if window is not None:
+        parts = replayed_parts(store, manifest, window, choice)
+        say(f"backup {manifest.name} of {manifest.source}, replayed to {moment_text(parts[0].taken_ms)}")
+        return parts
+    say(f"backup {manifest.name} of {manifest.source}: {manifest.key_count():,} keys")
+    if choice.to_ms == NEWEST_SNAPSHOT and (later := latest_archive(store, backups)):
+        say(
+            f"note: this is the snapshot of {moment_text(manifest.begun_ms)}; the writes archived after it, up to "
+            f"{moment_text(end_of(*later))}, are left out. Use --to latest to include them"
+        )
+    return snapshot_parts(store, manifest, choice.key)
+
+
+def end_of(manifest: Manifest, window: Window) -> int:
+    """The last moment of an archive. Without checkpoints, an idle shard must not cut off the others."""
+    if manifest.has_checkpoints:
+        return window.periods()[-1][1]
+    return max(segments[-1].last_ms for segments in window.segments if segments)
+
+
+def latest_archive(store: Store, backups: Sequence[Manifest]) -> tuple[Manifest, Window] | None:
+    """The newest archive, unless it ends before the newest snapshot."""
+    for manifest in reversed(backups):
+        if window := window_of(store, manifest):
+            return (manifest, window) if end_of(manifest, window) >= backups[-1].begun_ms else None
+    return None
+
+
+def archive_with(store: Store, backups: Sequence[Manifest], at_ms: int) -> tuple[Manifest, Window]:
+    windows: list[str] = []
+    for manifest in reversed(backups):
+        if window := window_of(store, manifest):
+            if window.holds(at_ms):
+                return manifest, window
+            windows.insert(0, window_text(window))
+    known = "; ".join(windows) or "none (`gossamer backup follow` makes them)"
+    raise DataError(f"{store.place}: no archive covers {moment_text(at_ms)}; recovery windows: {known}")
+
+
+def snapshot_parts(store: Store, manifest: Manifest, key: bytes | None) -> list[Part]:
+    return [
+        Part(
+            shard.file,
+            shard.snapshot_bytes,
+            shard.taken_ms,
+            partial(open_shard, store, manifest, shard, key),
+            slots=shard.slots if manifest.kind == "cluster" else None,
+            keys={int(index): count for index, count in shard.keys.items()} if shard.is_parsed else None,
+            databases=set(map(int, shard.keys)),
+            has_repeats=manifest.method == "scan",
+        )
+        for shard in manifest.shards
+    ]
+
+
+def replayed_parts(store: Store, manifest: Manifest, window: Window, choice: Choice) -> list[Part]:
+    to_ms = end_of(manifest, window) if choice.to_ms == LATEST else choice.to_ms
+    snapshots = snapshot_parts(store, manifest, choice.key)
+
+    def replay(index: int) -> Readable:
+        stream = frames_of(store, window.segments[index], manifest.shards[index].offset, to_ms, choice.key)
+        replayed = Replayed(snapshots[index], stream, manifest.server, choice.replay_server)
+        parts[index].importing = replayed.importing()
+        parts[index].module_aux = replayed.module_aux
+        return replayed
+
+    parts = [
+        replace(each, size_bytes=-1, taken_ms=to_ms, opener=partial(replay, i), keys=None)
+        for i, each in enumerate(snapshots)
+    ]
+    return parts

@@ -1,0 +1,181 @@
+"""`cluster import`: copies the data of a single server into a cluster and, unless --copy, removes it there.
+
+Invariant: a key is deleted from the source only after everything was copied and checked, and only if the
+cluster has received its last value.
+"""
+
+from __future__ import annotations
+
+import sys
+from contextlib import closing, suppress
+from dataclasses import replace
+from functools import partial
+from itertools import groupby
+from typing import Final
+
+from gossamer.ops.cluster.check import check
+from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.view import place
+from gossamer.ops.common.client import Refused, Unreachable, text_of
+from gossamer.ops.common.discovery import Node
+from gossamer.ops.common.progress import Progress
+from gossamer.ops.common.targets import Target, Tls
+from gossamer.ops.data.dataset import DataError, Ledger, Name, Part, Scope, key_text, loss_lines
+from gossamer.ops.data.destination import Destination, load_libraries
+from gossamer.ops.data.digest import digest_of
+from gossamer.ops.data.key_reader import KeyReader
+from gossamer.ops.data.key_table import KeyTable
+from gossamer.ops.data.reader import DataReader
+from gossamer.ops.data.router import NoDatabase, Router, SystemRouter
+from gossamer.ops.data.scan_snapshot import ScanSnapshot
+from gossamer.ops.data.server_facts import databases_of, info_of
+from gossamer.ops.data.writer import KeyWriter, TrialWriter
+
+BATCH_KEYS: Final = 100
+ATTEMPTS: Final = 20
+
+
+def run_import(session: Session, source: Target) -> int:
+    """Keys from an earlier run are no conflict."""
+    options, address = session.options, source.seeds[0]
+    session.say(f">>> Importing data from {place(address)} to cluster {place(options.seeds[0])}")
+    with session.view() as view:
+        if not check(session, view).is_healthy():
+            return 1
+    if source.read_only and not options.copy:
+        raise Stop(f"[ERR] {source} is read-only, so its keys cannot be moved; use --copy.")
+    try:
+        source = with_transport(session, source)
+        with (
+            Router(address, source.access, session.connect) as reading,
+            SystemRouter(Target(tuple(options.seeds), options.access), session.connect) as writing,
+            KeyTable() as copied,
+        ):
+            scope = Scope((), source.database, 0) if source.names_database else Scope()
+            Import(session, reading, writing, scope, copied).run()
+    except Unreachable as error:
+        session.complain_of(error)
+        return 1
+    except (DataError, Refused) as error:
+        raise Stop(f"[ERR] {error}") from None
+    return 0
+
+
+def with_transport(session: Session, source: Target) -> Target:
+    """The source has its own login, but shares the cluster's tunnel and TLS options unless it has its own."""
+    own, cluster = source.access, session.options.access
+    tls = (cluster.tls or own.tls) if own.tls in (None, Tls()) else own.tls
+    access = replace(own, tls=tls, via=own.via or cluster.via)
+    if tls and not own.tls:  # as in redis-cli, --tls describes the cluster; rediss:// insists on it here too
+        plain = replace(access, tls=None)
+        with suppress(Unreachable), session.connect(source.seeds[0], plain.without_login()) as connection:
+            connection.call_each([["PING"]])
+            access = plain
+    return replace(source, access=access)
+
+
+class Import:
+    def __init__(
+        self, session: Session, reading: Router, writing: Router, scope: Scope, copied: KeyTable
+    ) -> None:
+        self.session = session
+        self.reading = reading
+        self.writing = writing
+        self.scope = scope
+        self.source = reading.link(reading.owners[0])
+        self.ledger = Ledger()
+        self.copied = copied  # the digest of each key when it was copied
+        self.left_out = ""  # why the other databases were not imported
+
+    def run(self) -> None:
+        session, options = self.session, self.session.options
+        self.plan()
+        with closing(Destination(self.writing, self.ledger, options.replace)) as destination:
+            if options.dry_run:
+                destination.writer = TrialWriter(self.writing, self.ledger, options.replace)
+            self.copy(destination)
+            for batch in () if options.dry_run else destination.stored.batches(BATCH_KEYS):
+                for _, names in groupby(batch, lambda name: name[0]) if not options.copy else ():
+                    self.remove(list(names))
+                for _, key in batch:
+                    session.say(f"Migrating {text_of(key)} to {place(self.writing.owner_of(key))}: OK")
+        for line in loss_lines(self.ledger.notes):
+            session.say(f"*** {line}")
+        if self.left_out:
+            raise DataError(self.left_out)
+        session.say(f"[OK] {'Dry run: ' * options.dry_run}{self.ledger}")
+        if not options.copy and not options.dry_run and (left := sum(self.databases().values())):
+            session.say(f"[WARNING] The source has {left:,} keys that were created or expired meanwhile.")
+
+    def databases(self) -> dict[int, int]:
+        return {
+            index: keys for index, keys in databases_of(self.source).items() if self.scope.covers_db(index)
+        }
+
+    def plan(self) -> None:
+        if info_of(self.source, "cluster").get("cluster_enabled") == "1":
+            raise Stop("[ERR] The source node should not be a cluster node.")
+        databases = self.databases() or {0: 0}
+        try:
+            for db_index in databases:
+                self.writing.link(self.writing.owners[0]).select(self.scope.target_db(db_index))
+        except NoDatabase as error:
+            others = sum(databases.values()) - databases.get(0, 0)
+            self.left_out = (
+                f"{others:,} keys of other databases were not imported: {error}. "
+                f"--from redis://{self.source.address}/N imports database N alone"
+            )
+            self.scope, databases = Scope((), 0), {0: databases.get(0, 0)}
+        for db_index, count in databases.items():
+            self.session.say(f"*** Importing {count} keys from DB {db_index}")
+        self.session.document["keys"] = sum(databases.values())
+
+    def copy(self, destination: Destination) -> None:
+        options, link = self.session.options, self.source
+        opener = partial(ScanSnapshot, Node(link.address), link.access, link.connect, self.scope)
+        part = Part(str(link.address), -1, 0, opener, is_live=True)
+        reader = DataReader([part], self.scope, self.ledger, Progress(sys.stderr))
+        with closing(reader.entries()) as entries:
+            for entry in entries:
+                destination.add(entry)
+                if not options.copy:
+                    self.copied.add((entry.db_index, entry.key), tuple(digest_of(entry)))
+        reader.extras.report(self.ledger.losses, carries_modules=False)
+        if not options.dry_run:
+            load_libraries(self.writing, reader.extras.libraries, options.replace, self.ledger.losses)
+        destination.reconcile()
+        self.ledger.check_balance()
+        if destination.has_failed_over:
+            raise DataError(
+                "a failover may have dropped writes; the source is unchanged, run the import again"
+            )
+        if self.ledger.losses.counts:
+            raise DataError(f"{'; '.join(loss_lines(self.ledger.losses))}. The source is unchanged")
+
+    def remove(self, names: list[Name]) -> None:
+        """Delete keys of one database from the source; one by one if a client changes any of them."""
+        for name in () if self.try_remove(names) else names:
+            if not any(self.try_remove([name]) for _ in range(ATTEMPTS)):
+                raise DataError(f"key {key_text(name[1])} keeps changing; use `gossamer restore --follow`")
+
+    def try_remove(self, names: list[Name]) -> bool:
+        db_index, keys = self.scope.source_db(names[0][0]), [key for _, key in names]
+        self.reading.call(db_index, b"", "WATCH", *keys)
+        watching = self.source.open()  # a new connection would have no WATCH
+        self.update(names, db_index)
+        watching.call("MULTI")
+        watching.call("DEL", *keys)
+        return isinstance(watching.call("EXEC"), list)
+
+    def update(self, names: list[Name], source_db: int) -> None:
+        """Give the cluster what has changed in the source since the copy."""
+        writer = KeyWriter(self.writing, Ledger(), True)
+        ours = KeyReader(self.reading).read([(source_db, key) for _, key in names])
+        absent = set(KeyReader(self.writing).absent(names))
+        for name, (_, entry) in zip(names, ours, strict=True):
+            if entry is not None and (name in absent or digest_of(entry) != self.copied.pop(name)):
+                entry.db_index = name[0]
+                writer.add(entry)
+        writer.flush()
+        if writer.ledger.losses.counts:
+            raise DataError("; ".join(loss_lines(writer.ledger.losses)))

@@ -1,0 +1,273 @@
+"""Compares two data sets by content.
+
+One pass over each side finds the suspects. A live side keeps changing, so suspects are read again, on both
+sides within a moment, until they are equal or the rounds are used up. Nothing is held in memory for each key.
+"""
+
+from __future__ import annotations
+
+import statistics
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any, Final
+
+from gossamer.ops.common.client import Refused
+from gossamer.ops.common.discovery import Connect, Node, Shard
+from gossamer.ops.common.progress import Progress
+from gossamer.ops.common.targets import Target
+from gossamer.ops.data.dataset import MARKER, Ledger, Name, Part, Say, Scope, label, library_name, now_ms
+from gossamer.ops.data.destination import CLOCK_TOLERANCE_MS
+from gossamer.ops.data.digest import Digest, digest_of
+from gossamer.ops.data.key_reader import KeyReader
+from gossamer.ops.data.key_table import KeyTable
+from gossamer.ops.data.live_source import LiveSource, is_forbidden
+from gossamer.ops.data.reader import DataReader
+from gossamer.ops.data.router import Router, SystemRouter
+from gossamer.ops.data.server_facts import libraries_of, search_indexes_of
+from gossamer.rdb.conversion import Losses
+from gossamer.rdb.entries import Entry
+
+MISSING: Final = "keys only in the source"
+EXTRA: Final = "keys only in the target"
+OTHER_TYPE: Final = "keys with a different type"
+OTHER_VALUE: Final = "keys with a different value"
+OTHER_EXPIRY: Final = "keys with a different expiry time"
+CHANGING: Final = "keys that kept changing and were never seen equal"
+OTHER_LIBRARY: Final = "function libraries that are missing or different"
+OTHER_MODULE_DATA: Final = "module data outside keys that is missing or different"
+SHIFT_SAMPLES: Final = 1001
+FIRST_PAUSE_S: Final = 0.1
+
+
+@dataclass
+class Side:
+    parts: Sequence[Part]
+    router: Router | None = None  # for reading single keys again, if the side is live
+
+
+@contextmanager
+def live_side(
+    target: Target, scope: Scope, connect: Connect, say: Say, pins_replica: bool = True
+) -> Iterator[Side]:
+    """The primaries of a system, read by SCAN if possible: that makes no server fork.
+
+    A replica that is named directly is read itself, or comparing it with its primary would prove nothing.
+    """
+    source = LiveSource(target, connect, say)
+    source.scope = scope
+    layout = source.layout
+    layout.shards = [Shard(shard.primary) for shard in layout.shards]
+    is_pinned = pins_replica and layout.system.kind in ("single", "replication") and len(target.seeds) == 1
+    if is_pinned:
+        layout.shards = [Shard(Node(target.seeds[0]))]
+    with (
+        Router(target.seeds[0], target.access, connect)
+        if is_pinned
+        else SystemRouter(target, connect) as router
+    ):
+        can_dump = False
+        try:
+            router.call(0, MARKER, "DUMP", MARKER)
+            can_dump = True
+            router.call(0, MARKER, "SCAN", 0, "COUNT", 1)
+            router.on_primaries(libraries_of)
+            source.scans = not any(router.on_primaries(search_indexes_of).values())
+        except Refused as error:
+            if not is_forbidden(error):
+                raise
+        if not can_dump:
+            say(f"warning: {target} denies DUMP, so keys that change meanwhile cannot be rechecked")
+        yield Side(source.parts(), router if can_dump else None)
+
+
+@dataclass
+class Suspect:
+    """A key as it was last seen on both sides."""
+
+    source: Digest | None
+    target: Digest | None
+    part: int = 0  # of the source
+    is_changing: bool = False
+
+    def record(self) -> tuple[Any, ...]:
+        return (
+            self.source and tuple(self.source),
+            self.target and tuple(self.target),
+            self.part,
+            self.is_changing,
+        )
+
+    @staticmethod
+    def of_record(record: tuple[Any, ...]) -> Suspect:
+        source, target, part, is_changing = record
+        return Suspect(source and Digest(*source), target and Digest(*target), part, is_changing)
+
+
+class Comparison:
+    """`scan`, then `recheck`, then read `differences`. Keys are named by their database in the target.
+
+    `ttl` is "keep" (equal expiry times), "ignore", or "shift": all keys of a stored part may expire later by
+    the same amount, up to its age, as they do after a restore.
+    """
+
+    def __init__(self, source: Side, target: Side, scope: Scope, ttl: str, progress: Progress) -> None:
+        self.source = source
+        self.target = target
+        self.scope = scope
+        self.ttl = ttl
+        self.source_reader = DataReader(source.parts, scope, Ledger(), progress)
+        self.target_reader = DataReader(target.parts, scope.in_target(), Ledger(), progress)
+        self.suspects = KeyTable()
+        self.shifts_ms: dict[int, int] = {}
+        self.source_keys = 0
+        self.target_keys = 0
+        self.expired = 0  # on one side only, because their time has come
+        self.settled = 0  # equal when they were read again
+
+    def moment_ms(self) -> int:
+        """What expires by this time may be absent."""
+        if any(part.is_live for part in (*self.source.parts, *self.target.parts)):
+            return now_ms() + CLOCK_TOLERANCE_MS
+        return max(*self.source_reader.taken_ms, *self.target_reader.taken_ms) + CLOCK_TOLERANCE_MS
+
+    def scan(self, prepare: Callable[[Entry], bool] | None = None) -> None:
+        """Read both sides once. `prepare` may change an entry of the source, or leave it out."""
+        samples: defaultdict[int, list[int]] = defaultdict(list)
+        with KeyTable() as unmatched:
+            for entry in filter(prepare, self.source_reader.entries()):
+                self.source_keys += 1
+                suspect = Suspect(digest_of(entry), None, self.source_reader.index)
+                unmatched.add((entry.db_index, entry.key), suspect.record())
+            for entry in self.target_reader.entries():
+                self.target_keys += 1
+                name = (int(entry.db_index), entry.key)
+                record = unmatched.pop(name)
+                suspect = Suspect.of_record(record) if record else Suspect(None, None)
+                suspect.target = digest_of(entry)
+                if suspect.source and min(suspect.source.expire_at_ms, entry.expire_at_ms) >= 0:
+                    if len(samples[suspect.part]) < SHIFT_SAMPLES:
+                        samples[suspect.part].append(entry.expire_at_ms - suspect.source.expire_at_ms)
+                if suspect.source != suspect.target:
+                    self.suspects.add(name, suspect.record())
+            for batch in unmatched.batches():
+                for name, record in batch.items():
+                    self.suspects.add(name, record)
+        for part, deltas in (
+            samples.items() if self.ttl == "shift" and not self.source.parts[0].is_live else ()
+        ):
+            shift_ms = statistics.median_low(deltas)
+            if 0 < shift_ms <= self.moment_ms() - self.source_reader.taken_ms[part]:
+                self.shifts_ms[part] = shift_ms
+
+    def verdict(self, suspect: Suspect) -> str:
+        """How a key differs; empty if it does not."""
+        source, target, at_ms = suspect.source, suspect.target, self.moment_ms()
+        shift_ms = self.shifts_ms.get(suspect.part, 0)
+        if source is None:
+            return "" if target is None or 0 <= target.ends_ms() <= at_ms else EXTRA
+        if target is None:
+            return "" if 0 <= source.ends_ms(shift_ms) <= at_ms else MISSING
+        if source.kind != target.kind:
+            return OTHER_TYPE
+        if not source.has_value_of(target, at_ms, CLOCK_TOLERANCE_MS):
+            return OTHER_VALUE
+        if self.ttl == "ignore" or source.expire_at_ms == target.expire_at_ms:
+            return ""
+        return (
+            OTHER_EXPIRY
+            if abs(source.expire_at_ms + shift_ms - target.expire_at_ms) > CLOCK_TOLERANCE_MS
+            else ""
+        )
+
+    def recheck(self, rounds: int) -> None:
+        """Leave only the suspects that differ every time."""
+        left = self.sift(False)
+        for attempt in range(rounds if self.source.router or self.target.router else 0):
+            if not left:
+                return
+            time.sleep(FIRST_PAUSE_S * min(2**attempt - 1, 10))
+            left = self.sift(True)
+
+    def suspect(self, names: Iterable[Name]) -> None:
+        """Have these keys read again too."""
+        for name in names:
+            self.suspects.add(name, Suspect(None, None).record())
+
+    def sift(self, reads_again: bool) -> int:
+        """Drop the suspects that are equal. Returns how many are left."""
+        left = 0
+        old, self.suspects = self.suspects, KeyTable()
+        with old:
+            for records in old.batches():
+                batch = {name: Suspect.of_record(record) for name, record in records.items()}
+                if reads_again:
+                    self.read_again(batch)
+                for name, suspect in batch.items():
+                    if self.verdict(suspect):
+                        left += self.suspects.add(name, suspect.record())
+                    elif reads_again:
+                        self.settled += 1
+                    else:
+                        self.expired += suspect.source is None or suspect.target is None
+        return left
+
+    def read_again(self, batch: dict[Name, Suspect]) -> None:
+        if self.source.router:
+            names = [(self.scope.source_db(db_index), key) for db_index, key in batch]
+            for suspect, (_, entry) in zip(
+                batch.values(), KeyReader(self.source.router).read(names), strict=True
+            ):
+                before, suspect.source = suspect.source, digest_of(entry) if entry else None
+                suspect.is_changing = (before and before.content) != (
+                    suspect.source and suspect.source.content
+                )
+        if self.target.router:
+            for name, entry in KeyReader(self.target.router).read(list(batch)):
+                batch[name].target = digest_of(entry) if entry else None
+
+    def differing_keys(self) -> Iterator[tuple[Name, str]]:
+        for batch in self.suspects.batches():
+            for name, record in batch.items():
+                suspect = Suspect.of_record(record)
+                if what := self.verdict(suspect):
+                    yield name, CHANGING if suspect.is_changing else what
+
+    def key_differences(self) -> Losses:
+        found = Losses()
+        for name, what in self.differing_keys():
+            found.add(what, label(*name))
+        return found
+
+    def differences(self, with_modules: bool = True) -> Losses:
+        """All that differs. Libraries and module data count only if whole data sets are compared."""
+        found = self.key_differences()
+        for reader in (self.source_reader, self.target_reader):
+            found.counts.update(reader.ledger.losses.counts)
+            found.examples.update(reader.ledger.losses.examples)
+        if not self.scope.is_whole():
+            return found
+        for name in self.differing_libraries():
+            found.add(OTHER_LIBRARY, name)
+        if with_modules:
+            ours, theirs = self.source_reader.extras, self.target_reader.extras
+            records = [{(each.module, each.raw) for each in side.modules.values()} for side in (ours, theirs)]
+            for module in sorted({module for module, _ in records[0] ^ records[1]}):
+                found.add(OTHER_MODULE_DATA, module)
+            for omitted in sorted(ours.omitted | theirs.omitted):
+                found.add("items that could not be compared", omitted)
+        return found
+
+    def differing_libraries(self) -> list[bytes]:
+        """Every primary of a live target must have each library."""
+        wanted = set(self.source_reader.extras.libraries.values())
+        extras = self.target_reader.extras
+        nodes = [list(extras.libraries.values())]
+        if self.target.router and self.target.router.is_cluster() and extras.libraries:
+            nodes = list(self.target.router.on_primaries(libraries_of).values())
+        return sorted({library_name(code) for codes in nodes for code in wanted ^ set(codes)})
+
+    def close(self) -> None:
+        self.suspects.close()

@@ -1,0 +1,160 @@
+"""What the tools mean by a data set, and the ledger in which a job accounts for it.
+
+A data set is every key of every database, with its expiry time and those of its fields, the function
+libraries, and the data that modules keep outside keys. It consists of parts, one for each shard or file. Each
+part is read as an RDB stream, whether it comes from a file, a backup, replication or SCAN.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Final, Protocol
+
+from gossamer.base.glob import match
+from gossamer.rdb.conversion import Losses
+
+MARKER: Final = b"gossamer:restore:unfinished"  # in a target while a job writes to it; never data
+PARTIAL_PREFIX: Final = b"gossamer:restore:partial:"  # a large value that is being assembled
+AUX_OMITTED: Final = b"gossamer-omitted"  # an RDB aux field: something that SCAN could not read
+SHOWN_BYTES: Final = 120
+TIME_MAX_MS: Final = (1 << 63) - 1
+
+Name = tuple[int, bytes]  # database and key
+Say = Callable[[str], None]
+
+
+class DataError(Exception):
+    """A job cannot continue; the message names the cause."""
+
+
+class Readable(Protocol):
+    """Anything that bytes can be read from: up to `size` of them, none at the end."""
+
+    def read(self, size: int, /) -> bytes: ...
+
+    def close(self) -> None: ...
+
+
+@dataclass
+class Part:
+    """One snapshot of a data set."""
+
+    name: str
+    size_bytes: int  # -1: unknown
+    taken_ms: int  # 0: use the time in the file
+    opener: Callable[[], Readable]
+    is_live: bool = False  # each reading gives a new snapshot
+    is_repeatable: bool = True  # false for a pipe
+    slots: Sequence[Sequence[int]] | None = None  # first and last slot of each range, for a cluster shard
+    importing: set[int] = field(default_factory=set)  # slots whose keys may be incomplete copies here
+    keys: dict[int, int] | None = None  # the keys it must have in each database, if that is known
+    databases: set[int] | None = None  # those known to have keys, without reading the part
+    has_repeats: bool = False  # SCAN may have returned a key twice
+    module_aux: Sequence[bytes] = ()  # records that belong to it, but are not in its stream
+
+
+@dataclass(frozen=True)
+class Scope:
+    """Which keys a job covers, and their database in the target."""
+
+    patterns: tuple[bytes, ...] = ()  # as for KEYS; none: all keys
+    db: int = -1  # -1: all databases
+    into_db: int = -1  # -1: the same database
+
+    def is_whole(self) -> bool:
+        return self == Scope()
+
+    def covers_db(self, db_index: int) -> bool:
+        return self.db in (-1, db_index)
+
+    def covers(self, db_index: int, key: bytes) -> bool:
+        if not self.covers_db(db_index) or key == MARKER or key.startswith(PARTIAL_PREFIX):
+            return False
+        return not self.patterns or any(match(pattern, key, False) for pattern in self.patterns)
+
+    def target_db(self, db_index: int) -> int:
+        return db_index if self.into_db < 0 else self.into_db
+
+    def source_db(self, db_index: int) -> int:
+        return db_index if self.db < 0 else self.db
+
+    def for_one_database(self, databases: Iterable[int]) -> Scope:
+        """If only the target's database is chosen, choose the source's too. Raises DataError if it has several."""
+        if self.into_db < 0 or self.db >= 0:
+            return self
+        found = sorted(databases) or [0]
+        if len(found) > 1:
+            raise DataError(
+                f"the target is database {self.into_db}, but the source has databases {', '.join(map(str, found))}: "
+                "choose one with --db, or name no database for the target"
+            )
+        return Scope(self.patterns, found[0], self.into_db)
+
+    def in_target(self) -> Scope:
+        """The same keys, as the target has them."""
+        return Scope(self.patterns, self.target_db(self.db))
+
+
+class Ledger:
+    """What became of each key that a job read."""
+
+    def __init__(self) -> None:
+        self.read = 0
+        self.filtered = 0
+        self.duplicates = 0
+        self.expired = 0
+        self.written = 0
+        self.identical = 0  # the target already had the same value
+        self.existing = 0  # the target has another value, which was kept
+        self.rejected = 0  # the target cannot hold them
+        self.held = -1  # all keys of the target afterwards; -1 if not counted
+        self.losses = Losses()  # these fail the job
+        self.notes = Losses()
+
+    def outcomes(self) -> dict[str, int]:
+        return {
+            "written": self.written,
+            "already present": self.identical,
+            "expired": self.expired,
+            "filtered out": self.filtered,
+            "duplicates": self.duplicates,
+            "in conflict": self.existing,
+            "rejected": self.rejected,
+        }
+
+    def check_balance(self) -> None:
+        if self.read != sum(self.outcomes().values()):
+            raise DataError(f"the key counts do not add up: {self}")
+
+    def __str__(self) -> str:
+        outcomes = ", ".join(f"{count:,} {what}" for what, count in self.outcomes().items() if count)
+        held = f"; the target now holds {self.held:,}" if self.held >= 0 else ""
+        return f"{self.read:,} keys read{': ' if outcomes else ''}{outcomes}{held}"
+
+
+def key_text(key: bytes) -> str:
+    return key[:SHOWN_BYTES].decode("utf-8", "backslashreplace") + "..." * (len(key) > SHOWN_BYTES) or '""'
+
+
+def label(db_index: int, key: bytes) -> bytes:
+    """A key for a list of losses, with its database unless that is 0."""
+    return b"(db %d) %b" % (db_index, key) if db_index else key
+
+
+def loss_lines(losses: Losses) -> Iterator[str]:
+    """A line for each kind of loss, with its first keys."""
+    for what, count in sorted(losses.counts.items()):
+        examples = losses.examples[what]
+        yield f"{count:,} {what}: {', '.join(map(key_text, examples))}{' ...' * (count > len(examples))}"
+
+
+def library_name(code: bytes) -> bytes:
+    """The name in the first line of a function library: `#!lua name=mylib`."""
+    words = code.partition(b"\n")[0].split()
+    return next((word[5:].strip(b"\"'") for word in words if word.lower().startswith(b"name=")), b"")
+
+
+def now_ms() -> int:
+    return int(time.time() * 1000)

@@ -1,0 +1,155 @@
+"""Writes a data set into a live system, and then checks that the system holds it.
+
+An acknowledged write is not proof: eviction, a restart or a failover can drop it. So the name of every stored
+key is kept, and looked up again unless the target's own counts already agree.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from functools import partial
+from typing import Final
+
+from gossamer.ops.common.client import Refused, key_count, text_of
+from gossamer.ops.common.targets import Address
+from gossamer.ops.data.dataset import DataError, Ledger, Scope, label, library_name, loss_lines, now_ms
+from gossamer.ops.data.digest import ends_ms
+from gossamer.ops.data.key_reader import KeyReader
+from gossamer.ops.data.key_table import KeyTable
+from gossamer.ops.data.router import TRANSIENT, Link, NoDatabase, Router
+from gossamer.ops.data.server_facts import databases_in, info_of, libraries_of, number_in
+from gossamer.ops.data.writer import KeyWriter
+from gossamer.rdb.conversion import Losses
+from gossamer.rdb.entries import Entry
+
+CLOCK_TOLERANCE_MS: Final = 1000
+LOST_MISSING: Final = "keys were written but are not in the target"
+LOST_LIBRARY: Final = "function libraries were not loaded"
+
+
+class Census:
+    """The INFO of every primary at one moment."""
+
+    def __init__(self, router: Router) -> None:
+        self.nodes: dict[Address, dict[str, str]] = router.on_primaries(info_of)
+
+    def key_count(self) -> int:
+        return sum(map(key_count, self.nodes.values()))
+
+    def databases(self) -> Counter[int]:
+        return sum((Counter(databases_in(fields)) for fields in self.nodes.values()), Counter())
+
+    def processes(self) -> set[str]:
+        return {fields.get("run_id", str(address)) for address, fields in self.nodes.items()}
+
+    def may_evict(self) -> bool:
+        return any(
+            number_in(fields, "maxmemory") and fields.get("maxmemory_policy") != "noeviction"
+            for fields in self.nodes.values()
+        )
+
+    def evictions_since(self, before: Census) -> str:
+        """A sentence about the keys that were evicted meanwhile; empty if there are none."""
+        found = []
+        for address, fields in self.nodes.items():
+            count = number_in(fields, "evicted_keys") - number_in(
+                before.nodes.get(address, fields), "evicted_keys"
+            )
+            if count > 0:
+                limit = f"maxmemory {fields.get('maxmemory_human')}, {fields.get('maxmemory_policy')}"
+                found.append(f"{address} evicted {count:,} keys ({limit})")
+        return ", ".join(found)
+
+
+def check_databases(router: Router, scope: Scope, databases: Iterable[int]) -> None:
+    """Raise DataError unless the target has a place for each of these databases of the source."""
+    for db_index in sorted(filter(scope.covers_db, databases)):
+        try:
+            router.on_primaries(partial(Link.select, db_index=scope.target_db(db_index)))
+        except NoDatabase as error:
+            raise NoDatabase(
+                f"{error}; --db chooses one database of the source, --into-db 0 moves it"
+            ) from None
+
+
+def carry_libraries(
+    router: Router, libraries: Mapping[bytes, bytes], scope: Scope, replaces: bool, ledger: Ledger
+) -> None:
+    """Libraries serve all databases, so a job for one database replaces none, and one for some keys loads none."""
+    if scope.patterns:
+        for name in libraries:
+            ledger.notes.add("function libraries are left out because of --keys", name)
+    else:
+        load_libraries(router, libraries, replaces and scope.is_whole(), ledger.losses)
+
+
+def load_libraries(router: Router, libraries: Mapping[bytes, bytes], replaces: bool, losses: Losses) -> None:
+    """Load function libraries into every primary, including those without slots."""
+    for code in libraries.values():
+        for reason in set(router.on_primaries(partial(load_library, code, replaces)).values()) - {""}:
+            losses.add(f"{LOST_LIBRARY} ({reason})", library_name(code))
+
+
+def load_library(code: bytes, replaces: bool, link: Link) -> str:
+    """Returns why the node does not have the library afterwards; empty if it does."""
+    try:
+        link.call("FUNCTION", "LOAD", *["REPLACE"] * replaces, code)
+    except Refused as error:
+        if error.error.code() in TRANSIENT:
+            raise
+        reason = text_of(error.error.message).partition(", with args")[0]
+        return "" if "already exists" in reason and code in libraries_of(link) else reason
+    return ""
+
+
+class Destination:
+    """One pass of writing: `add` every entry, then `reconcile`. Eviction stops it unless `allows_loss`."""
+
+    def __init__(self, router: Router, ledger: Ledger, replaces: bool, allows_loss: bool = False) -> None:
+        self.router = router
+        self.ledger = ledger
+        self.allows_loss = allows_loss
+        self.before = Census(router)
+        self.stored = KeyTable()
+        self.expected = self.before.databases()
+        self.writer = KeyWriter(router, ledger, replaces, self.expect)
+        self.has_failed_over = False  # a primary was replaced or restarted, so it may have older values
+
+    def expect(self, entry: Entry) -> None:
+        """Note that the target must have this key."""
+        self.stored.add((entry.db_index, entry.key), ends_ms(entry))
+        self.expected[entry.db_index] += 1
+
+    def add(self, entry: Entry) -> None:
+        is_written = self.writer.add(entry)
+        if is_written and self.before.may_evict() and not self.allows_loss:
+            if Census(self.router).evictions_since(self.before):
+                self.reconcile()
+
+    def reconcile(self) -> None:
+        """Record in the ledger what the target holds and what it lacks. Raises DataError after evictions."""
+        self.writer.flush()
+        self.router.refresh()
+        after = Census(self.router)
+        self.ledger.held = after.key_count()
+        self.has_failed_over = not self.before.processes() <= after.processes()
+        evictions = after.evictions_since(self.before)
+        if evictions or self.ledger.identical or after.databases() != +self.expected:
+            self.find_missing()
+        if evictions and not self.allows_loss:
+            raise DataError("; ".join([f"out of memory: {evictions}", *loss_lines(self.ledger.losses)]))
+        if evictions:
+            self.ledger.losses.add("target out of memory", evictions.encode())
+
+    def find_missing(self) -> None:
+        reader = KeyReader(self.router)
+        for batch in self.stored.batches():
+            for name in reader.absent(list(batch)):
+                if 0 <= batch[name] <= now_ms() + CLOCK_TOLERANCE_MS:
+                    self.ledger.notes.add("keys have expired since they were written", label(*name))
+                else:
+                    self.ledger.losses.add(LOST_MISSING, label(*name))
+
+    def close(self) -> None:
+        self.stored.close()

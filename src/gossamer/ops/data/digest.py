@@ -1,0 +1,158 @@
+"""The content of a value, independent of its encoding and of the server that wrote it.
+
+A digest is a 64-bit keyed hash, valid within one process. It leaves out what replicas do not agree on either:
+the times at which stream entries were delivered and consumers were seen, and the idempotency ids of streams.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from gossamer.base.errors import CorruptError
+from gossamer.datatypes.stream_groups import PendingEntry
+from gossamer.datatypes.stream_ids import ID_BYTES
+from gossamer.datatypes.streams import Stream
+from gossamer.datatypes.value import Value
+from gossamer.ops.data.dataset import DataError, key_text, now_ms
+from gossamer.ops.data.key_reader import entry_of_payload
+from gossamer.rdb.elements import ElementReader, ElementVisitor
+from gossamer.rdb.entries import Entry
+from gossamer.rdb.format import (
+    MODULE_DOUBLE,
+    MODULE_FLOAT,
+    MODULE_STRING,
+    TYPE_HASH_2,
+    TYPE_HASH_LISTPACK_EX,
+    TYPE_HASH_METADATA,
+    TYPE_STREAM_LISTPACKS,
+)
+from gossamer.rdb.input import Input
+from gossamer.rdb.measure import KIND_LIST, KIND_ZSET
+from gossamer.rdb.reader import KeyAttributes
+from gossamer.rdb.registry import kind_of
+from gossamer.rdb.value_type import ValueType
+
+WITH_FIELD_EXPIRY: Final = frozenset((TYPE_HASH_2, TYPE_HASH_METADATA, TYPE_HASH_LISTPACK_EX))
+HLL_CACHE: Final = slice(8, 16)  # the cached cardinality, which PFCOUNT rewrites
+HLL_MAX_BYTES: Final = 1 << 15
+
+
+def visit(entry: Entry, visitor: ElementVisitor) -> None:
+    """Pass the elements of a value to a visitor. Raises DataError if the value is damaged."""
+    attributes = KeyAttributes()
+    attributes.value_type = entry.value_type
+    reader = ElementReader(visitor)
+    reader.is_valkey_file = entry.value_type == TYPE_HASH_2
+    try:
+        reader.take(Input(entry.value), entry.key, attributes)
+    except CorruptError as error:
+        raise DataError(f"cannot decode key {key_text(entry.key)}: {error.reason}") from None
+
+
+class Digest(NamedTuple):
+    kind: int
+    content: int  # without the fields that expire; 0 if there are no others
+    fields: dict[int, int]  # hash of an expiring field with its value -> its expiry time
+    counters: int  # of a stream; 0 if its encoding has none
+    expire_at_ms: int
+
+    def ends_ms(self, shift_ms: int = 0) -> int:
+        """When the key disappears, by its own expiry time or that of its last field; -1: never."""
+        times = [self.expire_at_ms + shift_ms] if self.expire_at_ms >= 0 else []
+        if self.fields and not self.content:
+            times.append(max(self.fields.values()))
+        return min(times, default=-1)
+
+    def has_value_of(self, other: Digest, at_ms: int, tolerance_ms: int = 0) -> bool:
+        """Whether the values are equal, apart from fields that have expired by `at_ms`."""
+        if self[:2] != other[:2] or (self.counters and other.counters and self.counters != other.counters):
+            return False
+        for field in self.fields.keys() | other.fields.keys():
+            ours, theirs = self.fields.get(field, 0), other.fields.get(field, 0)
+            if max(ours, theirs) > at_ms and abs(ours - theirs) > tolerance_ms:
+                return False
+        return True
+
+
+class Digester(ElementVisitor):
+    def __init__(self, kind: int) -> None:
+        self.kind = kind
+        self.content = 0
+        self.fields: dict[int, int] = {}
+        self.counters = 0
+
+    def chain(self, *items: object) -> None:
+        self.content = hash((self.content, *items))
+
+    def string(self, value: bytes) -> None:
+        if value.startswith(b"HYLL") and HLL_CACHE.stop < len(value) < HLL_MAX_BYTES:
+            self.chain(value[: HLL_CACHE.start], value[HLL_CACHE.stop :])
+        else:
+            self.chain(value)
+
+    def element(self, value: bytes) -> None:
+        if self.kind == KIND_LIST:
+            self.content = hash((self.content, value))
+        else:
+            self.content += hash(b"+" + value)  # the hash of an empty string is 0
+
+    def pair(self, name: bytes, value: bytes, expire_at_ms: int) -> None:
+        if self.kind == KIND_ZSET:
+            value = b"%r" % (
+                float(value) + 0.0
+            )  # servers spell scores differently, and may drop the sign of -0
+        item = hash(b"%d %b%b" % (len(name), name, value))
+        if expire_at_ms:
+            self.fields[item] = expire_at_ms
+        else:
+            self.content += item
+
+    def stream(self, value: Stream) -> None:
+        self.chain(value.last_id)
+        for entry in value.entries():
+            self.chain(entry.stream_id, *entry.flat)
+        counters: list[object] = [value.entries_added, value.max_deleted_id]
+        for name, group in sorted(value.groups.items()):
+            self.chain(name, group.last_id, *sorted(group.consumers))
+            counters.append(group.entries_read)
+            for row in group.pending.rows():
+                pending = PendingEntry.of_row(row)
+                self.chain(row[:ID_BYTES], pending.delivery_count, group.names.get(pending.consumer_number))
+        self.counters = hash(tuple(counters))
+
+    def other(self, value_type: ValueType, value: Value) -> None:
+        for command in value_type.commands(b"", value):
+            self.chain(*command)
+
+    def module(self, module_type: bytes, data: bytes) -> None:
+        source = Input(data)
+        items: list[int | bytes] = [source.unsigned()]
+        while opcode := source.length():
+            if opcode in (MODULE_FLOAT, MODULE_DOUBLE):
+                items.append(source.take(4 if opcode == MODULE_FLOAT else 8))
+            else:
+                items.append(source.string() if opcode == MODULE_STRING else source.unsigned())
+        self.chain(*items)
+
+
+def digest_of(entry: Entry) -> Digest:
+    digester = Digester(int(kind_of(entry.value_type)))
+    visit(entry, digester)
+    counters = 0 if entry.value_type == TYPE_STREAM_LISTPACKS else digester.counters
+    return Digest(digester.kind, digester.content, digester.fields, counters, entry.expire_at_ms)
+
+
+def ends_ms(entry: Entry) -> int:
+    """When a key disappears; -1: never."""
+    return digest_of(entry).ends_ms() if entry.value_type in WITH_FIELD_EXPIRY else int(entry.expire_at_ms)
+
+
+def same_value(one: Entry, other: Entry) -> bool:
+    if one.value_type == other.value_type and one.value == other.value:
+        return True
+    return digest_of(one).has_value_of(digest_of(other), now_ms())
+
+
+def same_payload(one: bytes, other: bytes) -> bool:
+    """Whether two replies to DUMP have the same content."""
+    return same_value(entry_of_payload((0, b""), one), entry_of_payload((0, b""), other))

@@ -1,0 +1,32 @@
+"""Copies keys between two cluster nodes whose RDB versions differ, so that MIGRATE cannot."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from gossamer.ops.common.client import Connection
+from gossamer.ops.data.dataset import DataError, Ledger, loss_lines
+from gossamer.ops.data.key_reader import KeyReader
+from gossamer.ops.data.router import Router
+from gossamer.ops.data.writer import KeyWriter
+
+
+def copy_keys(
+    source: Connection, target: Connection, db_index: int, keys: Sequence[bytes], replaces: bool
+) -> None:
+    """Copy keys to a node that owns or imports their slots. Raises DataError unless all arrive whole.
+
+    It uses connections of its own, so a WATCH on `source` stays in force. Nothing is deleted.
+    """
+    ledger = Ledger()
+    with (
+        Router(source.address, source.access, Connection, asks=True) as origin,
+        Router(target.address, target.access, Connection, asks=True) as destination,
+    ):
+        writer = KeyWriter(destination, ledger, replaces)
+        for _, entry in KeyReader(origin).read([(db_index, key) for key in keys]):
+            if entry is not None:
+                writer.add(entry)
+        writer.flush()
+    if ledger.losses.counts:
+        raise DataError(f"{target.address}: {'; '.join(loss_lines(ledger.losses))}")

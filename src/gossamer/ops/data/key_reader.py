@@ -1,0 +1,93 @@
+"""Reads single keys of a live system by DUMP. Only a null reply means that a key is absent."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from gossamer.ops.common.client import text_of
+from gossamer.ops.data.dataset import DataError, Name, key_text, now_ms
+from gossamer.ops.data.router import Request, Router
+from gossamer.rdb.entries import Entry
+from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES
+from gossamer.rdb.reader import KeyAttributes
+from gossamer.resp.reply_reader import ErrorReply
+
+BATCH_KEYS: Final = 256
+BATCH_BYTES: Final = 4 << 20
+NO_KEY: Final = -2
+
+
+def make_entry(
+    name: Name, value_type: int, value: bytes, expire_at_ms: int = -1, idle_s: int = -1, frequency: int = -1
+) -> Entry:
+    attributes = KeyAttributes()
+    attributes.db_index = name[0]
+    attributes.value_type = value_type
+    attributes.expire_at_ms = expire_at_ms
+    attributes.idle_seconds = idle_s
+    attributes.frequency = frequency
+    return Entry(name[1], value, attributes)
+
+
+def entry_of_payload(name: Name, payload: bytes, expire_at_ms: int = -1) -> Entry:
+    return make_entry(name, payload[0], payload[1:-PAYLOAD_FOOTER_BYTES], expire_at_ms)
+
+
+class KeyReader:
+    """`version` is the RDB version of the last value read."""
+
+    def __init__(self, router: Router) -> None:
+        self.router = router
+        self.expiry_command = "PEXPIRETIME"  # exact, but absent before Redis 7
+        self.version = 0
+        self.batch_keys = 4  # grows while the values are small
+
+    def read(self, names: Sequence[Name]) -> Iterator[tuple[Name, Entry | None]]:
+        """Each name with its entry, in order. Raises DataError."""
+        start = 0
+        while start < len(names):
+            batch = names[start : start + self.batch_keys]
+            start += len(batch)
+            entries = self.read_batch(batch)
+            size = sum(len(entry.value) for entry in entries if entry) + 1
+            self.batch_keys = max(1, min(BATCH_KEYS, 4 * self.batch_keys, BATCH_BYTES * len(batch) // size))
+            yield from zip(batch, entries, strict=True)
+
+    def read_batch(self, names: Sequence[Name]) -> list[Entry | None]:
+        requests = [Request(db, key, (("DUMP", key), (self.expiry_command, key))) for db, key in names]
+        self.router.run(requests)
+        is_exact = self.expiry_command == "PEXPIRETIME"
+        base_ms = 0 if is_exact else now_ms()
+        entries: list[Entry | None] = []
+        for name, request in zip(names, requests, strict=True):
+            payload, expiry = request.replies
+            error = request.error()
+            # ASK is how a node says that it does not have a key of a slot which it is migrating.
+            if payload is None or expiry == NO_KEY or (error and error.code() == b"ASK"):
+                entries.append(None)
+            elif (
+                isinstance(payload, bytes) and len(payload) > PAYLOAD_FOOTER_BYTES and isinstance(expiry, int)
+            ):
+                self.version = int.from_bytes(payload[-10:-8], "little")
+                entries.append(entry_of_payload(name, payload, base_ms + expiry if expiry >= 0 else -1))
+            elif is_exact and not isinstance(payload, ErrorReply):
+                self.expiry_command = "PTTL"
+                return self.read_batch(names)
+            else:
+                reason = text_of(error.message) if error else "unexpected reply to DUMP"
+                raise DataError(
+                    f"{self.router.owner_of(name[1])}: cannot read key {key_text(name[1])}: {reason}"
+                )
+        return entries
+
+    def absent(self, names: Sequence[Name]) -> list[Name]:
+        """Those of the keys that do not exist. Raises DataError."""
+        for command, answer in (("EXISTS", 0), ("PTTL", NO_KEY)):  # either may be denied
+            requests = [Request(db, key, [(command, key)]) for db, key in names]
+            self.router.run(requests)
+            error = next(filter(None, map(Request.error, requests)), None)
+            if error is None:
+                return [(each.db_index, each.key) for each in requests if each.replies[0] == answer]
+        assert error is not None
+        raise DataError(f"cannot check which keys exist: {text_of(error.message)}")

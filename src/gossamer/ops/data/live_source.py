@@ -1,0 +1,118 @@
+"""Reads the shards of a live system: which node is asked, by which method, and what is tried when it fails."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
+from typing import Final, TypeVar
+
+from gossamer.base.errors import CorruptError
+from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.discovery import Connect, Node, Shard
+from gossamer.ops.common.targets import Target
+from gossamer.ops.data.dataset import DataError, Part, Readable, Say, Scope
+from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
+from gossamer.ops.data.scan_snapshot import ScanSnapshot
+from gossamer.ops.data.server_facts import databases_of, info_of
+from gossamer.ops.data.shards import Layout, candidates, is_current
+
+READ_FAILURES: Final = (Unreachable, Refused, SnapshotRefused, CorruptError, DataError)
+HEAD_BYTES: Final = 1 << 16
+
+T = TypeVar("T")
+
+
+def is_forbidden(error: Exception) -> bool:
+    """Whether an error says that a command is denied or absent, rather than that it failed."""
+    words = ("unknown command", "noperm", "not allowed", "not supported", "unsupported", "disabled")
+    return any(word in str(error).lower() for word in words)
+
+
+class LiveSource:
+    """A live system as a data set. Replication is used if it is allowed, else SCAN."""
+
+    def __init__(self, target: Target, connect: Connect, say: Say, scans: bool = False) -> None:
+        self.access = target.access
+        self.connect = connect
+        self.say = say
+        self.scans = scans
+        self.scope: Scope | None = None  # a hint: other keys need not be read
+        self.layout = Layout(target, connect)
+        self.info: dict[str, str] = {}  # of the node being read, from just before its snapshot
+
+    def read_shard(self, shard: Shard, take: Callable[[Node, Readable], T]) -> T:
+        """Call `take` with the snapshot of one node after another, until it succeeds. It then owns the snapshot."""
+        primary = shard.primary
+        problems: list[Exception] = []
+        for node in [primary] if primary.migrating or primary.importing else candidates(shard):
+            try:
+                if is_current(node, primary, self.access, self.connect):
+                    return self.read_node(node, take)
+            except READ_FAILURES as error:
+                problems.append(error)
+        for problem in problems:
+            if isinstance(problem, SnapshotRefused) and is_forbidden(problem):
+                self.say(f"{problem}; reading by SCAN and DUMP, which is not a point-in-time snapshot")
+                self.scans = True
+                return self.read_shard(shard, take)
+        raise problems[-1]
+
+    def read_node(self, node: Node, take: Callable[[Node, Readable], T]) -> T:
+        with ExitStack() as on_failure:
+            connection = on_failure.enter_context(self.connect(node.address, self.access))
+            self.info = info_of(connection)
+            snapshot: Readable
+            if self.scans:
+                connection.close()
+                snapshot = ScanSnapshot(node, self.access, self.connect, self.scope)
+            else:
+                snapshot = ReplicaSnapshot(connection)
+            on_failure.callback(snapshot.close)
+            result = take(node, snapshot)
+            on_failure.pop_all()
+            return result
+
+    def open_shard(self, shard: Shard) -> Readable:
+        return self.read_shard(shard, lambda _, snapshot: Checked(snapshot, self.layout, shard))
+
+    def databases(self, shard: Shard) -> set[int] | None:
+        try:
+            with self.connect(shard.primary.address, self.access) as connection:
+                return set(databases_of(connection))
+        except Unreachable:
+            return None
+
+    def parts(self) -> list[Part]:
+        is_cluster = self.layout.system.kind == "cluster"
+        return [
+            Part(
+                str(candidates(shard)[0].address), -1, 0, partial(self.open_shard, shard),
+                is_live=True, databases=self.databases(shard), slots=shard.primary.slots if is_cluster else None,
+            )
+            for shard in self.layout.shards
+        ]  # fmt: skip
+
+
+class Checked:
+    """A snapshot that has begun to arrive. Reading past the end of the last shard checks that no slot moved."""
+
+    def __init__(self, snapshot: Readable, layout: Layout, shard: Shard) -> None:
+        self.snapshot = snapshot
+        self.layout = layout
+        self.is_last = shard is layout.shards[-1]
+        self.head = snapshot.read(HEAD_BYTES)
+
+    def read(self, size: int) -> bytes:
+        data, self.head = self.head[:size], self.head[size:]
+        try:
+            data = data or self.snapshot.read(size)
+        except DataError:
+            self.layout.check_unchanged()  # the better explanation
+            raise
+        if not data and self.is_last:
+            self.layout.check_unchanged()
+        return data
+
+    def close(self) -> None:
+        self.snapshot.close()

@@ -1,0 +1,169 @@
+"""Writes a value by ordinary commands, when one RESTORE would exceed a limit of the target.
+
+The value is assembled under a temporary name in the same slot, and renamed once its length is right. Clients
+never see a partial value, and an interrupted attempt leaves the key as it was.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import heapq
+import itertools
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from gossamer.base.crc16 import key_slot
+from gossamer.datatypes.stream_ids import ID_BYTES, format_id
+from gossamer.datatypes.streams import Stream
+from gossamer.datatypes.value import Value
+from gossamer.ops.common.client import Refused, Reply
+from gossamer.ops.data.dataset import PARTIAL_PREFIX, DataError, key_text, now_ms
+from gossamer.ops.data.digest import visit
+from gossamer.ops.data.router import Interrupted, Request, Router
+from gossamer.ops.data.server_facts import is_unknown
+from gossamer.rdb.elements import ElementVisitor
+from gossamer.rdb.entries import Entry
+from gossamer.rdb.measure import KIND_HASH, KIND_LIST, KIND_SET, KIND_ZSET
+from gossamer.rdb.registry import TYPES, kind_of
+from gossamer.rdb.stream_commands import commands_of_stream
+from gossamer.rdb.value_type import ValueType
+
+PIECE_BYTES: Final = 1 << 18  # the smallest limit that a server can be configured with is 1 MB
+WORD_OVERHEAD_BYTES: Final = 32
+ADDING: Final = {KIND_LIST: b"RPUSH", KIND_SET: b"SADD", KIND_ZSET: b"ZADD", KIND_HASH: b"HSET"}
+LOST_WITHOUT: Final = {
+    b"HPEXPIREAT": "hashes whose fields no longer expire",
+    b"XNACK": "streams without their released entries",
+    b"XCFGSET": "streams without their idempotency ids and limits",
+    b"XIDMPRECORD": "streams without their idempotency ids and limits",
+}
+
+
+def partial_name(key: bytes) -> bytes:
+    """The same for every attempt, so that the next one removes what a killed run left."""
+    slot = key_slot(key)
+    tag = next(number for number in itertools.count() if key_slot(b"%d" % number) == slot)
+    return b"%b{%d}%b" % (PARTIAL_PREFIX, tag, hashlib.sha256(key).hexdigest()[:16].encode())
+
+
+def stream_commands(key: bytes, stream: Stream) -> Iterator[list[bytes]]:
+    """XCLAIM needs its entry, so deleted entries that are still pending are added, and removed afterwards."""
+    pending = {row[:ID_BYTES] for group in stream.groups.values() for row in group.pending.rows()}
+    deleted = sorted(stream_id for stream_id in pending if not stream.contains(stream_id))
+    commands = commands_of_stream(key, stream)
+    if not deleted:
+        yield from commands
+        return
+    placeholders = [[b"XADD", key, format_id(stream_id), b"", b""] for stream_id in deleted]
+    entries = commands[: stream.entry_count]
+    yield from heapq.merge(entries, placeholders, key=lambda words: tuple(map(int, words[2].split(b"-"))))
+    set_id, *groups = commands[max(stream.entry_count, 1) :]
+    yield from groups
+    for stream_id in deleted:
+        if stream.entry_count and stream_id > stream.first_id:
+            yield [b"XDEL", key, format_id(stream_id)]
+    yield [b"XTRIM", key, b"MAXLEN", b"%d" % stream.entry_count]
+    yield set_id
+
+
+class PieceWriter(ElementVisitor):
+    """One attempt to write one key. `lost` describes what the target has no command for."""
+
+    def __init__(self, router: Router, entry: Entry) -> None:
+        self.router = router
+        self.entry = entry
+        self.kind = int(kind_of(entry.value_type))
+        self.partial = partial_name(entry.key)
+        self.words: list[bytes] = []
+        self.commands: list[list[bytes]] = []
+        self.pending_bytes = 0
+        self.length = 0
+        self.optional: list[list[bytes]] = []
+        self.lost: set[str] = set()
+
+    def write(self, replaces: bool) -> bool:
+        """Returns False if the key exists and may not be replaced. Raises Interrupted, DataError and Refused."""
+        key, db_index = self.entry.key, self.entry.db_index
+        self.router.call(db_index, key, "DEL", self.partial)
+        try:
+            visit(self.entry, self)
+            self.flush()
+            if self.router.call(db_index, key, TYPES[self.kind].size_command, self.partial) != self.length:
+                raise Interrupted(f"key {key_text(key)}: a part of the value was lost in the target")
+            self.send_optional()
+            if self.entry.expire_at_ms >= 0:
+                self.router.call(db_index, key, "PEXPIREAT", self.partial, self.entry.expire_at_ms)
+            return self.send([[b"RENAME" if replaces else b"RENAMENX", self.partial, key]])[0] != 0
+        finally:
+            with contextlib.suppress(DataError):  # the error that brought us here is the one to report
+                self.router.attempt([Request(db_index, key, [["DEL", self.partial]])])
+
+    def send(self, commands: list[list[bytes]]) -> Sequence[Reply]:
+        request = Request(self.entry.db_index, self.entry.key, commands)
+        self.router.run([request], is_repeatable=False)
+        if error := request.error():
+            raise Refused(self.router.owner_of(request.key), error)
+        return request.replies
+
+    def send_optional(self) -> None:
+        for name, commands in itertools.groupby(self.optional, lambda command: command[0]):
+            try:
+                for command in commands:
+                    self.add_command(command)
+                self.flush()
+            except Refused as error:
+                if not is_unknown(error):
+                    raise
+                self.lost.add(LOST_WITHOUT[name])
+
+    def make_room(self, words: Sequence[bytes]) -> None:
+        size = sum(map(len, words)) + WORD_OVERHEAD_BYTES * len(words)
+        if self.pending_bytes + size > PIECE_BYTES:
+            self.flush()
+        self.pending_bytes += size
+
+    def add_command(self, command: list[bytes]) -> None:
+        self.make_room(command)
+        self.commands.append(command)
+
+    def add_item(self, *words: bytes) -> None:
+        self.make_room(words)
+        self.words += words
+        self.length += 1
+
+    def flush(self) -> None:
+        commands = [[ADDING[self.kind], self.partial, *self.words]] if self.words else self.commands
+        self.words, self.commands, self.pending_bytes = [], [], 0
+        if commands:
+            self.send(commands)
+
+    def string(self, value: bytes) -> None:
+        self.length = len(value)
+        for start in range(0, len(value) or 1, PIECE_BYTES):
+            self.add_command([b"APPEND", self.partial, value[start : start + PIECE_BYTES]])
+
+    def element(self, value: bytes) -> None:
+        self.add_item(value)
+
+    def pair(self, name: bytes, value: bytes, expire_at_ms: int) -> None:
+        if self.kind == KIND_ZSET:
+            self.add_item(value, name)
+        elif not expire_at_ms:
+            self.add_item(name, value)
+        elif expire_at_ms > now_ms():
+            self.add_item(name, value)
+            self.optional.append([b"HPEXPIREAT", self.partial, b"%d" % expire_at_ms, b"FIELDS", b"1", name])
+
+    def stream(self, value: Stream) -> None:
+        self.length = int(value.entry_count)
+        for command in stream_commands(self.partial, value):
+            if command[0] in LOST_WITHOUT:
+                self.optional.append(command)
+            else:
+                self.add_command(command)
+
+    def other(self, value_type: ValueType, value: Value) -> None:
+        self.length = int(value.length())
+        for command in value_type.commands(self.partial, value):
+            self.add_command(command)

@@ -1,0 +1,267 @@
+"""Delivers commands to the node that has their key, through redirections, lost connections and failovers.
+
+Owns the connections and their selected databases. Must not know what the commands do: the caller says whether
+they may be repeated.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Final, Self, TypeVar
+
+from gossamer.base.crc16 import SLOT_COUNT, key_slot
+from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, text_of
+from gossamer.ops.common.discovery import Connect, System, address_in, discover
+from gossamer.ops.common.targets import Access, Address, Target
+from gossamer.ops.data.dataset import DataError, key_text
+from gossamer.ops.data.shards import check_coverage, data_shards, with_nodes
+from gossamer.resp.reply_reader import ErrorReply
+
+REPLY_TIMEOUT_S: Final = 120.0
+PATIENCE_S: Final = 45.0  # longer than a failover with the default settings of Cluster and Sentinel
+PAUSE_S: Final = 0.2
+DROPS_MAX: Final = 5  # a request that loses its connection this often is taken to be the cause
+TRANSIENT: Final = frozenset((b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"BUSY", b"MASTERDOWN", b"READONLY"))
+
+T = TypeVar("T")
+
+
+class Interrupted(DataError):
+    """A request may or may not have been executed."""
+
+
+@dataclass(slots=True)
+class Request:
+    """Commands about one key, or about keys of one slot."""
+
+    db_index: int
+    key: bytes
+    commands: Sequence[Sequence[Word]]
+    replies: Sequence[Reply] = ()  # none if the connection was lost
+    asked: Address | None = None  # where an ASK redirection points
+    drops: int = 0
+    problem: str = ""  # why it has to be sent again; empty once it was answered
+
+    def error(self) -> ErrorReply | None:
+        return next((reply for reply in self.replies if isinstance(reply, ErrorReply)), None)
+
+
+class Link:
+    """The connection to one node, opened when it is needed."""
+
+    def __init__(self, address: Address, access: Access, connect: Connect) -> None:
+        self.address = address
+        self.access = access
+        self.connect = connect
+        self.connection: Connection | None = None
+        self.db_index = -1
+
+    def open(self) -> Connection:
+        if self.connection is None:
+            self.connection = self.connect(self.address, self.access)
+            self.connection.set_timeout(REPLY_TIMEOUT_S)
+            self.db_index = 0
+        return self.connection
+
+    def select(self, db_index: int) -> Connection:
+        """SELECT is never pipelined: if it failed, the commands behind it would reach another database."""
+        connection = self.open()
+        if db_index != self.db_index:
+            try:
+                connection.call("SELECT", db_index)
+            except Refused as error:
+                if error.error.code() in TRANSIENT:
+                    raise Unreachable(self.address, text_of(error.error.message)) from None
+                raise NoDatabase(f"cannot use database {db_index} of {error}") from None
+            self.db_index = db_index
+        return connection
+
+    def call(self, *words: Word) -> Reply:
+        """The reply to a repeatable command. A connection that the server has closed is opened again."""
+        drops = 0
+        while True:
+            try:
+                return self.open().call(*words)
+            except Unreachable:
+                drops += 1 if self.connection else 2
+                self.close()
+                if drops >= DROPS_MAX:
+                    raise
+
+    def close(self) -> None:
+        if self.connection is not None:
+            self.connection.close()
+        self.connection = None
+
+
+class NoDatabase(DataError):
+    """The server refuses to select a database."""
+
+
+class Router:
+    """Sends everything to one node. With `asks`, that includes keys of slots which the node is importing."""
+
+    patience_s = 5.0
+
+    def __init__(self, address: Address, access: Access, connect: Connect, asks: bool = False) -> None:
+        self.access = access
+        self.connect = connect
+        self.asks = asks
+        self.owners = [address]  # of each slot; a single entry outside a cluster
+        self.addresses = [address]  # of all primaries
+        self.links: dict[Address, Link] = {}
+
+    def is_cluster(self) -> bool:
+        return len(self.owners) > 1
+
+    def owner_of(self, key: bytes) -> Address:
+        return self.owners[int(key_slot(key)) if len(self.owners) > 1 else 0]
+
+    def link(self, address: Address) -> Link:
+        if address not in self.links:
+            self.links[address] = Link(address, self.access, self.connect)
+        return self.links[address]
+
+    def refresh(self) -> None:
+        """Find out again which nodes there are."""
+
+    def redirect(self, request: Request, error: ErrorReply, origin: Address) -> bool:
+        """Take note of a redirection. Returns whether the error is one to follow."""
+        return False
+
+    def on_primaries(self, action: Callable[[Link], T]) -> dict[Address, T]:
+        """Run a repeatable action on every primary; waits for a failover if one is down."""
+        deadline_s = time.monotonic() + self.patience_s
+        while True:
+            try:
+                return {address: action(self.link(address)) for address in self.addresses}
+            except (Unreachable, Refused) as error:
+                is_final = isinstance(error, Refused) and error.error.code() not in TRANSIENT
+                if is_final or time.monotonic() > deadline_s:
+                    raise
+                self.link(error.address).close()
+            time.sleep(PAUSE_S)
+            self.refresh()
+
+    def call(self, db_index: int, key: bytes, *words: Word) -> Reply:
+        """The reply to one repeatable command. Raises Refused for an error."""
+        request = Request(db_index, key, [words])
+        self.run([request])
+        if error := request.error():
+            raise Refused(self.owner_of(key), error)
+        return request.replies[0]
+
+    def run(self, requests: Sequence[Request], is_repeatable: bool = True) -> None:
+        """Send requests until each has its replies, which may be errors. Raises DataError if one gets none."""
+        deadline_s = 0.0
+        for attempt in itertools.count():
+            if attempt > 1 and any(request.drops > 1 for request in requests):
+                for request in requests:  # together they may exceed a buffer limit of the server
+                    self.attempt([request])
+            else:
+                self.attempt(requests)
+            requests = [request for request in requests if request.problem]
+            if not requests:
+                return
+            deadline_s = deadline_s or time.monotonic() + self.patience_s
+            for request in requests:
+                is_begun = request.drops or not all(isinstance(r, ErrorReply) for r in request.replies)
+                if request.drops >= DROPS_MAX or (is_begun and not is_repeatable):
+                    raise Interrupted(f"key {key_text(request.key)}: {request.problem}")
+            if time.monotonic() > deadline_s:
+                raise DataError(f"key {key_text(requests[0].key)}: {requests[0].problem}")
+            if attempt:
+                time.sleep(PAUSE_S)
+                self.refresh()
+
+    def attempt(self, requests: Sequence[Request]) -> None:
+        """Send each request once. Those for the same node keep their order."""
+        by_node: dict[Address, list[Request]] = {}
+        for request in requests:
+            by_node.setdefault(request.asked or self.owner_of(request.key), []).append(request)
+        for address, waiting in by_node.items():
+            for db_index, group in itertools.groupby(waiting, lambda request: request.db_index):
+                self.exchange(self.link(address), db_index, list(group))
+
+    def exchange(self, link: Link, db_index: int, requests: list[Request]) -> None:
+        commands: list[Sequence[Word]] = []
+        for request in requests:
+            for command in request.commands:
+                commands += (["ASKING"], command) if self.asks or request.asked else (command,)
+        is_sent = False
+        try:
+            connection = link.select(db_index)
+            is_sent = True
+            replies = iter(connection.call_each(commands))
+        except Unreachable as error:
+            link.close()
+            for request in requests:
+                request.replies, request.asked, request.problem = (), None, str(error)
+                request.drops += is_sent
+            return
+        for request in requests:
+            request.replies = []
+            for _ in request.commands:
+                asking = next(replies) if self.asks or request.asked else None
+                reply = next(replies)
+                is_cause = isinstance(asking, ErrorReply) and isinstance(reply, ErrorReply)
+                request.replies.append(asking if is_cause else reply)
+            request.asked, request.problem = None, ""
+            refusal = request.error()
+            if refusal and (refusal.code() in TRANSIENT or self.redirect(request, refusal, link.address)):
+                request.problem = f"{link.address}: {text_of(refusal.message)}"
+
+    def close(self) -> None:
+        for link in self.links.values():
+            link.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class SystemRouter(Router):
+    """Sends to the primaries of a server, a replication group or a cluster."""
+
+    patience_s = PATIENCE_S
+
+    def __init__(self, target: Target, connect: Connect = Connection) -> None:
+        super().__init__(target.seeds[0], target.access, connect)
+        self.target = target
+        self.adopt(discover(target, connect))
+
+    def adopt(self, system: System) -> None:
+        check_coverage(system)
+        primaries = [shard.primary for shard in data_shards(system)]
+        if primaries[0].role != "primary":
+            raise DataError(f"{primaries[0].address} is a replica, and its primary cannot be reached")
+        self.system = system
+        self.addresses = [node.address for node in primaries]
+        self.owners = self.addresses[:1] * (SLOT_COUNT if system.kind == "cluster" else 1)
+        for node in primaries:
+            for first, last in node.slots:
+                self.owners[first : last + 1] = [node.address] * (last + 1 - first)
+
+    def refresh(self) -> None:
+        # In the middle of a failover the old map stays; the caller has a deadline, and reports its own error.
+        with contextlib.suppress(Unreachable, Refused, DataError):
+            self.adopt(discover(with_nodes(self.target, self.system), self.connect))
+
+    def redirect(self, request: Request, error: ErrorReply, origin: Address) -> bool:
+        if error.code() not in (b"MOVED", b"ASK") or not self.is_cluster():
+            return False
+        host, _, port = text_of(error.message).rpartition(" ")[2].rpartition(":")
+        address = address_in(host.strip("?") or origin.host, port)
+        if address is None:
+            return False
+        if error.code() == b"ASK":
+            request.asked = address
+        else:
+            self.owners[int(key_slot(request.key))] = address
+        return True

@@ -1,0 +1,98 @@
+"""What a server says about its data: key counts, function libraries, search indexes.
+
+Invariant: an error reply is never taken for "there are none".
+"""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from gossamer.ops.common.client import Refused, Reply, Word, info_fields, key_count, pairs, text_of
+from gossamer.ops.common.discovery import as_list
+from gossamer.ops.data.dataset import DataError
+from gossamer.rdb.functions import restore_functions
+
+
+class Server(Protocol):
+    """A connection, or anything else that sends a command to one server. An error reply raises Refused."""
+
+    def call(self, *words: Word) -> Reply: ...
+
+
+def info_of(server: Server, *section: str) -> dict[str, str]:
+    return info_fields(text_of(server.call("INFO", *section)))
+
+
+def number_in(fields: dict[str, str], name: str, default: int = 0) -> int:
+    text = fields.get(name, "")
+    return int(text) if text.isascii() and text.isdigit() else default
+
+
+def subfields(text: str) -> dict[str, str]:
+    """The parts of an INFO value such as `keys=3,expires=0`."""
+    return dict(part.split("=", 1) for part in text.split(",") if "=" in part)
+
+
+def databases_in(fields: dict[str, str], what: str = "keys") -> dict[int, int]:
+    """One count of INFO's keyspace section, for each database that has keys."""
+    return {
+        int(name[2:]): number_in(subfields(text), what)
+        for name, text in fields.items()
+        if name.startswith("db") and name[2:].isdecimal()
+    }
+
+
+def databases_of(server: Server) -> dict[int, int]:
+    """The number of keys in each database that has any."""
+    return databases_in(info_of(server, "keyspace"))
+
+
+def expiring_hashes(fields: dict[str, str]) -> int:
+    return sum(sum(databases_in(fields, what).values()) for what in ("subexpiry", "keys_with_volatile_items"))
+
+
+def check_count(node: str, read: int, before: dict[str, str], after: dict[str, str]) -> None:
+    """Raise DataError if fewer keys were read than the node's INFO before and after can explain."""
+
+    def lasting(fields: dict[str, str]) -> int:
+        return key_count(fields) - sum(databases_in(fields, "expires").values()) - expiring_hashes(fields)
+
+    def growth(name: str) -> int:
+        return number_in(after, name) - number_in(before, name)
+
+    least = min(lasting(before), lasting(after))
+    changes = growth("rdb_changes_since_last_save")
+    if "rdb_last_save_time" in before and not growth("rdb_last_save_time") and changes >= 0:
+        least -= changes + growth("evicted_keys")
+    else:  # a save has reset the number of changes
+        least = least // 2 - 1
+    if read < least:
+        raise DataError(f"{node} reports {key_count(after):,} keys, but only {read:,} could be read")
+
+
+def is_unknown(error: Refused) -> bool:
+    return b"unknown command" in error.error.message
+
+
+def libraries_of(server: Server) -> list[bytes]:
+    """The code of all function libraries. Raises Refused if there may be some that cannot be read."""
+    try:
+        listed = [pairs(each) for each in as_list(server.call("FUNCTION", "LIST", "WITHCODE"))]
+        return [code for each in listed if isinstance(code := each.get("library_code"), bytes)]
+    except Refused as error:
+        if not number_in(info_of(server, "memory"), "number_of_libraries", int(not is_unknown(error))):
+            return []
+        payload = server.call("FUNCTION", "DUMP")
+        if not isinstance(payload, bytes):
+            raise
+        return restore_functions(payload)
+
+
+def search_indexes_of(server: Server) -> list[bytes]:
+    """The names of the search indexes. Raises Refused if there may be some that cannot be listed."""
+    try:
+        return [name for name in as_list(server.call("FT._LIST")) if isinstance(name, bytes)]
+    except Refused as error:
+        if is_unknown(error) or "name=search" not in text_of(server.call("INFO", "modules")):
+            return []
+        raise

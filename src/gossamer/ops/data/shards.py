@@ -1,0 +1,115 @@
+"""Which nodes of a live system are read, and whether keys moved between them meanwhile."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+from typing import Final
+
+from gossamer.ops.common.client import Refused, Unreachable, key_count
+from gossamer.ops.common.discovery import Connect, Node, Shard, System, discover, read_cluster
+from gossamer.ops.common.targets import Access, Target
+from gossamer.ops.data.dataset import DataError
+from gossamer.ops.data.server_facts import info_of, number_in, subfields
+
+SLOTS_SHOWN: Final = 5
+CATCH_UP_S: Final = 3.0
+POLL_S: Final = 0.05
+
+
+class SlotsMoved(DataError):
+    """Keys moved between shards while they were read, so some may have been missed."""
+
+    def __init__(self, target: Target) -> None:
+        super().__init__(f"{target}: slots moved while it was read; try again when resharding has finished")
+
+
+def check_coverage(system: System) -> None:
+    missing = system.uncovered_slots()
+    if missing:
+        shown = ", ".join(map(str, missing[:SLOTS_SHOWN])) + (" ..." if len(missing) > SLOTS_SHOWN else "")
+        raise DataError(f"no node serves {len(missing):,} slots ({shown})")
+
+
+def data_shards(system: System) -> list[Shard]:
+    """The shards that may hold keys. A primary without slots does while it imports its first one."""
+
+    def is_member(node: Node) -> bool:
+        return node.role == "primary" and not node.is_failing() and not node.flags & {"handshake", "noaddr"}
+
+    return [s for s in system.shards if system.kind != "cluster" or s.primary.slots or is_member(s.primary)]
+
+
+def candidates(shard: Shard) -> list[Node]:
+    """The nodes that can give the snapshot. Replicas come first, to spare the primary."""
+    attached = [node for node in shard.replicas if node.is_connected and not node.is_failing()]
+    return [*attached, shard.primary]
+
+
+def is_current(node: Node, primary: Node, access: Access, connect: Connect) -> bool:
+    """Whether a node has every write that its primary has now; waits a moment for that.
+
+    If the primary is down, a replica is the best source there is.
+    """
+    if node is primary:
+        return True
+    try:
+        with connect(primary.address, access) as connection:
+            wanted = info_of(connection)
+    except (Unreachable, Refused):
+        return True
+    deadline_s = time.monotonic() + CATCH_UP_S
+    with connect(node.address, access) as connection:
+        while time.monotonic() < deadline_s:
+            found = info_of(connection)
+            lead = number_in(found, "master_repl_offset") - number_in(wanted, "master_repl_offset")
+            if found.get("master_link_status") == "down":
+                return False
+            if lead >= 0:
+                return lead > 0 or key_count(found) == key_count(wanted)
+            time.sleep(POLL_S)
+    return False
+
+
+class Layout:
+    """The shards of a system at one moment. Only a node itself knows its open slots, so each is asked."""
+
+    def __init__(self, target: Target, connect: Connect) -> None:
+        self.target = target
+        self.connect = connect
+        self.system = discover(target, connect)
+        self.shards = data_shards(self.system)
+        self.imported = 0  # keys that the nodes with open slots have ever received by MIGRATE
+        if self.system.kind == "cluster":
+            for shard in self.shards:
+                self.ask(shard.primary)
+        check_coverage(self.system)
+
+    def ask(self, node: Node) -> None:
+        try:
+            with self.connect(node.address, self.target.access) as connection:
+                for own in read_cluster(connection).nodes():
+                    if own.node_id == node.node_id and own.role == "primary":
+                        node.slots, node.migrating, node.importing = own.slots, own.migrating, own.importing
+                if node.importing:
+                    calls = info_of(connection, "commandstats").get("cmdstat_restore-asking", "")
+                    self.imported += number_in(subfields(calls), "calls")
+        except Unreachable:
+            pass  # its replicas are tried when the shard is read, and that reports the failure
+
+    def fingerprint(self) -> object:
+        """Changes when keys move between shards, but not with a failover."""
+        nodes = [shard.primary for shard in self.shards]
+        slots = [(sorted(node.slots), sorted(node.migrating), sorted(node.importing)) for node in nodes]
+        return sorted(filter(any, slots)), self.imported
+
+    def check_unchanged(self) -> None:
+        if self.system.kind == "cluster":
+            if Layout(with_nodes(self.target, self.system), self.connect).fingerprint() != self.fingerprint():
+                raise SlotsMoved(self.target)
+
+
+def with_nodes(target: Target, system: System) -> Target:
+    """The target with all known nodes as further seeds, for when the first one fails."""
+    others = system.sentinels or [node.address for node in system.nodes()]
+    return replace(target, seeds=tuple(dict.fromkeys([*target.seeds, *others])))

@@ -1,0 +1,113 @@
+"""Writes a data set into an RDB file.
+
+A file gets its name only when it is complete: a killed run leaves NAME.incomplete, which the next run
+overwrites.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from gossamer.ops.common.guard import is_dry_run
+from gossamer.ops.common.whole_file import WholeFile
+from gossamer.ops.data.dataset import DataError, Ledger
+from gossamer.ops.data.extras import Extras
+from gossamer.ops.data.writer import encoded_for
+from gossamer.rdb.conversion import Losses
+from gossamer.rdb.entries import Entry
+from gossamer.rdb.format import VERSION_WITH_LISTPACKS
+from gossamer.rdb.writer import Writer
+
+PIECE_BYTES: Final = 1 << 18
+LOST_FUNCTIONS: Final = "function libraries"
+
+
+@contextmanager
+def writing(path: str) -> Iterator[None]:
+    """Name the file in an error such as a full disk."""
+    try:
+        yield
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        raise DataError(f"cannot write {path}: {error.strerror}") from None
+
+
+class SnapshotFile:
+    """A snapshot that is being written; `-` is standard output. A dry run discards the bytes."""
+
+    def __init__(self, path: str, version: int, replaces: bool = False, option: str = "--force") -> None:
+        self.path = path
+        self.version = version
+        self.file: WholeFile | None = None
+        if path != "-" and os.path.isfile(path) and not replaces:
+            raise DataError(f"{path} already exists; {option} overwrites it")
+        if path != "-" and not is_dry_run():
+            with writing(path):
+                self.file = WholeFile(path)
+        self.db_index = -1
+        self.extras: set[bytes] = set()  # the libraries and module records that are written
+        self.writer = Writer(self.write, version)
+        self.writer.begin()
+
+    def write(self, data: bytes) -> None:
+        if self.file is not None:
+            with writing(self.path):
+                self.file.write(data)
+        elif not is_dry_run():
+            sys.stdout.buffer.write(data)
+
+    def unwritten(self, items: Iterable[bytes]) -> list[bytes]:
+        found = [item for item in items if item not in self.extras]
+        self.extras.update(found)
+        return found
+
+    def add_extras(self, extras: Extras, keeps_modules: bool = True) -> None:
+        """Write those that the file does not have yet."""
+        for record in self.unwritten(each.raw for each in extras.modules.values() if keeps_modules):
+            self.writer.module_aux(record)
+        for code in self.unwritten(extras.libraries.values()):
+            self.writer.function(code)
+
+    def report(self, extras: Extras, losses: Losses, keeps_modules: bool = True) -> None:
+        """List the extras that the file does not hold."""
+        extras.report(losses, keeps_modules)
+        for name in extras.libraries if self.version < VERSION_WITH_LISTPACKS else ():
+            losses.add(LOST_FUNCTIONS, name)
+
+    def add(self, original: Entry, ledger: Ledger) -> None:
+        encoded = encoded_for(original, self.version)
+        encoded.report(ledger)
+        entry = encoded.entry
+        if entry is None:
+            ledger.rejected += 1
+            return
+        if entry.db_index != self.db_index:
+            self.writer.select(entry.db_index)
+            self.db_index = entry.db_index
+        self.writer.raw_key(
+            entry.key, entry.value_type, b"", entry.expire_at_ms, entry.idle_seconds, entry.frequency
+        )
+        for start in range(0, len(entry.value), PIECE_BYTES):
+            self.writer.raw(entry.value[start : start + PIECE_BYTES])
+        ledger.written += 1
+
+    def finish(self) -> None:
+        """Complete the file, and give it its name durably."""
+        self.writer.end()
+        if self.file is None:
+            sys.stdout.buffer.flush()
+        else:
+            with writing(self.path):
+                self.file.finish()
+
+    def __enter__(self) -> SnapshotFile:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self.file is not None:
+            self.file.abandon()  # no effect after `finish`

@@ -1,0 +1,274 @@
+"""The one writer of keys into live servers.
+
+Owns the encoding that each node gets, and what an error reply to RESTORE means. Nothing is assumed from a
+server's name: a value goes in its own encoding first, and is converted only for a node that rejects it.
+
+Invariant: every entry ends in exactly one count of the ledger, or DataError is raised.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from gossamer.base.errors import CorruptError
+from gossamer.ops.common.client import LargeWord, Refused, Word, text_of
+from gossamer.ops.common.targets import Address
+from gossamer.ops.data.dataset import DataError, Ledger, key_text, label, now_ms
+from gossamer.ops.data.digest import ends_ms, same_value
+from gossamer.ops.data.key_reader import KeyReader, entry_of_payload
+from gossamer.ops.data.pieces import PieceWriter
+from gossamer.ops.data.router import Interrupted, Request, Router
+from gossamer.rdb.conversion import Losses, can_hold, payload_for
+from gossamer.rdb.crc64 import crc64
+from gossamer.rdb.entries import Entry, oldest_version
+from gossamer.rdb.format import TYPE_HASH_2, TYPE_MODULE_2, VERSION_VALKEY, VERSION_WITH_FIELD_EXPIRY
+from gossamer.rdb.input import Input
+from gossamer.rdb.modules import module_type_name
+from gossamer.rdb.writer import VERSIONS_WRITTEN
+
+PENDING_BYTES: Final = 1 << 19
+PENDING_KEYS: Final = 500
+LARGE_BYTES: Final = (
+    1 << 19
+)  # may exceed proto-max-bulk-len or client-query-buffer-limit, so it is sent alone
+CONVERTED_MAX_BYTES: Final = 32 << 20  # a larger value goes in pieces: decoding it would take too much memory
+ATTEMPTS: Final = 3
+# From the version that can hold most to the one that can hold least.
+VERSIONS: Final = sorted(
+    VERSIONS_WRITTEN, key=lambda v: -(VERSION_WITH_FIELD_EXPIRY if v == VERSION_VALKEY else v)
+)
+LOST_EXISTING: Final = "keys were not written because the target has another value (--replace overwrites it)"
+
+
+class Encoded(NamedTuple):
+    """An entry as one RDB version holds it; None if that cannot hold it at all."""
+
+    original: Entry
+    entry: Entry | None
+    lost: tuple[str, ...] = ()
+
+    def report(self, ledger: Ledger) -> None:
+        """What does not change the content, such as the time of a consumer's last read, is only a note."""
+        for what in self.lost:
+            is_minor = self.entry is not None and same_value(self.original, self.entry)
+            (ledger.notes if is_minor else ledger.losses).add(
+                what, label(self.original.db_index, self.original.key)
+            )
+
+
+def encoded_for(entry: Entry, version: int) -> Encoded:
+    is_valkey = entry.value_type == TYPE_HASH_2
+    if can_hold(entry.value_type, version, is_valkey):
+        return Encoded(entry, entry)
+    losses = Losses()
+    try:
+        payload = payload_for(entry, is_valkey, version, now_ms(), losses)
+    except CorruptError as error:
+        raise DataError(f"cannot convert key {key_text(entry.key)}: {error.reason}") from None
+    converted = None
+    if payload is not None:
+        converted = entry_of_payload((entry.db_index, entry.key), payload, entry.expire_at_ms)
+        converted.idle_seconds, converted.frequency = entry.idle_seconds, entry.frequency
+    return Encoded(entry, converted, tuple(losses.counts))
+
+
+def payload_of(entry: Entry) -> Word:
+    if len(entry.value) < LARGE_BYTES:
+        return entry.payload()
+    head, version = bytes([entry.value_type]), int(oldest_version(entry.value_type)).to_bytes(2, "little")
+    checksum = crc64(version, crc64(entry.value, crc64(head)))
+    return LargeWord((head, entry.value, version + checksum.to_bytes(8, "little")))
+
+
+class KeyWriter:
+    """`add` entries, then `flush`. `on_stored` is called for each one that the target then has."""
+
+    def __init__(
+        self,
+        router: Router,
+        ledger: Ledger,
+        replaces: bool,
+        on_stored: Callable[[Entry], object] | None = None,
+    ) -> None:
+        self.router = router
+        self.ledger = ledger
+        self.replaces = replaces
+        self.on_stored = on_stored
+        self.pending: list[Entry] = []
+        self.pending_bytes = 0
+        self.unknown: defaultdict[Address, set[int]] = defaultdict(
+            set
+        )  # the RDB versions that a node rejects
+        self.conflicts: list[Encoded] = []
+        self.may_have_written = False
+
+    def add(self, entry: Entry) -> bool:
+        """Returns whether a batch was written."""
+        self.pending.append(entry)
+        self.pending_bytes += len(entry.value)
+        if self.pending_bytes < PENDING_BYTES and len(self.pending) < PENDING_KEYS:
+            return False
+        self.flush()
+        return True
+
+    def flush(self) -> None:
+        entries, self.pending, self.pending_bytes = self.pending, [], 0
+        while entries:
+            self.may_have_written = True
+            batch: list[tuple[Encoded, Request]] = []
+            small: list[Request] = []
+            for entry in entries:
+                if (encoded := self.encode(entry)) is None or encoded.entry is None:
+                    continue
+                request = Request(entry.db_index, entry.key, [self.restore_command(encoded.entry)])
+                if len(encoded.entry.value) < LARGE_BYTES:
+                    small.append(request)
+                elif not self.send_large(request):
+                    self.write_pieces(entry)
+                    continue
+                batch.append((encoded, request))
+            self.router.run(small)
+            self.may_have_written = self.ledger.written > 0 or not all(
+                request.error() for _, request in batch
+            )
+            entries = [encoded.original for encoded, request in batch if not self.settle(encoded, request)]
+        self.settle_conflicts()
+
+    def encode(self, entry: Entry) -> Encoded | None:
+        """The best encoding that the key's node has not rejected; None if the key was dealt with otherwise."""
+        if self.count_if_expired(entry):
+            return None
+        unknown = self.unknown[self.router.owner_of(entry.key)] if self.unknown else ()
+        if oldest_version(entry.value_type) not in unknown:
+            return Encoded(entry, entry)
+        for version in VERSIONS if len(entry.value) <= CONVERTED_MAX_BYTES else ():
+            if version in unknown:
+                continue
+            encoded = encoded_for(entry, version)
+            if encoded.entry is None:
+                self.ledger.rejected += 1
+                encoded.report(self.ledger)
+                return None
+            if oldest_version(encoded.entry.value_type) not in unknown:
+                return encoded
+        self.write_pieces(entry)
+        return None
+
+    def count_if_expired(self, entry: Entry) -> bool:
+        is_expired = 0 <= ends_ms(entry) <= now_ms()
+        self.ledger.expired += is_expired
+        return is_expired
+
+    def restore_command(self, entry: Entry) -> list[Word]:
+        words: list[Word] = [b"RESTORE", entry.key, max(entry.expire_at_ms, 0), payload_of(entry)]
+        if entry.expire_at_ms > 0:
+            words.append(b"ABSTTL")
+        if self.replaces:
+            words.append(b"REPLACE")
+        if entry.idle_seconds >= 0:
+            words += [b"IDLETIME", int(entry.idle_seconds)]
+        elif entry.frequency >= 0:
+            words += [b"FREQ", int(entry.frequency)]
+        return words
+
+    def send_large(self, request: Request) -> bool:
+        """Returns False if the request is too large: a server then closes the connection."""
+        for _ in range(2):  # the first connection may have been closed because it was idle
+            request.drops = 0
+            try:
+                self.router.run([request], is_repeatable=False)
+            except Interrupted:
+                continue
+            error = request.error()
+            if error is None or b"Protocol error" not in error.message:
+                return True
+            self.router.close()
+            break
+        return False
+
+    def settle(self, encoded: Encoded, request: Request) -> bool:
+        """Count the outcome of a RESTORE. Returns False if it must be sent again in another encoding."""
+        error, entry = request.error(), encoded.entry
+        assert entry is not None
+        if error is None:
+            self.ledger.written += 1
+            self.stored(encoded)
+        elif error.code() == b"BUSYKEY":
+            self.conflicts.append(encoded)
+        elif b"payload version" in error.message:
+            self.unknown[self.router.owner_of(entry.key)].add(int(oldest_version(entry.value_type)))
+            return False
+        elif b"Bad data format" in error.message or b"unknown command" in error.message:
+            self.write_pieces(encoded.original)
+        else:
+            node = self.router.owner_of(entry.key)
+            raise DataError(f"{node} refuses key {key_text(entry.key)}: {text_of(error.message)}")
+        return True
+
+    def stored(self, encoded: Encoded) -> None:
+        encoded.report(self.ledger)
+        if self.on_stored is not None:
+            self.on_stored(encoded.original)
+
+    def reject(self, entry: Entry, what: str) -> None:
+        self.ledger.rejected += 1
+        self.ledger.losses.add(what, label(entry.db_index, entry.key))
+
+    def write_pieces(self, entry: Entry) -> None:
+        if entry.value_type == TYPE_MODULE_2:
+            module = module_type_name(Input(entry.value).unsigned()).decode()
+            self.reject(entry, f"module values ({module}) that the target does not accept")
+            return
+        reason = "it closes the connection; see proto-max-bulk-len and client-query-buffer-limit"
+        for _ in range(ATTEMPTS):
+            pieces = PieceWriter(self.router, entry)
+            try:
+                is_written = pieces.write(self.replaces)
+            except Interrupted:
+                continue
+            except Refused as error:
+                reason = text_of(error.error.message).partition(", with args")[0]
+                break
+            if is_written:
+                self.ledger.written += 1
+                self.stored(Encoded(entry, None, tuple(pieces.lost)))
+            else:
+                self.conflicts.append(Encoded(entry, entry))
+            return
+        if not self.count_if_expired(entry):
+            self.reject(entry, f"values that the target does not accept ({reason})")
+
+    def settle_conflicts(self) -> None:
+        """A key with the same value is no conflict: an earlier run, or a repeated request, has written it."""
+        conflicts, self.conflicts = self.conflicts, []
+        names = [(int(each.original.db_index), each.original.key) for each in conflicts]
+        for encoded, (name, present) in zip(conflicts, KeyReader(self.router).read(names), strict=True):
+            entry = encoded.entry
+            assert entry is not None
+            if (
+                present
+                and (present.expire_at_ms < 0) == (entry.expire_at_ms < 0)
+                and same_value(entry, present)
+            ):
+                self.ledger.identical += 1
+                self.stored(encoded)
+            else:
+                self.ledger.existing += 1
+                self.ledger.losses.add(LOST_EXISTING, label(*name))
+
+
+class TrialWriter(KeyWriter):
+    """For a dry run: counts what would be written, and finds the conflicts."""
+
+    def flush(self) -> None:
+        entries = [entry for entry in self.pending if not self.count_if_expired(entry)]
+        self.pending, self.pending_bytes = [], 0
+        absent = set(KeyReader(self.router).absent([(entry.db_index, entry.key) for entry in entries]))
+        for entry in entries:
+            if self.replaces or (entry.db_index, entry.key) in absent:
+                self.ledger.written += 1
+            else:
+                self.conflicts.append(Encoded(entry, entry))
+        self.settle_conflicts()
