@@ -73,7 +73,7 @@ def test_a_base_may_be_a_snapshot_and_commands_may_follow_it() -> None:
     loader = files(rdb=snapshot + command(b"SELECT", b"2") + command(b"APPEND", b"kept", b"+"), first=SET_A)
     loading = loader.load()
     assert (loader.value(b"kept", 2), loader.value(b"a")) == (b"v+", b"1")
-    assert loading.keys_loaded == 2
+    assert loading.report.keys_loaded == 2
     assert "Reading RDB base file on AOF loading..." in loader.log.lines
     assert "Done loading RDB, keys loaded: 2, keys expired: 0." in loader.log.lines
 
@@ -273,9 +273,33 @@ def test_a_command_that_cannot_be_run_is_refused(argv: tuple[bytes, ...], text: 
         files(first=SET_A + data).load()
 
 
-def test_a_command_that_fails_is_told_of_and_passed_over() -> None:
+@pytest.mark.parametrize(
+    "argv", [(b"LPUSH", b"a", b"x"), (b"SELECT", b"99"), (b"SET", b"k", b"v", b"NEWOPTION")]
+)
+@pytest.mark.parametrize("unit", [False, True])
+def test_a_write_that_fails_stops_the_loading(argv, unit) -> None:
+    data = MULTI + command(*argv) + EXEC if unit else command(*argv)
+    with pytest.raises(AofLoadError, match="cannot be applied"):
+        files(first=SET_A + data + SET_B).load()
+
+
+def test_a_corrupt_tail_is_cut_only_within_its_limit() -> None:
+    tail = b"garbage\r\n" + SET_B
+    loader = files(first=SET_A + tail)
+    loader.config.settings.aof_load_corrupt_tail_max_size = len(tail) - 1
+    with pytest.raises(AofLoadError, match="Bad file format"):
+        loader.load()
+    loader.config.settings.aof_load_corrupt_tail_max_size = len(tail)
+    loader.load()
+    loader.config.settings.aof_load_corrupt_tail_max_size = 0
+    assert loader.load().total_bytes == len(SET_A)
+    assert (loader.value(b"a"), loader.value(b"b")) == (b"1", None)
+
+
+def test_a_command_that_fails_is_logged_and_skipped_on_request() -> None:
     push = command(b"LPUSH", b"a", b"x")
     loader = files(first=SET_A + push + MULTI + MULTI + push + EXEC + SET_B)
+    loader.engine.config.settings.aof_load_skip_failed = True
     loader.load()
     assert loader.value(b"b") == b"2"
     begin = "! == CRITICAL == This server is sending an error to its AOF-loading-client: "

@@ -78,6 +78,7 @@ def test_no_state_of_a_replica_refuses_what_its_primary_wrote(state: str) -> Non
         ["EVAL", script, "1", "by script", "x"], ["MULTI"], ["EVAL", script, "1", "in a unit", "x"], ["EXEC"],
     ]  # fmt: skip
     stream = b"".join(encode(words) for words in said)
+    engine.config.settings.replica_ignore_disk_write_errors = True
     arriving.apply(stream)
     assert engine.statistics.unexpected_error_replies == 0
     assert engine.keyspace.databases[1].size() == 5

@@ -85,6 +85,7 @@ class Compat:
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
         self.plain_list_nodes: bool =           row(".   .   .   .   .   x   x", at)
         self.zset_presizes_by_length: bool =    row(".   .   .   .   .   x   x", at)
+        self.bgsave_cancel: bool =              row(".   .   .   .   .   .   x", at)
         self.valkey_rdb_format: bool =          row(".   .   .   .   .   x   x", at)
 
         # Keys, strings and collections.

@@ -234,6 +234,8 @@ def failover(client: Caller, argv: list[bytes]) -> None:
         raise CommandError(b"ERR You should send CLUSTER FAILOVER to a replica")
     if primary is None:
         raise CommandError(b"ERR I'm a replica but my master is unknown to me")
+    if how != b"takeover" and core.door.has_diverged():
+        raise CommandError(b"ERR This replica has diverged from its primary, see INFO replication")
     if not how and (primary.is_failed() or primary.link is None):
         raise CommandError(b"ERR Master is down or failed, please use CLUSTER FAILOVER FORCE")
     if how == b"takeover":

@@ -79,6 +79,10 @@ class ClusterDoor:
         """The replication offset of this server; 0 for a replica that has not got its primary's data yet."""
         raise NotImplementedError
 
+    def has_diverged(self) -> bool:
+        """Whether this replica could not apply a write or load a snapshot of its primary."""
+        return False
+
     def data_age_ms(self) -> i64:
         """How long a replica has heard nothing from its primary; a huge number before it has its data."""
         raise NotImplementedError

@@ -51,7 +51,7 @@ def may_stand(core: Core) -> bool:
     """Whether this node is a replica that may replace its primary now."""
     myself = core.state.myself
     primary = myself.primary
-    if myself.is_primary() or primary is None or primary.slot_count == 0:
+    if myself.is_primary() or primary is None or primary.slot_count == 0 or core.door.has_diverged():
         return False
     return core.manual.can_start or (primary.is_failed() and not core.state.settings.replica_no_failover)
 

@@ -54,6 +54,7 @@ from gossamer.config.kinds import (
     Percentiles,
     PowerOfTwo,
     PrimaryAddress,
+    RdbVersion,
     SavePoints,
     ShutdownOptions,
     SignedMemory,
@@ -61,6 +62,7 @@ from gossamer.config.kinds import (
     Text,
     YesNo,
 )
+from gossamer.rdb.format import VERSION_OLDEST_WRITTEN, VERSION_VALKEY
 
 KB: Final = 1 << 10
 MB: Final = 1 << 20
@@ -156,7 +158,8 @@ def words_only(directive: Choice, versions: dict[bytes, str]) -> Choice:
 DIRECTIVES: Final[tuple[Directive, ...]] = (
     # Ours.
     choice("compat", COMPATS.index(REDIS_72), COMPAT_CHOICES, IMMUTABLE),
-    integer("rdb-version", 10, 9, 12),
+    RdbVersion("rdb-version", 10, VERSION_OLDEST_WRITTEN, VERSION_VALKEY),
+    yes_no("aof-load-skip-failed", False),
     yes_no("aof-checksum-enabled", False),
     # Network.
     Addresses("bind", (b"*", b"-::*"), MULTIPLE),
@@ -425,9 +428,9 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     integer("active-defrag-max-scan-fields", 1000, 1, LONG_MAX),
     # Redis 8.8.
     only(integer("aof-load-corrupt-tail-max-size", 0, 0, LONG_MAX), "redis_88"),
-    only(PowerOfTwo("array-slice-size", 4096, 256, 65536), "redis_88"),
-    only(integer("array-sparse-kmax", 10, 0, 256), "redis_88"),
-    only(integer("array-sparse-kmin", 5, 0, 256), "redis_88"),
+    only(limited(PowerOfTwo("array-slice-size", 4096, 256, 65536), "array_slice_size"), "redis_88"),
+    only(integer("array-sparse-kmax", 10, 0, 256, limit="array_sparse_kmax"), "redis_88"),
+    only(integer("array-sparse-kmin", 5, 0, 256, limit="array_sparse_kmin"), "redis_88"),
     only(integer("cluster-compatibility-sample-ratio", 0, 0, 100), "redis_88"),
     only(memory("cluster-slot-migration-handoff-max-lag-bytes", MB), "redis_88"),
     only(integer("cluster-slot-migration-write-pause-timeout", 10000, 0, LONG_MAX), "redis_88"),
@@ -437,8 +440,8 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     only(memory("replica-full-sync-buffer-limit", 0), "redis_88"),
     only(integer("slowlog-entry-max-argc", 32, 2, INT_MAX), "redis_88"),
     only(integer("slowlog-entry-max-string-len", 128, 1, LONG_MAX), "redis_88"),
-    only(integer("stream-idmp-duration", 100, 1, 86400), "redis_88"),
-    only(integer("stream-idmp-maxsize", 100, 1, 10000), "redis_88"),
+    only(integer("stream-idmp-duration", 100, 1, 86400, limit="stream_idmp_duration"), "redis_88"),
+    only(integer("stream-idmp-maxsize", 100, 1, 10000, limit="stream_idmp_maxsize"), "redis_88"),
     only(yes_no("vset-force-single-threaded-execution", False), "redis_88"),
     only(integer("cluster-slot-migration-max-archived-tasks", 32, 1, INT_MAX, HIDDEN), "redis_88"),
     only(integer("cluster-slot-migration-sync-buffer-drain-timeout", 60000, 0, LONG_MAX, HIDDEN), "redis_88"),
@@ -465,7 +468,9 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
         "valkey_91",
     ),
     only(yes_no("mptcp", False, IMMUTABLE), "valkey_91"),
-    only(choice("rdb-version-check", 0, numbered("strict relaxed")), "valkey_91"),
+    only(
+        limited(choice("rdb-version-check", 0, numbered("strict relaxed")), "rdb_version_check"), "valkey_91"
+    ),
     only(Addresses("rdma-bind", (), MULTIPLE), "valkey_91"),
     only(integer("rdma-completion-vector", -1, -1, 1024, IMMUTABLE), "valkey_91"),
     only(integer("rdma-port", 0, 0, 65535), "valkey_91"),

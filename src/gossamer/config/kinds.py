@@ -16,6 +16,7 @@ from gossamer.base.errors import ConfigError
 from gossamer.base.numbers import NotAnInteger, NotANumber, is_int64, parse_double, to_int64
 from gossamer.base.quoting import quote
 from gossamer.keyspace.events import format_event_classes, parse_event_classes
+from gossamer.rdb.format import VERSION_LAST
 
 # Flags of a directive.
 IMMUTABLE: Final = 1  # CONFIG SET cannot change it
@@ -168,6 +169,17 @@ class PowerOfTwo(Number):
     def bounded(self, value: int) -> int:
         if super().bounded(value) & (value - 1):
             raise ConfigError(f"{self.name} must be a power of two")
+        return value
+
+
+class RdbVersion(Number):
+    """A version that Gossamer can write."""
+
+    def bounded(self, value: int) -> int:
+        if value != self.high and not self.low <= value <= VERSION_LAST:
+            raise ConfigError(
+                f"argument must be between {self.low} and {VERSION_LAST} inclusive, or {self.high}"
+            )
         return value
 
 

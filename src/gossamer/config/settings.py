@@ -25,6 +25,8 @@ class Settings:
         self.always_show_logo: bool = False
         self.aof_checksum_enabled: bool = False
         self.aof_disable_auto_gc: bool = False
+        self.aof_load_corrupt_tail_max_size: int = 0
+        self.aof_load_skip_failed: bool = False
         self.aof_load_truncated: bool = False
         self.aof_rewrite_incremental_fsync: bool = False
         self.aof_timestamp_enabled: bool = False
@@ -75,6 +77,7 @@ class Settings:
         self.dir: bytes = b""
         self.extended_redis_compatibility: bool = False
         self.import_mode: bool = False
+        self.hide_user_data_from_log: bool = False
         self.hz: int = 0
         self.latency_monitor_threshold: int = 0
         self.latency_tracking: bool = False
@@ -95,7 +98,9 @@ class Settings:
         self.pidfile: bytes = b""
         self.port: int = 0
         self.proc_title_template: bytes = b""
+        self.propagation_error_behavior: bytes = b""
         self.protected_mode: bool = False
+        self.rdb_del_sync_files: bool = False
         self.rdb_save_incremental_fsync: bool = False
         self.rdb_version: int = 0
         self.rdbchecksum: bool = False
@@ -111,6 +116,7 @@ class Settings:
         self.replica_announce_ip: bytes = b""
         self.replica_announce_port: int = 0
         self.replica_announced: bool = False
+        self.replica_ignore_disk_write_errors: bool = False
         self.replica_ignore_maxmemory: bool = False
         self.replica_priority: int = 0
         self.replica_read_only: bool = False

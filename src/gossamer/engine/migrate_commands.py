@@ -14,11 +14,13 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
 from gossamer.commands.arguments import integer_argument
+from gossamer.commands.dump import BAD_FORMAT, BAD_VERSION_OR_CHECKSUM
 from gossamer.commands.key_positions import migrate_keys
 from gossamer.commands.table import Command, KeySpec
 from gossamer.engine.engine import Caller
 from gossamer.engine.migration_door import NO_DATABASE, MigrationTarget, TargetLost
 from gossamer.keyspace.events import NOTIFY_GENERIC
+from gossamer.rdb.format import TYPE_HASH_2, TYPE_HASH_METADATA, VERSION_VALKEY, VERSION_WITH_FIELD_EXPIRY
 from gossamer.rdb.payload import dump
 from gossamer.resp.errors import SYNTAX
 from gossamer.resp.requests import request_bytes
@@ -90,6 +92,8 @@ class Transfer:
         self.unsent: list[bytes] = []
         self.unsent_bytes: i64 = 0
         self.sent_keys: list[bytes] = []
+        self.other_versions: dict[bytes, int] = {}  # by key, where a second RDB version could hold its value
+        self.to_repeat: list[bytes] = []
         self.replied: i64 = 0  # of the keys
         self.moved: list[bytes] = [b"DEL"]
         self.refusal: bytes | None = None  # the first error that the target sent
@@ -99,6 +103,19 @@ class Transfer:
         self.send_requests()
         self.writing = False
         self.read_replies()
+        if self.to_repeat:
+            self.repeat_in_other_format()
+
+    def repeat_in_other_format(self) -> None:
+        """Redis and Valkey each refuse the other's form of expiring fields, and a target does not say which it is."""
+        self.writing = True
+        self.sent_keys = []
+        for key in self.to_repeat:
+            self.send_key(key, self.other_versions[key])
+        self.flush()
+        self.writing = False
+        self.other_versions = {}
+        self.read_key_replies(b"")
 
     # -- sending ------------------------------------------------------------------------------------------
 
@@ -109,14 +126,12 @@ class Transfer:
             self.request(migration.login)
         if self.selects:
             self.request([b"SELECT", b"%d" % migration.database])
-        config = self.client.engine.config
-        restore = b"RESTORE-ASKING" if config.settings.cluster_enabled else b"RESTORE"
-        version = config.settings.rdb_version
+        version = self.client.engine.config.settings.rdb_version
         for key in migration.keys:
-            self.send_key(key, restore, version)
+            self.send_key(key, version)
         self.flush()
 
-    def send_key(self, key: bytes, restore: bytes, version: int) -> None:
+    def send_key(self, key: bytes, version: int) -> None:
         client = self.client
         value = client.db.peek(key)
         if value is None:
@@ -131,6 +146,11 @@ class Transfer:
         payload = dump(
             value, version, client.limits.rdb_compression != 0, client.limits.compat.valkey_rdb_format
         )
+        if payload[0] == TYPE_HASH_METADATA:
+            self.other_versions[key] = VERSION_VALKEY
+        elif payload[0] == TYPE_HASH_2:
+            self.other_versions[key] = VERSION_WITH_FIELD_EXPIRY
+        restore = b"RESTORE-ASKING" if client.engine.config.settings.cluster_enabled else b"RESTORE"
         words = [restore, key, b"%d" % ttl_ms, payload]
         if self.migration.replace:
             words.append(b"REPLACE")
@@ -170,10 +190,19 @@ class Transfer:
             reply = self.target.read_line(timeout_ms)
             if reply.startswith(b"-") and not refusal:
                 refusal = reply
+        self.read_key_replies(refusal)
+
+    def read_key_replies(self, refusal: bytes) -> None:
         for key in self.sent_keys:
-            reply = self.target.read_line(timeout_ms)
+            reply = self.target.read_line(self.migration.timeout_ms)
             self.replied += 1
-            if refusal or reply.startswith(b"-"):
+            if (
+                not refusal
+                and key in self.other_versions
+                and reply[1:] in (BAD_VERSION_OR_CHECKSUM, BAD_FORMAT)
+            ):
+                self.to_repeat.append(key)
+            elif refusal or reply.startswith(b"-"):
                 if self.refusal is None:
                     self.refusal = (refusal or reply)[1:]
                     self.target.database = NO_DATABASE

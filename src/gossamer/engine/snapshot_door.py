@@ -23,6 +23,10 @@ class SnapshotDoor:
         """Make a snapshot before this returns; raises CommandError while a child makes one."""
         return False
 
+    def cancel(self) -> bytes:
+        """BGSAVE CANCEL: returns the status reply, or raises CommandError."""
+        raise CommandError(b"ERR Background saving is currently not in progress or scheduled")
+
     def on_flushed_all(self) -> None:
         """Every database was emptied: a snapshot under way is out of date."""
 

@@ -1,8 +1,8 @@
 """From a manifest to a keyspace: base, then increments, a piece at a time; and the move of an old single file.
 
 Owns the handling of a torn end and of damage (`aof_format.py` tells them apart), and the client that runs the commands.
-No command is refused, nothing is fed to AOF or replicas, nothing expires, nothing waits. MULTI ... EXEC runs when its
-EXEC has been read, so a unit is loaded whole or not at all.
+A write that fails ends the loading. Nothing is fed to AOF or replicas, nothing expires, nothing waits.
+MULTI ... EXEC runs when its EXEC has been read, so a unit is loaded whole or not at all.
 
 A file may begin with a snapshot (a base that was written as one, or the preamble of an old append only file); keys
 whose time is over are loaded too, since the commands behind may renew them.
@@ -36,7 +36,9 @@ from gossamer.persistence.manifest import (
     manifest_name,
     store_manifest,
 )
+from gossamer.persistence.replay_errors import error_for_log, loses_data
 from gossamer.rdb.format import MAGIC_REDIS, MAGIC_VALKEY
+from gossamer.rdb.loader import LoadReport
 
 STEP_BYTES: Final = 2 << 20
 READ_BYTES: Final = 1 << 18
@@ -146,6 +148,8 @@ class AofClient:
             return
         if out[0] == 45:
             self.tell_error(out.getvalue(), told_as or command.full_name)
+            if loses_data(argv):
+                self.refuse_or_skip(command, offset)
         if size > REPLY_KEPT_BYTES:
             client.reply.renew()
         else:
@@ -153,11 +157,21 @@ class AofClient:
 
     def tell_error(self, reply: bytes, name: bytes) -> None:
         """A command fails that succeeded when it was written: the data set differs."""
-        text = shown(reply.rstrip(b"\r\n")).removeprefix("-ERR ")
+        text = error_for_log(self.engine.config, reply).removeprefix("-ERR ")
         self.log.warning(
             "== CRITICAL == This server is sending an error to its AOF-loading-client: "
             f"'{text}' after processing the command '{shown(name)}'"
         )
+
+    def refuse_or_skip(self, command: Command, offset: i64) -> None:
+        settings = self.engine.config.settings
+        if not settings.aof_load_skip_failed or settings.propagation_error_behavior == b"panic":
+            raise AofLoadError(
+                f"The command '{shown(command.full_name)}' at offset {offset} of the append only file "
+                f"{self.file_name} cannot be applied, so the data set would be incomplete. Check that 'databases' "
+                "and 'compat' match the server that wrote the file, or set 'aof-load-skip-failed yes' to load it "
+                "without the commands that fail"
+            )
 
     def close(self) -> None:
         self.engine.free_client(self.client)
@@ -169,7 +183,7 @@ class AofLoading:
 
     When it is done: `base_bytes` and `current_bytes` say how long the base and all files are now, `last_checksums`
     is the running check sum of the last increment, to go on writing it (None where there is no increment).
-    `keys_loaded` counts those of a snapshot; its function libraries are loaded into the engine.
+    `report` is that of a snapshot; its function libraries are loaded into the engine.
 
     It is large because it loads piece by piece and keeps where it is between two pieces.
     """
@@ -192,7 +206,7 @@ class AofLoading:
                 self.base_bytes = self.sizes[i]
         self.current_bytes: i64 = self.total_bytes
         self.passed_bytes: i64 = 0  # of the files that are loaded
-        self.keys_loaded: i64 = 0
+        self.report: LoadReport = LoadReport()
         self.commands: i64 = 0
         self.last_checksums: ChecksumState | None = None
         # The file under way
@@ -307,8 +321,22 @@ class AofLoading:
             if self.snapshot is not None:
                 self.load_snapshot(file, stop)
             elif self.load_commands(stop - self.passed_bytes):
-                self.end_file(file)
+                is_torn = self.scanner.is_torn()
+                if is_torn:
+                    self.settle_tear(file, self.nothing_follows())
+                self.end_file(file, is_torn)
         except CorruptError as error:
+            tail_bytes: i64 = self.sizes[self.index] - self.scanner.complete_end
+            if (
+                self.nothing_follows()
+                and 0 < tail_bytes <= self.config.settings.aof_load_corrupt_tail_max_size
+            ):
+                self.log.warning(
+                    f"!!! The last {tail_bytes} bytes of the AOF file {file.name} are corrupt: {error}"
+                )
+                self.truncate(file, "aof-load-corrupt-tail-max-size")
+                self.end_file(file, True)
+                return
             raise AofLoadError(
                 f"Bad file format reading the append only file {file.name}: {error}. Make a backup of your AOF file, "
                 f"then use gossamer check-aof --fix {self.directory}/{manifest_name(self.prefix)}"
@@ -359,7 +387,7 @@ class AofLoading:
                 f"Error reading the {part} {file.name}, AOF loading aborted: {error}"
             ) from error
         report = snapshot.report()
-        self.keys_loaded = report.keys_loaded
+        self.report = report
         try:
             self.engine.functions.load_all(snapshot.target.functions)
         except CommandError as refused:
@@ -396,12 +424,11 @@ class AofLoading:
                 scanner.feed(data)
         return False
 
-    def end_file(self, file: AofFile) -> None:
-        """Cut off a torn end, or refuse the file; then go on to the next file."""
+    def end_file(self, file: AofFile, was_truncated: bool) -> None:
+        """Go on to the next file."""
         size = self.sizes[self.index]
         is_last = self.index == i64(len(self.files)) - 1
-        if self.scanner.is_torn():
-            self.settle_tear(file, self.nothing_follows())
+        if was_truncated:
             size = self.scanner.complete_end
             self.current_bytes -= self.sizes[self.index] - size
             if file.kind == BASE:
@@ -449,6 +476,11 @@ class AofLoading:
                 "'aof-load-truncated' configuration option to yes and restart the server."
             )
         self.log.warning(f"!!! Warning: short read while loading the AOF file {file.name}!!!")
+        self.truncate(file, "aof-load-truncated")
+
+    def truncate(self, file: AofFile, directive: str) -> None:
+        """Cut the file behind its last complete command, as that directive allows."""
+        end = self.scanner.complete_end
         self.log.warning(f"!!! Truncating the AOF {file.name} at offset {end} !!!")
         try:
             output = self.disk.append(self.path(file))
@@ -459,7 +491,7 @@ class AofLoading:
                 output.close()
         except OSError as error:
             raise AofLoadError(f"Error truncating the AOF file {file.name}: {error.strerror}") from error
-        self.log.warning(f"AOF {file.name} loaded anyway because aof-load-truncated is enabled")
+        self.log.warning(f"AOF {file.name} loaded anyway because {directive} is enabled")
 
 
 def shown(text: bytes) -> str:

@@ -16,7 +16,10 @@ def save(client: Caller, argv: list[bytes]) -> None:
 
 
 def bgsave(client: Caller, argv: list[bytes]) -> None:
-    """BGSAVE [SCHEDULE]"""
+    """BGSAVE [SCHEDULE | CANCEL]"""
+    if len(argv) == 2 and argv[1].lower() == b"cancel" and client.limits.compat.bgsave_cancel:
+        client.reply.simple(client.engine.doors.snapshots.cancel())
+        return
     schedule = len(argv) == 2 and argv[1].lower() == b"schedule"
     if len(argv) > 1 and not schedule:
         raise CommandError(SYNTAX)

@@ -36,6 +36,8 @@ class PersistenceFacts:
         facts[b"rdb_saves"] = int(snapshots.saves)
         facts[b"rdb_last_load_keys_expired"] = int(snapshots.keys_expired_at_load)
         facts[b"rdb_last_load_keys_loaded"] = int(snapshots.keys_loaded)
+        if snapshots.load_warnings:
+            facts[b"rdb_last_load_warning"] = "; ".join(snapshots.load_warnings).encode()
         self.add_aof_facts(facts, now_s)
         if persistence.loading is not None:
             facts[b"loading"] = 1

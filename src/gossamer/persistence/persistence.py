@@ -188,7 +188,7 @@ class Persistence:
             self.fail(str(error))
             return -1
         loading.close()
-        self.snapshots.keys_loaded = loading.keys_loaded
+        self.snapshots.note_loaded(loading.report)
         self.begin_appending(loading.current_bytes, loading)
         self.end_loading()
         return -1
@@ -302,7 +302,7 @@ class Persistence:
         except AofLoadError as error:
             self.log.warning(str(error))
             return b"ERR Error trying to load the AOF files, check server logs."
-        self.snapshots.keys_loaded = loading.keys_loaded
+        self.snapshots.note_loaded(loading.report)
         self.log.notice("Append Only File loaded by DEBUG LOADAOF")
         return None
 

@@ -28,7 +28,12 @@ from gossamer.keyspace.access import lfu_decayed, lru_idle_seconds
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.walker import Walker
-from gossamer.rdb.format import VERSION_LAST, VERSION_WITH_LISTPACKS
+from gossamer.rdb.format import (
+    VERSION_LAST,
+    VERSION_VALKEY,
+    VERSION_WITH_FIELD_EXPIRY,
+    VERSION_WITH_LISTPACKS,
+)
 from gossamer.rdb.hashes import version_with_field_expiry
 from gossamer.rdb.loader import LoadReport
 from gossamer.rdb.streams import has_history
@@ -137,10 +142,11 @@ class SnapshotContent:
         written = self.version()
         if written == configured:
             return None
-        return (
-            f"Writing RDB version {written} and not {configured} (rdb-version): "
-            "the data set has hashes with expiring fields, which older versions cannot hold"
-        )
+        text = f"Writing RDB version {written} and not {configured} (rdb-version): the data set has "
+        if written != VERSION_WITH_FIELD_EXPIRY and written != VERSION_VALKEY:
+            return text + "arrays or stream state that older versions cannot hold"
+        text += "hashes with expiring fields, which older versions cannot hold. "
+        return text + "Redis 7.4 and later need rdb-version 12 for them, Valkey 9 needs rdb-version 80"
 
     def write(self, sink: Callable[[bytes], None], now_s: i64, aof_base: bool) -> None:
         """The whole file."""
@@ -230,6 +236,7 @@ class Snapshots(SnapshotDoor):
         self.last_background_try_s: i64 = 0
         self.last_copied_bytes: i64 = 0  # by the last child, copy on write
         self.scheduled: bool = False
+        self.load_warnings: list[str] = []
         self.other_child_active: bool = False  # an AOF rewrite, a transfer to a replica
         self.last_save_s = self.now_s()
 
@@ -298,6 +305,7 @@ class Snapshots(SnapshotDoor):
 
     def note_loaded(self, report: LoadReport) -> None:
         """What a file held that was loaded last."""
+        self.load_warnings = report.warnings
         for warning in report.warnings:
             self.log.warning(warning)
         self.keys_loaded = report.keys_loaded
@@ -372,6 +380,16 @@ class Snapshots(SnapshotDoor):
         self.remove_left(temporary_name(self.child_id))
         self.background_since_s = -1
         self.child_id = -1
+
+    def cancel(self) -> bytes:
+        if self.in_background():
+            self.log.notice("Background saving is cancelled at a client's request")
+            self.cancel_background()
+            return b"Background saving cancelled"
+        if not self.scheduled:
+            return super().cancel()
+        self.scheduled = False
+        return b"Scheduled background saving cancelled"
 
     def cron(self) -> None:
         """See whether a child has ended and whether a snapshot is due."""

@@ -110,8 +110,8 @@ class Loader(Visitor):
     def on_module_aux_data(self, module_type: bytes, data: bytes) -> None:
         if not self.target.add_module_aux(module_type, data):
             self.on_warning(
-                f"Dropped auxiliary data of the module type {module_type.decode()} ({len(data)} bytes, such as "
-                "search index definitions): it is not loaded, and will not be in files that this server writes"
+                f"Dropped auxiliary data of the module type {module_type.decode()} ({len(data)} bytes such as "
+                "search index definitions): it is not loaded and will not be in files that this server writes"
             )
 
     def on_warning(self, text: str) -> None:

@@ -53,3 +53,42 @@ class Surroundings:
 
     def role_changed(self) -> None:
         """This server has become a replica or a primary."""
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class LinkDoor:
+    """The server around a link: its connection, and what it does with a snapshot."""
+
+    def connect(self, host: bytes, port: i64) -> None:
+        """Begin to connect; `PrimaryLink.connected()` or `lost()` follows."""
+        raise NotImplementedError
+
+    def send(self, data: bytes) -> None:
+        """To the primary, now or as soon as it takes it."""
+        raise NotImplementedError
+
+    def disconnect(self) -> None:
+        """Close the connection, if the link has one. The link hears no more of it."""
+        raise NotImplementedError
+
+    def hold(self, on: bool) -> None:
+        """Take no further bytes from the connection for now, or take them again."""
+
+    def begin_snapshot(self, size: i64) -> None:
+        """A snapshot of so many bytes comes, or one of unknown size (-1)."""
+        raise NotImplementedError
+
+    def take_snapshot(self, data: bytes) -> None:
+        """Bytes of it."""
+        raise NotImplementedError
+
+    def complete_snapshot(self) -> None:
+        """The snapshot has arrived. Load it in place of the data set, then call `PrimaryLink.snapshot_loaded()`."""
+        raise NotImplementedError
+
+    def drop_snapshot(self) -> None:
+        """The rest of the snapshot does not come. If it was being loaded, leave the data set empty."""
+        raise NotImplementedError
+
+    def role_changed(self) -> None:
+        """This server has become a replica or a primary."""

@@ -6,6 +6,7 @@ directly from the connection (`repl-diskless-load`).
 Invariants:
 - While a command runs, the link hears nothing. (A slow script lets the loop turn.) The primary's bytes are kept until
   the command is over, so that no data set changes under it.
+- A file replaces neither the data set nor the old snapshot before a dry run has loaded all of it.
 - While the data set is being replaced, commands are refused with -LOADING, unless the old data set stays whole beside
   the new one.
 - A data set that could not be loaded whole is emptied before commands are allowed again. No snapshot and no append only
@@ -27,10 +28,12 @@ from gossamer.engine.gates import GATE_ASYNC_LOADING, GATE_LOADING
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.persistence.loading import SnapshotLoading
 from gossamer.persistence.persistence import LoadingFailed, Persistence
-from gossamer.replication.doors import Surroundings
+from gossamer.persistence.replay_errors import printable
+from gossamer.replication.doors import LinkDoor, Surroundings
 from gossamer.replication.position import position_of
-from gossamer.replication.primary_link import LinkDoor, PrimaryLink
+from gossamer.replication.primary_link import LOADING, PrimaryLink
 from gossamer.replication.replicas import Replicas
+from gossamer.replication.snapshot_check import SnapshotCheck
 
 SYNC_EVERY_BYTES: Final = 8 << 20  # of a file that arrives, so that the last sync does not take long
 PIECES_MAX_BYTES: Final = 8 << 20  # that wait to be loaded before the connection is read again
@@ -130,6 +133,7 @@ class IncomingSnapshot(LinkDoor):
         self.unsynced_bytes: i64 = 0
         self.arriving: ArrivingFile | None = None
         self.loading: SnapshotLoading | None = None
+        self.check: SnapshotCheck | None = None
         self.beside: Keyspace | None = None  # the new data set while the old one is kept
         self.replaced: bool = False  # the old data set is gone
         self.stepping: bool = False  # a piece of it is being loaded, perhaps waiting for bytes
@@ -192,7 +196,8 @@ class IncomingSnapshot(LinkDoor):
 
     def begin_snapshot(self, size: i64) -> None:
         mode = self.config.settings.repl_diskless_load
-        if mode == b"swapdb" or (mode == b"on-empty-db" and self.engine.keyspace.size() == 0):
+        is_empty: bool = self.engine.keyspace.size() == 0 and not self.engine.functions.codes
+        if mode != b"disabled" and (mode != b"on-empty-db" or is_empty):
             self.begin_directly(size, mode == b"swapdb")
             return
         self.path = (
@@ -235,15 +240,37 @@ class IncomingSnapshot(LinkDoor):
             arriving.whole = True
             self.hold(True)
             return
+        if self.step_check() >= 0:
+            self.surroundings.add_timer(0, self.step_check)
+
+    def step_check(self) -> int:
+        """Check some more of the file that has arrived, and at its end begin to load it (a timer of the loop)."""
+        if self.file is None or self.link.state != LOADING:
+            return -1
         try:
+            check = self.check or SnapshotCheck(self.engine, self.open_file(self.path))
+            self.check = check
+            if not check.step(self.persistence.step_bytes()):
+                return 0
             snapshot = self.keep_file()
-        except OSError as error:
-            self.log.notice(f"Failed to keep the snapshot of the primary: {error.strerror or error}")
+        except (CorruptError, CommandError, OSError) as error:
+            self.note_failure(error)
+            self.log.warning("Failed trying to load the MASTER synchronization DB: the old data set is kept")
             self.close_file()
             self.link.snapshot_loaded(False, 0)
-            return
+            return -1
+        self.close_file()
         self.replace()
         self.load_from(snapshot, self.engine.keyspace)
+        return -1
+
+    def note_failure(self, error: Exception) -> None:
+        """Log why a snapshot is not loaded. If its content is the cause, the next one is likely to fail too."""
+        reason = printable(error.message) if isinstance(error, CommandError) else str(error)
+        self.log.warning(f"Cannot load the snapshot of the primary: {reason}")
+        if not isinstance(error, OSError):
+            self.link.health.sync_error = reason
+            self.link.health.back_off(self.engine.turn.now_us)
 
     def keep_file(self) -> InputFile:
         """Put the file that has arrived in place of this server's own snapshot, and open it. Raises OSError."""
@@ -257,13 +284,20 @@ class IncomingSnapshot(LinkDoor):
         self.persistence.snapshots.cancel_background()
         disk.rename(self.path, name)
         disk.sync_directory()
-        snapshot = disk.open(name)
+        return self.open_file(name)
+
+    def open_file(self, name: str) -> InputFile:
+        snapshot = self.persistence.disk.open(name)
         if snapshot is None:
             raise OSError(2, "No such file or directory")
         return snapshot
 
     def close_file(self) -> None:
-        """Remove the file of a snapshot that did not arrive whole."""
+        """End the check, and remove the temporary file if it is still there."""
+        check = self.check
+        self.check = None
+        if check is not None:
+            check.file.close()
         file = self.file
         if file is not None:
             self.file = None
@@ -284,7 +318,6 @@ class IncomingSnapshot(LinkDoor):
             self.engine.gates.set(GATE_ASYNC_LOADING if same else GATE_LOADING, True)
             self.load_from(arriving, self.beside)
         else:
-            self.replace()
             self.load_from(arriving, self.engine.keyspace)
 
     def replace(self) -> None:
@@ -319,6 +352,11 @@ class IncomingSnapshot(LinkDoor):
             return 1
         self.stepping = True
         try:
+            if self.beside is None and not self.replaced:
+                loading.step(0)  # the header: a version that cannot be read costs no data
+                if arriving is not None and arriving.broken:
+                    raise OSError(104, "the link to the primary was lost")
+                self.replace()
             if not loading.step(self.persistence.step_bytes()):
                 return 0
             if arriving is not None and not arriving.whole:
@@ -326,13 +364,9 @@ class IncomingSnapshot(LinkDoor):
             if not loading.source.at_end():
                 raise loading.source.fail("Bytes remain behind the end of the snapshot")
             self.adopt(loading)
-        except (CorruptError, OSError) as error:
-            place = int(loading.loaded_bytes())
-            self.log.notice(f"Internal error in RDB reading offset {place}: {error}")
+        except (CorruptError, CommandError, OSError) as error:
+            self.note_failure(error)
             self.end_loading("Failed trying to load the MASTER synchronization DB")
-        except CommandError as refusal:
-            text = refusal.message.decode("utf-8", "replace")
-            self.end_loading(f"Failed trying to load the MASTER synchronization DB: {text}")
         finally:
             self.stepping = False
         return -1
@@ -358,12 +392,21 @@ class IncomingSnapshot(LinkDoor):
             engine.keyspace.exchange(beside)
             self.beside = None
         report = loading.report()
-        self.persistence.snapshots.keys_loaded = report.keys_loaded
+        self.persistence.snapshots.note_loaded(report)
+        if self.arriving is None:
+            self.remove_sync_file()
         engine.state.dirty = 0
         self.end_loading("")
         self.take_moves(report.aux)
         stands = position_of(report.aux, len(engine.keyspace.databases))
         self.link.snapshot_loaded(True, stands.database)
+
+    def remove_sync_file(self) -> None:
+        """`rdb-del-sync-files`: a server without persistence leaves no data on the disk."""
+        settings = self.config.settings
+        if settings.rdb_del_sync_files and not settings.appendonly and not self.config.save_points():
+            snapshots = self.persistence.snapshots
+            snapshots.remove_temporary(snapshots.file_name())
 
     def end_loading(self, problem: str) -> None:
         """The gate opens, on the new data set or on none."""
@@ -381,6 +424,7 @@ class IncomingSnapshot(LinkDoor):
             self.log.notice(problem)
             if self.replaced:
                 self.empty()
+                self.link.health.sync_error = self.link.health.sync_error or problem
         self.engine.gates.set(GATE_LOADING | GATE_ASYNC_LOADING, False)
         self.replaced = False
         self.persistence.replacing = False

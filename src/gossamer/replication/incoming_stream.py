@@ -4,19 +4,30 @@ Owns the client in whose name the stream runs, how far it is run and passed on, 
 has on the disk. Must not know how the stream arrives: `primary_link.py` calls apply() and end().
 
 Invariants: what has been run enters the backlog byte for byte, in whole commands and whole transactions; `offset()`
-is never inside one; a stream that ends leaves nothing half done, and `database` where the next one goes on.
+is never inside one, nor behind a write that failed; a stream that ends leaves nothing half done, and `database` where
+the next one goes on.
 """
 
 from typing import Final, final
 
 from mypy_extensions import i64
 
+from gossamer.base.errors import GossamerError, ServerEnds
+from gossamer.commands.table import WRITE
 from gossamer.engine.client import GATE_ACL, Client, ClientDoor
 from gossamer.engine.engine import Engine
+from gossamer.engine.gates import GATE_DISK_ERROR
+from gossamer.persistence.replay_errors import error_for_log, loses_data, printable
 from gossamer.replication.stream import Stream
 from gossamer.resp.parser import RequestParser
+from gossamer.resp.reply_reader import ErrorReply, ReplyReader
 
 OLDEST_PAIRS: Final = 4096
+DISK_WARNING_PERIOD_US: Final = 10_000_000
+
+
+class WriteFailed(GossamerError):
+    """A write of the primary cannot be applied. The text holds no user data."""
 
 
 @final
@@ -35,6 +46,7 @@ class IncomingStream:
         self.applied: i64 = 0  # so many of fed_bytes are run, transactions only as a whole
         self.durable_pairs: list[tuple[i64, i64]] = []  # bytes fed to the AOF, and the offset that they mean
         self.durable_offset: i64 = -1
+        self.next_disk_warning_us: i64 = 0
 
     def start_over(self, database: i64, offset: i64) -> None:
         """The data set is that of a snapshot at this offset, and the next append only file begins with it."""
@@ -86,7 +98,10 @@ class IncomingStream:
         return self.stream.offset() - self.forwarded + self.fed_bytes
 
     def apply(self, data: bytes) -> None:
-        """Run what is complete, in order, and pass it on to our own replicas as it came. Raises ProtocolError."""
+        """Run what is complete, in order, and pass it on to our own replicas as it came.
+
+        Raises ProtocolError, WriteFailed and ServerEnds.
+        """
         engine = self.engine
         state = engine.state
         parser = self.parser
@@ -104,12 +119,16 @@ class IncomingStream:
                 argv = parser.next()
                 if argv is None:
                     break
+                if engine.gates.closed & GATE_DISK_ERROR:
+                    self.check_disk(argv)
+                errors: i64 = engine.statistics.error_replies
+                queued = client.queued
                 state.hides_expired = False
                 engine.execute(client, argv)
                 state.hides_expired = hid
                 if len(out) > 0:
-                    if out[0] == 45:
-                        self.note_error(argv, out.getvalue())
+                    if out[0] == 45 or engine.statistics.error_replies != errors:
+                        self.check_reply(argv, queued or [], out.getvalue())
                     out.truncate(0)
                 if self.client is not client:
                     return  # the command ended this link
@@ -159,12 +178,51 @@ class IncomingStream:
             self.durable_offset = pairs.pop(0)[1]
         return self.durable_offset
 
-    def note_error(self, argv: list[bytes], reply: bytes) -> None:
-        """A command that the primary ran without an error fails here: the two data sets differ."""
-        self.engine.statistics.unexpected_error_replies += 1
-        name = argv[0].decode("utf-8", "replace")
-        text = reply[1:200].decode("utf-8", "replace").strip()
-        self.engine.doors.log.notice(
-            f"== CRITICAL == This replica is sending an error to its master: '{text}' after processing the command "
-            f"'{name.lower()}'"
+    def check_disk(self, argv: list[bytes]) -> None:
+        """Persistence is failing: a write ends the server, unless `replica-ignore-disk-write-errors` is set."""
+        engine = self.engine
+        command = engine.commands.find(argv)
+        if command is None or not command.flags & WRITE:
+            return
+        if not engine.config.settings.replica_ignore_disk_write_errors:
+            raise ServerEnds(
+                "Replica was unable to write command to disk (replica-ignore-disk-write-errors no). Exiting."
+            )
+        if engine.turn.now_us >= self.next_disk_warning_us:
+            self.next_disk_warning_us = engine.turn.now_us + DISK_WARNING_PERIOD_US
+            engine.doors.log.warning(
+                "Replica is applying a command even though it is unable to write to disk."
+            )
+
+    def check_reply(self, argv: list[bytes], queued: list[list[bytes]], data: bytes) -> None:
+        """Find the errors in a reply, also inside that of EXEC."""
+        reader = ReplyReader()
+        reader.feed(data)
+        reply = reader.next()
+        is_exec: bool = argv[0].lower() == b"exec"
+        if isinstance(reply, ErrorReply):
+            self.note_error(
+                argv, reply.message, any([loses_data(each) for each in (queued if is_exec else [argv])])
+            )
+        elif is_exec and isinstance(reply, list):
+            for request, item in zip(queued, reply, strict=True):
+                if isinstance(item, ErrorReply):
+                    self.note_error(request, item.message, loses_data(request))
+
+    def note_error(self, argv: list[bytes], message: bytes, diverges: bool) -> None:
+        """A command that succeeded on the primary has failed here."""
+        engine = self.engine
+        engine.statistics.unexpected_error_replies += 1
+        name = printable(argv[0].lower())
+        engine.doors.log.warning(
+            "== CRITICAL == This replica is sending an error to its master: "
+            f"'{error_for_log(engine.config, message)}' after processing the command '{name}'"
         )
+        if not diverges:
+            return
+        reason = f"the command '{name}' from the primary could not be applied"
+        settings = engine.config.settings
+        behavior = settings.propagation_error_behavior
+        if behavior == b"panic" or (behavior == b"panic-on-replicas" and settings.replica_read_only):
+            raise ServerEnds(f"Exiting (propagation-error-behavior {behavior.decode()}): {reason}")
+        raise WriteFailed(reason)

@@ -10,7 +10,7 @@ Invariants: while `knows_history` this server holds exactly what the history `st
 from collections.abc import Callable
 from typing import Final, final
 
-from mypy_extensions import i64, mypyc_attr
+from mypy_extensions import i64
 
 from gossamer.base.errors import ProtocolError
 from gossamer.base.event_log import EventLog
@@ -18,7 +18,9 @@ from gossamer.engine.client import ClientDoor
 from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_READ_ONLY, GATE_STALE
-from gossamer.replication.incoming_stream import IncomingStream
+from gossamer.replication.doors import LinkDoor
+from gossamer.replication.health import ReplicaHealth
+from gossamer.replication.incoming_stream import IncomingStream, WriteFailed
 from gossamer.replication.position import ID_BYTES, NO_OFFSET, is_replication_id, offset_of
 from gossamer.replication.replicas import Replicas
 from gossamer.resp.writer import ReplyWriter
@@ -47,45 +49,6 @@ ASKED_PSYNC: Final = 6
 LINE_MAX_BYTES: Final = 4096
 NEVER_MS: Final = 1 << 50
 MARK_BYTES: Final = 40
-
-
-@mypyc_attr(allow_interpreted_subclasses=True)
-class LinkDoor:
-    """The server around a link: its connection, and what it does with a snapshot."""
-
-    def connect(self, host: bytes, port: i64) -> None:
-        """Begin to connect; `PrimaryLink.connected()` or `lost()` follows."""
-        raise NotImplementedError
-
-    def send(self, data: bytes) -> None:
-        """To the primary, now or as soon as it takes it."""
-        raise NotImplementedError
-
-    def disconnect(self) -> None:
-        """Close the connection, if the link has one. The link hears no more of it."""
-        raise NotImplementedError
-
-    def hold(self, on: bool) -> None:
-        """Take no further bytes from the connection for now, or take them again."""
-
-    def begin_snapshot(self, size: i64) -> None:
-        """A snapshot of so many bytes comes, or one of unknown size (-1)."""
-        raise NotImplementedError
-
-    def take_snapshot(self, data: bytes) -> None:
-        """Bytes of it."""
-        raise NotImplementedError
-
-    def complete_snapshot(self) -> None:
-        """The snapshot has arrived. Load it in place of the data set, then call `PrimaryLink.snapshot_loaded()`."""
-        raise NotImplementedError
-
-    def drop_snapshot(self) -> None:
-        """The rest of the snapshot does not come. If it was being loaded, leave the data set empty."""
-        raise NotImplementedError
-
-    def role_changed(self) -> None:
-        """This server has become a replica or a primary."""
 
 
 @final
@@ -126,6 +89,7 @@ class PrimaryLink:
         self.port: i64 = 0
         self.knows_history: bool = False  # and may ask to go on from where it stands
         self.incoming: IncomingStream = IncomingStream(engine, replicas.stream)
+        self.health: ReplicaHealth = ReplicaHealth()
         self.asked: list[i64] = []
         self.buffer: bytes = b""  # bytes that have arrived and are not parsed yet
         self.heard_us: i64 = 0  # when the last bytes came, or the state began
@@ -147,6 +111,7 @@ class PrimaryLink:
         """Begin to follow a server; the link to another one has ended."""
         self.host = host
         self.port = port
+        self.health.reset_pause()
         self.enter(CONNECT)
         self.down_since_us = self.engine.turn.now_us
         self.has_data = False
@@ -156,6 +121,7 @@ class PrimaryLink:
         """This server is a primary."""
         self.host = b""
         self.enter(NO_PRIMARY)
+        self.health.recover()
         self.knows_history = False
 
     def leave(self) -> None:
@@ -207,7 +173,8 @@ class PrimaryLink:
             self.log.notice(f"Connection with master lost. ({reason})")
             self.down_since_us = self.engine.turn.now_us
             self.set_gates()
-            self.connect()  # at once: the bytes that we miss may soon leave the backlog
+            if self.engine.turn.now_us >= self.health.retry_at_us:
+                self.connect()  # at once: the bytes that we miss may soon leave the backlog
         else:
             self.log.notice(f"Error condition on socket for SYNC: {reason}")
             if by_peer and before in (TRANSFER, LOADING):
@@ -480,6 +447,7 @@ class PrimaryLink:
         self.incoming.begin(self.host + b":%d" % self.port, LinkClientDoor(self))
         self.enter(CONNECTED)
         self.has_data = True
+        self.health.recover()
         self.set_gates()
         if rest:
             self.apply(rest)
@@ -490,8 +458,18 @@ class PrimaryLink:
             self.incoming.apply(data)
         except ProtocolError as error:
             self.log.notice(f"Protocol error from master: {error.reason.decode('utf-8', 'replace')}")
-            self.knows_history = False
-            self.break_off("it broke the protocol")
+            self.diverge("the primary broke the protocol")
+        except WriteFailed as failure:
+            self.diverge(str(failure))
+
+    def diverge(self, reason: str) -> None:
+        """The stream cannot be followed any further. Only a full sync makes this a copy of the primary again."""
+        self.log.warning(f"This replica has diverged and needs a full sync: {reason}")
+        self.knows_history = False
+        self.has_data = False
+        self.health.divergence = reason
+        self.health.back_off(self.engine.turn.now_us)
+        self.break_off(reason)
 
     def acknowledge(self) -> None:
         """REPLCONF ACK: tell the primary our offset, and since 7.2 that of our disk."""
@@ -513,7 +491,7 @@ class PrimaryLink:
             return
         engine = self.engine
         timeout_us: i64 = engine.config.settings.repl_timeout * 1_000_000
-        if self.state == CONNECT:
+        if self.state == CONNECT and engine.turn.now_us >= self.health.retry_at_us:
             self.log.notice(f"Connecting to MASTER {self.label()}")
             self.connect()
         elif self.state in (CONNECTING, HANDSHAKE) and engine.turn.now_us - self.heard_us > timeout_us:
@@ -529,6 +507,7 @@ class PrimaryLink:
             self.log.notice("MASTER timeout: no data nor PING received...")
             self.break_off("timeout")
         elif self.state == CONNECTED:
+            self.health.note_connected(engine.turn.now_us)
             self.acknowledge()
 
     def set_gates(self) -> None:
@@ -574,3 +553,4 @@ class PrimaryLink:
         facts[b"slave_priority"] = config.settings.replica_priority
         facts[b"slave_read_only"] = 1 if config.settings.replica_read_only else 0
         facts[b"replica_announced"] = 1 if config.settings.replica_announced else 0
+        self.health.add_facts(facts)

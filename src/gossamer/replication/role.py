@@ -58,6 +58,8 @@ class Role(RoleDoor):
         if self.engine.doors.cluster is None:
             self.engine.config.put("replicaof", ())
         link.leave()
+        if link.health.is_unfit():
+            link.log.warning("Promoting a replica that lacks writes of its former primary")
         goes_on: bool = link.knows_history
         link.follow_nobody()
         self.engine.become_primary()
@@ -86,5 +88,7 @@ class Role(RoleDoor):
             raise CommandError(b"ERR PSYNC FAILOVER can't be sent to a master.")
         if replication_id.lower() != self.replicas.stream.replication_id:
             raise CommandError(b"ERR PSYNC FAILOVER replid must match my replid.")
+        if self.link.health.is_unfit():
+            raise CommandError(b"ERR PSYNC FAILOVER refused: this replica has diverged from its primary.")
         self.promote()
         self.link.log.notice("Failover request received: this server is the primary now")

@@ -12,7 +12,7 @@ Invariants: what is offered is never above what is configured; what is remembere
 
 from typing import Final, final
 
-from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
+from gossamer.rdb.format import VERSION_OLDEST_WRITTEN, VERSION_VALKEY
 
 REPLICAS_REMEMBERED: Final = 1000
 CUTS_PER_REFUSAL: Final = 3  # in a row, in the middle of a transfer
@@ -34,6 +34,8 @@ class SnapshotVersions:
 
     def choose(self, endpoint: bytes, says_valkey: bool, configured: int) -> int:
         """The version for a replica that asks for a snapshot."""
+        if configured == VERSION_VALKEY:
+            configured = NEWEST_FOR_VALKEY  # expiring fields raise it to what the replica reads
         version = min(self.learned.get(endpoint, configured), configured)
         return min(version, NEWEST_FOR_VALKEY) if says_valkey else version
 

@@ -12,12 +12,11 @@ from typing import Final
 from gossamer import __version__
 from gossamer.base import build
 from gossamer.base.compat import REDIS_72, Compat
-from gossamer.base.errors import ConfigError
+from gossamer.base.errors import ConfigError, ServerEnds
 from gossamer.config.config import Config, SentinelLines
 from gossamer.config.file import FileError, UnreadableFile, start
 from gossamer.config.ignored import warn_of_ignored
 from gossamer.engine.access.managing import UsersRefused
-from gossamer.persistence.persistence import LoadingFailed
 from gossamer.server.config_door import FileSystemDoor
 from gossamer.server.host import Host
 from gossamer.server.log import Log
@@ -153,12 +152,12 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
         collect_never()
         server.run()
 
-    return life.run(load_and_serve, why_loading_failed)
+    return life.run(load_and_serve, reason_for_exit)
 
 
-def why_loading_failed(error: Exception) -> str:
-    """The reason why the data set could not be loaded; nothing for any other error."""
-    return str(error) if isinstance(error, LoadingFailed) else ""
+def reason_for_exit(error: Exception) -> str:
+    """The reason why the server ends on purpose; nothing for any other error."""
+    return str(error) if isinstance(error, ServerEnds) else ""
 
 
 def refuse_start(refusal: Exception, config: Config, log: Log) -> int:

@@ -155,6 +155,7 @@ SECTIONS: Final = {
         rdb_last_cow_size 0
         rdb_last_load_keys_expired 0
         rdb_last_load_keys_loaded 0
+        rdb_last_load_warning -
         aof_enabled 0
         aof_rewrite_in_progress 0
         aof_rewrite_scheduled 0
@@ -282,6 +283,9 @@ SECTIONS: Final = {
         master_sync_perc -
         master_sync_last_io_seconds_ago -
         master_link_down_since_seconds -
+        master_sync_last_error -
+        replica_diverged -
+        replica_diverged_reason -
         slave_priority -
         slave_read_only -
         replica_announced -

@@ -109,6 +109,9 @@ class SystemClusterDoor(ClusterDoor):
             return 0
         return self.node.engine.doors.replication.offset()
 
+    def has_diverged(self) -> bool:
+        return self.node.replication.health.is_unfit()
+
     def data_age_ms(self) -> i64:
         return self.node.replication.silence_ms()
 

@@ -1,0 +1,24 @@
+"""Errors of commands that are replayed from an AOF or from a primary: which of them mean that data is missing."""
+
+from typing import Final
+
+from gossamer.config.config import Config
+
+# These change no data. CLUSTER fails whenever gossip lags behind the replication stream.
+_WITHOUT_DATA: Final = frozenset((b"cluster", b"ping", b"replconf", b"publish", b"spublish"))
+_SHOWN_BYTES: Final = 200
+
+
+def loses_data(argv: list[bytes]) -> bool:
+    """Whether the data set may differ from its source once this command has failed."""
+    return argv[0].lower() not in _WITHOUT_DATA
+
+
+def printable(text: bytes) -> str:
+    """Text that is safe in one line of the log or of INFO."""
+    return "".join([chr(code) if 32 <= code < 127 else "?" for code in text[:_SHOWN_BYTES].strip()])
+
+
+def error_for_log(config: Config, message: bytes) -> str:
+    """An error may quote keys and values, so `hide-user-data-from-log` leaves only its code."""
+    return printable(message.partition(b" ")[0] if config.settings.hide_user_data_from_log else message)

@@ -1,0 +1,158 @@
+"""A replica that cannot follow its primary keeps its data, says so, and is not promoted."""
+
+import contextlib
+
+import pytest
+import redis
+
+from gossamer.rdb.crc64 import crc64
+from gossamer.rdb.format import TYPE_HASH_LISTPACK, TYPE_MODULE_2
+from gossamer.rdb.modules import ModuleType
+from gossamer.rdb.writer import Writer
+from support.scripted_primary import REPLICATION_ID, ScriptedPrimary, full_answer, stream_of
+from support.servers import ServerProcess, wait_until
+
+MODULE_DATA = b"\x81" + ModuleType(b"nosuchmod", 1).module_id.to_bytes(8) + b"\x02\x01\x00"
+
+
+def snapshot(value=b"old", more=lambda writer: None, header=b"REDIS0010"):
+    pieces = []
+    writer = Writer(pieces.append)
+    writer.begin()
+    writer.key(b"k", value, -1, -1, -1)
+    more(writer)
+    writer.end()
+    body = header + b"".join(pieces)[9:-8]
+    return body + crc64(body).to_bytes(8, "little")
+
+
+@contextlib.contextmanager
+def synced(server):
+    with ScriptedPrimary() as primary, redis.Redis(port=server.port) as client:
+        client.replicaof("127.0.0.1", primary.port)
+        primary.await_psync()
+        primary.say(full_answer(snapshot()))
+        primary.await_acknowledgement(0)
+        yield primary, client
+
+
+def resync(primary, data):
+    primary.await_psync()
+    primary.say(full_answer(data))
+
+
+@pytest.fixture(scope="module")
+def server():
+    with ServerProcess("gossamer", ["--compat", "valkey:9.1"]) as process:
+        yield process
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize(
+    "write", ["NEWCOMMAND k secret", "SET k v NEWOPTION", "LPUSH k x", "SELECT 99", "SET k"]
+)
+def test_a_failed_write_is_never_acknowledged_and_a_full_sync_repairs_it(server, write, in_transaction):
+    commands = ["MULTI", "SET a 1", write, "EXEC"] if in_transaction else [write]
+    with synced(server) as (primary, client):
+        offset = client.info()["slave_repl_offset"]
+        primary.say(stream_of(*map(str.split, [*commands, "SET later 1", "REPLCONF GETACK *"])))
+        with pytest.raises(ConnectionError):
+            while True:
+                assert int(primary.hear()[2]) <= offset
+        info = client.info()
+        assert (info["replica_diverged"], info["slave_priority"], info["master_link_status"]) == (
+            1,
+            0,
+            "down",
+        )
+        assert write.split()[0].lower() in info["replica_diverged_reason"]
+        assert "secret" not in server.log.read_text()
+        assert client.mget("k", "later") == [b"old", None]
+        with server.client() as former_primary:
+            assert b"diverged" in former_primary.call("PSYNC", REPLICATION_ID, offset + 1, "FAILOVER").raw
+        assert primary.await_psync() == [b"PSYNC", b"?", b"-1"]
+        primary.say(full_answer(snapshot(b"new")))
+        primary.await_acknowledgement(0)
+        assert client.get("k") == b"new"
+        assert client.info()["slave_priority"] == 100 and "replica_diverged" not in client.info()
+
+
+def test_a_failed_command_that_changes_no_data_is_no_divergence(server):
+    with synced(server) as (primary, client):
+        stream = stream_of(("CLUSTER", "SETSLOT", "1", "STABLE"), ("SET", "k", "new"))
+        primary.say(stream)
+        primary.await_acknowledgement(len(stream))
+        assert client.get("k") == b"new"
+
+
+UNLOADABLE = {
+    "is newer": snapshot(b"new", header=b"REDIS0015"),
+    "nosuchmod": snapshot(b"new", lambda w: w.raw_key(b"m", TYPE_MODULE_2, MODULE_DATA, -1, -1, -1)),
+    "not known": snapshot(b"new", lambda w: w.raw_key(b"m", 99, b"", -1, -1, -1)),
+    "istpack": snapshot(b"new", lambda w: w.raw_key(b"h", TYPE_HASH_LISTPACK, b"\x01x", -1, -1, -1)),
+    "database 99": snapshot(b"new", lambda w: w.select(99)),
+    "Engine": snapshot(b"new", lambda w: w.function(b"#!js name=x\n")),
+    "sum": snapshot().replace(b"old", b"new"),
+}
+
+
+@pytest.mark.parametrize(
+    ("mode", "cause"),
+    [(mode, cause) for mode in ("disabled", "swapdb") for cause in UNLOADABLE]
+    + [("flush-before-load", "is newer")],
+)
+def test_an_unloadable_snapshot_costs_neither_the_data_nor_the_file(server, mode, cause):
+    with synced(server) as (primary, client):
+        client.config_set("repl-diskless-load", mode)
+        resync(primary, UNLOADABLE[cause])
+        wait_until(lambda: "master_sync_last_error" in client.info())
+        client.config_set("repl-diskless-load", "disabled")
+        assert cause in client.info()["master_sync_last_error"]
+        assert client.info()["slave_priority"] == 0
+        assert client.get("k") == b"old"
+        assert {path.name: path.read_bytes() for path in server.directory.glob("*.rdb")} == {
+            "dump.rdb": snapshot()
+        }
+
+
+def test_dropped_module_data_is_reported(server):
+    with synced(server) as (primary, client):
+        resync(primary, snapshot(b"new", lambda writer: writer.module_aux(MODULE_DATA)))
+        primary.await_acknowledgement(0)
+        assert "nosuchmod" in client.info()["rdb_last_load_warning"]
+        assert "Dropped auxiliary data of the module type nosuchmod" in server.log_tail()
+
+
+def test_a_relaxed_version_check_loads_a_newer_file_and_sync_files_can_be_deleted():
+    arguments = ["--rdb-version-check", "relaxed", "--rdb-del-sync-files", "yes"]
+    with ServerProcess("gossamer", arguments) as server, synced(server) as (primary, client):
+        resync(primary, UNLOADABLE["is newer"])
+        primary.await_acknowledgement(0)
+        assert client.get("k") == b"new"
+        assert not list(server.directory.glob("*.rdb"))
+
+
+@pytest.mark.parametrize("behavior", ["panic", "panic-on-replicas"])
+def test_panic_ends_the_replica(behavior):
+    with (
+        ServerProcess("gossamer", ["--propagation-error-behavior", behavior]) as server,
+        synced(server) as (primary, _),
+    ):
+        primary.say(stream_of(("LPUSH", "k", "x")))
+        assert server.process.wait(30) == 1
+        assert "propagation-error-behavior" in server.log_tail() and "Traceback" not in server.log_tail()
+
+
+def test_a_replica_that_cannot_persist_goes_on_only_if_told_to():
+    arguments = ["--save", "3600 1", "--replica-ignore-disk-write-errors", "yes"]
+    with ServerProcess("gossamer", arguments) as server, synced(server) as (primary, client):
+        (server.directory / "dump.rdb").unlink()
+        (server.directory / "dump.rdb").mkdir()
+        client.bgsave()
+        wait_until(lambda: client.info()["rdb_last_bgsave_status"] == "err")
+        primary.say(stream_of(("SET", "k", "new")))
+        wait_until(lambda: client.get("k") == b"new")
+        assert "unable to write to disk" in server.log_tail()
+        client.config_set("replica-ignore-disk-write-errors", "no")
+        primary.say(stream_of(("SET", "k", "newer")))
+        assert server.process.wait(30) == 1
