@@ -90,6 +90,7 @@ class Compat:
 
         # Keys, strings and collections.
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
+        self.lists_arrays: bool =               row(".   .   .   .   x   .   .", at)
         self.expires_fields: bool =             row(".   .   x   x   x   .   x", at)
         self.propagates_hsetex: bool =          row(".   .   .   x   x   .   x", at)
         self.field_options_any_order: bool =    row(".   .   .   .   x   .   .", at)
@@ -122,6 +123,12 @@ class Compat:
         # Streams.
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
         self.xread_block_in_scripts: bool =     row(".   .   x   x   x   x   x", at)
+        self.stream_reference_modes: bool =     row(".   .   .   .   x   .   .", at)
+        self.stream_idempotence: bool =         row(".   .   .   .   x   .   .", at)
+        self.stream_nacks: bool =               row(".   .   .   .   x   .   .", at)
+        self.caps_entries_read: bool =          row(".   .   .   .   x   .   .", at)
+        self.lag_counts_skipped: bool =         row(".   x   x   x   x   .   x", at)
+        self.lag_of_trimmed_stream: bool =      row(".   x   x   x   x   .   .", at)
         self.xread_last_entry: bool =           row(".   .   x   x   x   x   x", at)
 
         # Clients, transactions and pub/sub.

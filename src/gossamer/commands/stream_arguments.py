@@ -5,8 +5,9 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.base.numbers import INT64_MAX
 from gossamer.commands.session import Session
-from gossamer.datatypes.stream_groups import NEVER_MS, Consumer, ConsumerGroup
+from gossamer.datatypes.stream_groups import NEVER_MS, NOBODY, Consumer, ConsumerGroup, PendingEntry
 from gossamer.datatypes.stream_ids import (
     ID_MAX,
     ID_MIN,
@@ -17,9 +18,9 @@ from gossamer.datatypes.stream_ids import (
     parse_id,
     previous_id,
 )
-from gossamer.datatypes.streams import Stream
+from gossamer.datatypes.streams import Stream, plus_one
 from gossamer.keyspace.events import NOTIFY_STREAM
-from gossamer.resp.errors import WRONGTYPE
+from gossamer.resp.errors import NO_SUCH_KEY, WRONGTYPE
 
 INVALID_ID: Final = b"ERR Invalid stream ID specified as stream command argument"
 _INVALID_START: Final = b"ERR invalid start ID for the interval"
@@ -69,6 +70,13 @@ def lookup_stream(session: Session, key: bytes, for_write: bool) -> Stream | Non
     if value is None or isinstance(value, Stream):
         return value
     raise CommandError(WRONGTYPE)
+
+
+def existing_stream(session: Session, key: bytes, for_write: bool = False) -> Stream:
+    stream = lookup_stream(session, key, for_write)
+    if stream is None:
+        raise CommandError(NO_SUCH_KEY)
+    return stream
 
 
 def c_string(text: bytes) -> bytes:
@@ -150,3 +158,12 @@ def propagate_claim(
             format_id(group.last_id),
         ]
     )
+
+
+def next_delivery_count(session: Session, entry: PendingEntry) -> i64:
+    """The largest count is XNACK's mark of a fatal failure, and stays."""
+    if entry.delivery_count == INT64_MAX and (
+        session.limits.compat.stream_nacks or entry.consumer_number == NOBODY
+    ):
+        return entry.delivery_count
+    return plus_one(entry.delivery_count)

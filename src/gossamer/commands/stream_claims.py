@@ -1,4 +1,4 @@
-"""XCLAIM and XAUTOCLAIM: pending entries go to another consumer.
+"""XCLAIM, XAUTOCLAIM and XNACK: pending entries go to another consumer, or to none.
 
 AOF and replicas get one XCLAIM for each claimed entry, with its delivery time and count. For a pending entry
 that was deleted from the stream they get an XCLAIM by its old consumer, which removes the pending entry
@@ -11,20 +11,23 @@ from librt.strings import BytesWriter
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
-from gossamer.commands.arguments import integer_argument_or
+from gossamer.base.numbers import INT64_MAX
+from gossamer.commands.arguments import integer_argument, integer_argument_or
 from gossamer.commands.session import Session
 from gossamer.commands.stream_arguments import (
+    c_string,
     create_consumer,
     id_argument,
     interval_start,
     lookup_stream,
+    next_delivery_count,
     no_key_or_group,
     note_change,
     propagate_claim,
     propagate_group_id,
 )
 from gossamer.commands.table import Command, KeySpec
-from gossamer.datatypes.stream_groups import Consumer, ConsumerGroup, PendingEntry
+from gossamer.datatypes.stream_groups import NOBODY, Consumer, ConsumerGroup, PendingEntry
 from gossamer.datatypes.stream_ids import (
     ID_BYTES,
     ID_MAX,
@@ -37,11 +40,12 @@ from gossamer.datatypes.stream_ids import (
     parse_id,
 )
 from gossamer.datatypes.stream_replies import write_id
-from gossamer.datatypes.streams import Stream, plus_one
+from gossamer.datatypes.streams import Stream
 from gossamer.resp.errors import SYNTAX
 
 _NOT_GIVEN: Final = -1
 _BAD_COUNT: Final = b"ERR COUNT must be > 0"
+_BAD_ID_COUNT: Final = b"ERR numids must be a positive integer"
 _COUNT_MAX: Final = 0x7FFFFFFFFFFFFFFF // 16
 _COUNT_DEFAULT: Final = 100
 _ATTEMPTS_PER_COUNT: Final = 10
@@ -95,7 +99,11 @@ class Claim:
 
     def forget(self, group: ConsumerGroup, stream_id: bytes, entry: PendingEntry) -> None:
         """Drop a pending entry whose stream entry is gone."""
-        self.propagate(group, group.owner_name(entry), stream_id, entry)
+        if entry.consumer_number == NOBODY:
+            self.changes += 1
+            self.session.propagate([b"XACK", self.key, self.group_name, format_id(stream_id)])
+        else:
+            self.propagate(group, group.owner_name(entry), stream_id, entry)
         group.acknowledge(stream_id)
 
     def take(self, stream: Stream, group: ConsumerGroup, stream_id: bytes, entry: PendingEntry) -> None:
@@ -105,7 +113,7 @@ class Claim:
         if self.deliver_count >= 0:
             entry.delivery_count = self.deliver_count
         elif not self.ids_only:
-            entry.delivery_count = plus_one(entry.delivery_count)
+            entry.delivery_count = next_delivery_count(self.session, entry)
         group.assign(stream_id, entry, consumer)
         if self.ids_only:
             write_id(self.out, id_milliseconds(stream_id), id_sequence(stream_id))
@@ -116,7 +124,7 @@ class Claim:
         self.propagate(group, consumer.name, stream_id, entry)
 
     def is_idle(self, entry: PendingEntry) -> bool:
-        if self.min_idle_ms == 0:
+        if self.min_idle_ms == 0 or entry.consumer_number == NOBODY:
             return True
         return self.session.state.now_ms - entry.delivery_time_ms >= self.min_idle_ms
 
@@ -198,7 +206,7 @@ def xclaim(session: Session, argv: list[bytes]) -> None:
             if claim.is_idle(entry):
                 claim.take(stream, group, stream_id, entry)
         elif options.forces:
-            claim.take(stream, group, stream_id, PendingEntry(session.state.now_ms, 1, -1))
+            claim.take(stream, group, stream_id, PendingEntry(session.state.now_ms, 1, NOBODY))
     if moved and claim.changes == 0:
         propagate_group_id(session, argv[1], argv[2], group)
         claim.changes = 1
@@ -276,9 +284,76 @@ def claim_idle(
         start = next_id(rows[len(rows) - 1][:ID_BYTES])
 
 
+@final
+class NackOptions:
+    """The arguments of XNACK behind the group."""
+
+    def __init__(self, argv: list[bytes]) -> None:
+        mode = argv[3].lower()
+        if mode not in (b"silent", b"fail", b"fatal"):
+            raise CommandError(b"ERR mode must be SILENT, FAIL, or FATAL")
+        self.undoes_delivery: bool = mode == b"silent"
+        self.delivery_count: i64 = INT64_MAX if mode == b"fatal" else _NOT_GIVEN
+        self.forces: bool = False
+        self.id_texts: list[bytes] = []
+        i: i64 = 4
+        while i < len(argv):
+            word = argv[i].lower()
+            following: i64 = len(argv) - i - 1
+            if word == b"ids" and following > 0:
+                count = integer_argument_or(argv[i + 1], _BAD_ID_COUNT)
+                if count < 1:
+                    raise CommandError(_BAD_ID_COUNT)
+                if count >= following:
+                    raise CommandError(b"ERR number of IDs doesn't match numids")
+                self.id_texts = argv[i + 2 : i + 2 + count]
+                i += count + 1
+            elif word == b"retrycount" and following > 0:
+                i += 1
+                self.delivery_count = integer_argument(argv[i])
+                if self.delivery_count < 0:
+                    raise CommandError(b"ERR Invalid RETRYCOUNT value, must be >= 0")
+            elif word == b"force":
+                self.forces = True
+            else:
+                raise CommandError(b"ERR Unrecognized XNACK option '" + c_string(argv[i]) + b"'")
+            i += 1
+        if not self.id_texts:
+            raise CommandError(b"ERR syntax error, expected IDS keyword")
+
+
+def xnack(session: Session, argv: list[bytes]) -> None:
+    """XNACK key group SILENT | FAIL | FATAL IDS numids id [id ...] [RETRYCOUNT count] [FORCE]"""
+    stream = lookup_stream(session, argv[1], True)
+    group = stream.groups.get(argv[2]) if stream is not None else None
+    if stream is None or group is None:
+        raise no_key_or_group(argv[1], argv[2])
+    options = NackOptions(argv)
+    ids = [id_argument(text) for text in options.id_texts]
+    released: i64 = 0
+    for stream_id in ids:
+        entry = group.find_pending(stream_id)
+        if entry is None:
+            if not options.forces or not stream.contains(stream_id):
+                continue
+            entry = PendingEntry(0, 0, NOBODY)
+        if options.delivery_count != _NOT_GIVEN:
+            entry.delivery_count = options.delivery_count
+        elif options.undoes_delivery and entry.delivery_count > 0:
+            entry.delivery_count -= 1
+        group.release(stream_id, entry)
+        released += 1
+    if released > 0:
+        session.state.may_need_newer_rdb = True
+        note_change(session, argv[1], stream, released)
+        session.listener.on_ready(argv[1], session.db.index)
+    session.reply.integer(released)
+
+
 _RANDOM: Final = (b"nondeterministic_output",)
 
 COMMANDS: Final = (
+    Command(b"xnack", xnack, -7, "write fast", "stream", (KeySpec("RW update", index=1),), newer=True),
     Command(b"xclaim", xclaim, -6, "write fast", "stream", (KeySpec("RW update", index=1),), _RANDOM),
     Command(b"xautoclaim", xautoclaim, -6, "write fast", "stream", (KeySpec("RW delete", index=1),), _RANDOM),
 )

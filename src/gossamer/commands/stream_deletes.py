@@ -23,6 +23,7 @@ _IDS_NOT_MATCHING: Final = b"ERR The `numids` parameter must match the number of
 KEEPREF: Final = 1
 DELREF: Final = 2
 ACKED: Final = 3
+REFERENCE_MODES: Final = {b"keepref": KEEPREF, b"delref": DELREF, b"acked": ACKED}
 
 _ABSENT: Final = -1
 _DELETED: Final = 1
@@ -56,13 +57,7 @@ def parse_delete_options(argv: list[bytes], start: i64) -> DeleteOptions:
                 options.ids.append(id_argument(argument))
             index += 2 + count
             continue
-        strategy: i64 = 0
-        if word == b"KEEPREF":
-            strategy = KEEPREF
-        elif word == b"DELREF":
-            strategy = DELREF
-        elif word == b"ACKED":
-            strategy = ACKED
+        strategy: i64 = REFERENCE_MODES.get(word.lower(), 0)
         if strategy == 0 or options.strategy != 0:
             raise CommandError(_IDS_NOT_MATCHING if options.ids else SYNTAX)
         options.strategy = strategy
@@ -103,18 +98,22 @@ class Deletion:
         return True
 
     def is_done_with(self, stream_id: bytes) -> bool:
-        """Whether every group has read and acknowledged an entry; False where there is no group."""
+        """Whether every group has read and acknowledged an entry."""
         for group in self.stream.groups.values():
             if group.last_id < stream_id or group.find_pending(stream_id) is not None:
                 return False
-        return len(self.stream.groups) > 0
+        return True
+
+    def propagate_acknowledged(self, session: Session, key: bytes) -> None:
+        for name, ids in self.acknowledged.items():
+            session.propagate([b"XACK", key, name, *[format_id(stream_id) for stream_id in ids]])
 
     def tell(self, session: Session, key: bytes) -> None:
         """Store the stream, if it changed, and report the change."""
         stream = self.stream
-        for name, ids in self.acknowledged.items():
+        for ids in self.acknowledged.values():
             note_change(session, key, stream, len(ids))
-            session.propagate([b"XACK", key, name, *[format_id(stream_id) for stream_id in ids]])
+        self.propagate_acknowledged(session, key)
         if self.deleted:
             if self.first_deleted or stream.entry_count == 0:
                 stream.renew_first_id()
@@ -133,8 +132,8 @@ def reply_absent(session: Session, count: i64) -> None:
 def xdelex(session: Session, argv: list[bytes]) -> None:
     """XDELEX key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]"""
     key = argv[1]
-    options = parse_delete_options(argv, 2)
     stream = lookup_stream(session, key, True)
+    options = parse_delete_options(argv, 2)
     if stream is None:
         reply_absent(session, len(options.ids))
         return
@@ -142,7 +141,7 @@ def xdelex(session: Session, argv: list[bytes]) -> None:
     session.reply.array(len(options.ids))
     for stream_id in options.ids:
         answer: i64 = _ABSENT
-        if options.strategy == ACKED and stream.contains(stream_id) and not deletion.is_done_with(stream_id):
+        if options.strategy == ACKED and not deletion.is_done_with(stream_id):
             answer = _STILL_REFERENCED
         else:
             if deletion.delete(stream_id):
@@ -157,8 +156,8 @@ def xackdel(session: Session, argv: list[bytes]) -> None:
     """XACKDEL key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]"""
     key = argv[1]
     group_name = argv[2]
-    options = parse_delete_options(argv, 3)
     stream = lookup_stream(session, key, True)
+    options = parse_delete_options(argv, 3)
     if stream is None or group_name not in stream.groups:
         reply_absent(session, len(options.ids))
         return

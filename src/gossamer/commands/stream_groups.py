@@ -20,9 +20,10 @@ from gossamer.commands.stream_arguments import (
     no_key_or_group,
     note_change,
 )
+from gossamer.commands.stream_producers import new_stream
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes.pending_rows import PendingRows
-from gossamer.datatypes.stream_groups import ENTRIES_READ_UNKNOWN, ConsumerGroup, PendingEntry
+from gossamer.datatypes.stream_groups import ENTRIES_READ_UNKNOWN, NOBODY, ConsumerGroup, PendingEntry
 from gossamer.datatypes.stream_ids import ID_BYTES, ID_MAX, ID_MIN, format_id, next_id
 from gossamer.datatypes.streams import Stream
 from gossamer.keyspace.events import NOTIFY_STREAM
@@ -82,6 +83,12 @@ def parse_group_options(argv: list[bytes], creates: bool) -> GroupOptions:
     return options
 
 
+def entries_read_of(session: Session, stream: Stream, options: GroupOptions) -> i64:
+    if session.limits.compat.caps_entries_read and stream.entries_added >= 0:
+        return min(options.entries_read, stream.entries_added)
+    return options.entries_read
+
+
 def stream_of_group(session: Session, argv: list[bytes]) -> Stream:
     stream = lookup_stream(session, argv[2], True)
     if stream is None:
@@ -111,10 +118,10 @@ def xgroup_create(session: Session, argv: list[bytes]) -> None:
         last_id = id_argument(argv[4])
     creates: bool = stream is None
     if stream is None:
-        stream = Stream()
+        stream = new_stream(session)
     elif argv[3] in stream.groups:
         raise CommandError(_BUSY_GROUP)
-    stream.add_group(argv[3], last_id, options.entries_read)
+    stream.add_group(argv[3], last_id, entries_read_of(session, stream, options))
     session.db.store(key, stream)
     if creates:
         session.changed(key, NOTIFY_STREAM, b"xgroup-create")
@@ -139,7 +146,7 @@ def xgroup_setid(session: Session, argv: list[bytes]) -> None:
     if len(argv) > 7:
         raise CommandError(wrong_shape(argv[1], b"XGROUP"))
     group.last_id = stream.last_id if argv[4] == b"$" else group_id_argument(argv[4])
-    group.entries_read = options.entries_read
+    group.entries_read = entries_read_of(session, stream, options)
     note_change(session, argv[2], stream, 1)
     session.notify(NOTIFY_STREAM, b"xgroup-setid", argv[2])
     session.reply.ok()
@@ -298,7 +305,8 @@ def rows_between(
                 return result
             found = row if pending is group.pending else group.pending.find(stream_id)
             assert found is not None
-            if min_idle_ms == 0 or idle_ms(session, PendingEntry.of_row(found)) >= min_idle_ms:
+            entry = PendingEntry.of_row(found)
+            if min_idle_ms == 0 or entry.consumer_number == NOBODY or idle_ms(session, entry) >= min_idle_ms:
                 result.append(found)
                 count -= 1
         if i64(len(batch)) < step:
@@ -318,7 +326,7 @@ def reply_rows(session: Session, group: ConsumerGroup, rows: list[bytes]) -> Non
         reply.array(4)
         reply.bulk(format_id(row[:ID_BYTES]))
         reply.bulk(group.owner_name(entry))
-        reply.integer(max(idle_ms(session, entry), 0))
+        reply.integer(-1 if entry.consumer_number == NOBODY else max(idle_ms(session, entry), 0))
         reply.integer(entry.delivery_count)
 
 

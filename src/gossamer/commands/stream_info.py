@@ -12,7 +12,8 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.session import Session
-from gossamer.commands.stream_arguments import lookup_stream, no_group
+from gossamer.commands.stream_arguments import existing_stream, no_group
+from gossamer.commands.stream_producers import current_producers
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes.stream_groups import (
     ENTRIES_READ_UNKNOWN,
@@ -21,9 +22,9 @@ from gossamer.datatypes.stream_groups import (
     ConsumerGroup,
     PendingEntry,
 )
-from gossamer.datatypes.stream_ids import ID_BYTES, ID_MAX, ID_MIN, format_id
+from gossamer.datatypes.stream_ids import ID_BYTES, ID_MAX, ID_MIN, format_id, format_number
 from gossamer.datatypes.streams import Stream, difference
-from gossamer.resp.errors import NO_SUCH_KEY, wrong_shape
+from gossamer.resp.errors import wrong_shape
 
 _FULL_COUNT: Final = 10
 
@@ -38,13 +39,6 @@ _HELP: Final = (
     b"HELP",
     b"    This text.",
 )
-
-
-def existing_stream(session: Session, key: bytes) -> Stream:
-    stream = lookup_stream(session, key, False)
-    if stream is None:
-        raise CommandError(NO_SUCH_KEY)
-    return stream
 
 
 def radix_nodes(ids: list[bytes]) -> i64:
@@ -86,9 +80,11 @@ def close_partings(partings: list[int], shared: int) -> i64:
     return found
 
 
-def reply_head(session: Session, stream: Stream) -> None:
-    """The seven fields with which both forms of XINFO STREAM begin."""
+def reply_head(session: Session, stream: Stream, further_fields: i64) -> None:
+    """The fields with which both forms of XINFO STREAM begin."""
     reply = session.reply
+    shows_producers: bool = session.limits.compat.stream_idempotence
+    reply.map(further_fields + (13 if shows_producers else 7))
     stream.settle()
     reply.bulk(b"length")
     reply.integer(stream.entry_count)
@@ -104,6 +100,19 @@ def reply_head(session: Session, stream: Stream) -> None:
     reply.integer(stream.entries_added)
     reply.bulk(b"recorded-first-entry-id")
     reply.bulk(format_id(stream.first_id))
+    if shows_producers:
+        producers = current_producers(session, stream)
+        fields: dict[bytes, int] = {
+            b"idmp-duration": int(producers.duration_s),
+            b"idmp-maxsize": int(producers.max_size),
+            b"pids-tracked": len(producers.messages),
+            b"iids-tracked": int(producers.tracked),
+            b"iids-added": producers.added,
+            b"iids-duplicates": producers.duplicates,
+        }
+        for name, figure in fields.items():
+            reply.bulk(name)
+            reply.integer_text(format_number(figure))
 
 
 def reply_edge(session: Session, stream: Stream, backward: bool) -> None:
@@ -122,12 +131,10 @@ def xinfo_stream(session: Session, argv: list[bytes]) -> None:
     size: i64 = len(argv)
     if size > 3:
         count = parse_full(argv)
-        reply.map(9)
-        reply_head(session, stream)
+        reply_head(session, stream, 2)
         reply_full(session, stream, count)
         return
-    reply.map(10)
-    reply_head(session, stream)
+    reply_head(session, stream, 3)
     reply.bulk(b"groups")
     reply.integer(len(stream.groups))
     reply.bulk(b"first-entry")
@@ -160,12 +167,15 @@ def reply_full(session: Session, stream: Stream, count: i64) -> None:
     reply.array(len(stream.groups))
     for name in sorted(stream.groups):
         group = stream.groups[name]
-        reply.map(7)
+        reply.map(8 if session.limits.compat.stream_nacks else 7)
         reply.bulk(b"name")
         reply.bulk(name)
         reply_progress(session, stream, group)
         reply.bulk(b"pel-count")
         reply.integer(group.pending.count)
+        if session.limits.compat.stream_nacks:
+            reply.bulk(b"nacked-count")
+            reply.integer(len(group.released))
         reply.bulk(b"pending")
         rows = group.pending.rows_from(ID_MIN, count if count > 0 else group.pending.count)
         reply.array(len(rows))
@@ -221,6 +231,10 @@ def reply_progress(session: Session, stream: Stream, group: ConsumerGroup) -> No
     entries_read: i64 = group.entries_read
     if stream.entries_added == 0:
         reply.integer(0)
+        return
+    all_unread: bool = group.last_id < stream.first_id and stream.max_deleted_id < stream.first_id
+    if session.limits.compat.lag_of_trimmed_stream and (all_unread or stream.entry_count == 0):
+        reply.integer(stream.entry_count)
         return
     if entries_read == ENTRIES_READ_UNKNOWN or stream.may_have_gap_from(group.last_id):
         entries_read = stream.estimate_entries_read(group.last_id)

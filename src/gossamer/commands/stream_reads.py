@@ -19,6 +19,7 @@ from gossamer.commands.stream_arguments import (
     create_consumer,
     id_argument,
     lookup_stream,
+    next_delivery_count,
     note_change,
     propagate_claim,
     propagate_group_id,
@@ -35,8 +36,8 @@ from gossamer.datatypes.stream_ids import (
     next_id,
     previous_id,
 )
-from gossamer.datatypes.stream_replies import write_id
-from gossamer.datatypes.streams import Stream, plus_one
+from gossamer.datatypes.stream_replies import write_entry, write_id
+from gossamer.datatypes.streams import Stream, StreamWalk, plus_one
 from gossamer.resp.errors import SYNTAX, TIMEOUT_NEGATIVE, TIMEOUT_NOT_INTEGER
 
 _TIMEOUT_TOO_LARGE: Final = b"ERR timeout is out of range"
@@ -74,6 +75,7 @@ class ReadOptions:
         self.group_name: bytes | None = None
         self.consumer_name: bytes = b""
         self.acknowledges: bool = True
+        self.min_idle_ms: i64 = -1  # of CLAIM; -1 without it
         self.keys_at: i64 = 0
         self.stream_count: i64 = 0
         self.argv_once_blocked: list[bytes] | None = None  # the request with an id for each `$`
@@ -101,6 +103,15 @@ def parse_block_ms(session: Session, argument: bytes) -> i64:
             raise CommandError(_TIMEOUT_TOO_LARGE)
         return 1  # in Redis 7.0 the sum turns negative, and the wait is over at once
     return timeout_ms
+
+
+def parse_min_idle_ms(argument: bytes, grouped: bool) -> i64:
+    if not grouped:
+        raise CommandError(_NOACK_OF_XREAD.replace(b"NOACK", b"CLAIM"))
+    min_idle_ms = integer_argument_or(argument, b"ERR min-idle-time is not an integer or out of range")
+    if min_idle_ms < 0:
+        raise CommandError(b"ERR min-idle-time must be a positive integer")
+    return min_idle_ms
 
 
 def parse_read_options(session: Session, argv: list[bytes], grouped: bool) -> ReadOptions:
@@ -131,6 +142,9 @@ def parse_read_options(session: Session, argv: list[bytes], grouped: bool) -> Re
             options.group_name = argv[i + 1]
             options.consumer_name = argv[i + 2]
             i += 2
+        elif word == b"CLAIM" and more > 0:
+            i += 1
+            options.min_idle_ms = parse_min_idle_ms(argv[i], grouped)
         elif word == b"NOACK":
             if not grouped:
                 raise CommandError(_NOACK_OF_XREAD)
@@ -218,7 +232,8 @@ def xread(session: Session, argv: list[bytes]) -> None:
 
 
 def xreadgroup(session: Session, argv: list[bytes]) -> None:
-    """XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...]"""
+    """XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK]
+    STREAMS key [key ...] id [id ...]"""
     read_streams(session, argv, True)
 
 
@@ -256,6 +271,7 @@ def read_streams(session: Session, argv: list[bytes], grouped: bool) -> None:
         keys_at: i64 = options.keys_at
         session.block(argv[keys_at : keys_at + options.stream_count], options.timeout_ms)
         session.block_argv = options.argv_once_blocked
+        session.block_polls = options.min_idle_ms >= 0
     else:
         reply.null_array()
 
@@ -281,19 +297,86 @@ def serve(session: Session, each: Wanted, stream: Stream, options: ReadOptions) 
     consumer: Consumer | None = None
     if session.limits.compat.since_72:
         consumer = find_consumer(session, each.key, group, options)
-    if reads_news and not has_news(session, stream, group.last_id):
+    claimable = find_claimable(session, stream, group, options) if reads_news else []
+    if reads_news and not claimable and not has_news(session, stream, group.last_id):
         session.db.store(each.key, stream)
         return None
     if consumer is None:
         consumer = find_consumer(session, each.key, group, options)
     if reads_news:
-        count = read_news(session, each.key, stream, group, consumer, options, entries)
+        for stream_id in claimable:
+            claim_entry(session, each, consumer, options, stream_id, entries)
+        count = len(claimable)
+        if count == 0 or (count != options.count and has_news(session, stream, group.last_id)):
+            count += read_news(session, each, consumer, options, max(options.count - count, 0), entries)
     else:
         count = read_history(
             session, stream, group, consumer, next_id(each.stream_id), options.count, entries
         )
     note_change(session, each.key, stream, 1)
     return counted(count, entries)
+
+
+def find_claimable(
+    session: Session, stream: Stream, group: ConsumerGroup, options: ReadOptions
+) -> list[bytes]:
+    """What CLAIM takes: released entries in the order of their release, then the longest idle."""
+    if options.min_idle_ms < 0:
+        return []
+    most: i64 = options.count if options.count > 0 else group.pending.count
+    found: dict[bytes, None] = {}
+    for released in group.released:
+        if len(found) == most:
+            break
+        if stream.contains(released):
+            found[released] = None
+    while len(found) < most:
+        idle = group.pop_idle(session.state.now_ms - options.min_idle_ms)
+        if idle is None:
+            break
+        if stream.contains(idle):
+            found[idle] = None
+    return list(found)
+
+
+def write_with_delivery(entries: BytesWriter, walk: StreamWalk, idle_ms: i64, deliveries: i64) -> None:
+    """An entry as CLAIM replies it: its array has two more elements."""
+    mark: i64 = len(entries)
+    write_entry(entries, walk.cursor)
+    entries[mark + 1] = 52  # "*2" becomes "*4"
+    entries.write(b":%d\r\n:%d\r\n" % (idle_ms, deliveries))
+
+
+def claim_entry(
+    session: Session,
+    each: Wanted,
+    consumer: Consumer,
+    options: ReadOptions,
+    stream_id: bytes,
+    entries: BytesWriter,
+) -> None:
+    stream, group, group_name = each.stream, each.group, options.group_name
+    assert stream is not None and group is not None and group_name is not None
+    entry = group.find_pending(stream_id)
+    assert entry is not None
+    now_ms: i64 = session.state.now_ms
+    walk = StreamWalk(stream, stream_id, stream_id, False)
+    walk.next()
+    write_with_delivery(entries, walk, now_ms - entry.delivery_time_ms, entry.delivery_count)
+    entry.delivery_time_ms = now_ms
+    entry.delivery_count = next_delivery_count(session, entry)
+    group.assign(stream_id, entry, consumer)
+    consumer.active_time_ms = now_ms
+    propagate_claim(
+        session,
+        each.key,
+        group_name,
+        group,
+        consumer.name,
+        format_id(stream_id),
+        now_ms,
+        entry.delivery_count,
+    )
 
 
 def counted(count: i64, entries: BytesWriter) -> bytes:
@@ -315,17 +398,24 @@ def find_consumer(session: Session, key: bytes, group: ConsumerGroup, options: R
 
 def read_news(
     session: Session,
-    key: bytes,
-    stream: Stream,
-    group: ConsumerGroup,
+    each: Wanted,
     consumer: Consumer,
     options: ReadOptions,
+    most: i64,
     entries: BytesWriter,
 ) -> i64:
-    """Deliver entries that the group has not had yet."""
+    """Deliver up to `most` (0: all) entries that the group has not had yet."""
+    key, stream, group = each.key, each.stream, each.group
+    assert stream is not None and group is not None
     ids: list[bytes] = []
     start = next_id(group.last_id)
-    count: i64 = stream.write_range(entries, start, ID_MAX, options.count, False, ids)
+    if options.min_idle_ms < 0:
+        stream.write_range(entries, start, ID_MAX, most, False, ids)
+    else:
+        walk = StreamWalk(stream, start, ID_MAX, False)
+        while (most == 0 or len(ids) < most) and walk.next():
+            ids.append(walk.cursor.stream_id())
+            write_with_delivery(entries, walk, 0, 0)
     now_ms: i64 = session.state.now_ms
     group_name = options.group_name
     assert group_name is not None
@@ -343,12 +433,15 @@ def read_news(
             consumer.active_time_ms = now_ms
         if not options.acknowledges or session.limits.compat.since_72:
             propagate_group_id(session, key, group_name, group)
-    return count
+    return len(ids)
 
 
 def advance(session: Session, stream: Stream, group: ConsumerGroup, stream_id: bytes) -> None:
     """Note that the group has read up to that entry."""
-    if group.entries_read != ENTRIES_READ_UNKNOWN and not stream.may_have_gap_from(stream_id):
+    has_gap: bool = stream.may_have_gap_from(stream_id)
+    if session.limits.compat.lag_counts_skipped:
+        has_gap = group.last_id < stream.first_id or stream.may_have_gap_from(group.last_id)
+    if group.entries_read != ENTRIES_READ_UNKNOWN and not has_gap:
         group.entries_read = plus_one(group.entries_read)
     elif stream.entries_added != 0:
         group.entries_read = stream.estimate_entries_read(stream_id)
@@ -382,8 +475,8 @@ def read_history(
                 assert row is not None
                 entry = PendingEntry.of_row(row)
                 entry.delivery_time_ms = now_ms
-                entry.delivery_count = plus_one(entry.delivery_count)
-                group.pending.put(entry.row(stream_id))
+                entry.delivery_count = next_delivery_count(session, entry)
+                group.assign(stream_id, entry, consumer)
         written += len(rows)
         if i64(len(rows)) < step or written == count or rows[len(rows) - 1] == ID_MAX:
             return written

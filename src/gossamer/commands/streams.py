@@ -1,48 +1,43 @@
 """Streams without their groups: adding, reading ranges, deleting, trimming."""
 
-from typing import Final, final
+from typing import Final
 
 from librt.strings import BytesWriter
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
-from gossamer.base.numbers import format_int
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.session import Session
 from gossamer.commands.stream_arguments import (
-    INVALID_ID,
     id_argument,
     interval_end,
     interval_start,
     lookup_stream,
     note_change,
 )
+from gossamer.commands.stream_options import (
+    TRIM_NOT,
+    AddOptions,
+    parse_add_options,
+    propagate_trimming,
+    trim_stream,
+)
+from gossamer.commands.stream_producers import answer_duplicate, content_id, new_stream, record_message
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes.stream_ids import (
     ID_MAX,
     ID_MIN,
-    LONGEST_TEXT_BYTES,
     NUMBER_MAX,
-    NotAnId,
     format_id,
     id_milliseconds,
     id_sequence,
     make_id,
     next_id,
-    parse_number,
-    split_id,
 )
 from gossamer.datatypes.streams import NODE_BYTES_MAX, Stream
 from gossamer.keyspace.events import NOTIFY_STREAM
 from gossamer.resp.errors import NO_SUCH_KEY, SYNTAX, wrong_arity
 
-_TWO_STRATEGIES: Final = b"ERR syntax error, MAXLEN and MINID options at the same time are not compatible"
-_NEGATIVE_MAXLEN: Final = b"ERR The MAXLEN argument must be >= 0."
-_NEGATIVE_LIMIT: Final = b"ERR The LIMIT argument must be >= 0."
-_LIMIT_ALONE: Final = b"ERR syntax error, LIMIT cannot be used without specifying a trimming strategy"
-_LIMIT_OF_EXACT: Final = b"ERR syntax error, LIMIT cannot be used without the special ~ option"
-_NO_STRATEGY: Final = b"ERR syntax error, XTRIM must be called with at least one trimming strategy"
-_NO_STRATEGY_70: Final = b"ERR syntax error, XTRIM must be called with a trimming strategy"
 _ID_TOO_LOW: Final = b"ERR The ID specified in XADD is equal or smaller than the target stream top item"
 _ID_ZERO: Final = b"ERR The ID specified in XADD must be greater than 0-0"
 _EXHAUSTED: Final = b"ERR The stream has exhausted the last possible ID, unable to add more items"
@@ -56,141 +51,6 @@ _BELOW_TOP: Final = b"ERR The ID specified in XSETID is smaller than the target 
 _ADDED_BELOW_LENGTH: Final = (
     b"ERR The entries_added specified in XSETID is smaller than the target stream length"
 )
-
-TRIM_NOT: Final = 0
-TRIM_MAXLEN: Final = 1
-TRIM_MINID: Final = 2
-
-_LIMIT_PER_NODE_ENTRY: Final = 100
-_LIMIT_DEFAULT: Final = 10000
-_LIMIT_MAX: Final = 1000000
-
-
-@final
-class AddOptions:
-    """The options before the fields of XADD, or all options of XTRIM."""
-
-    def __init__(self) -> None:
-        self.strategy: i64 = TRIM_NOT
-        self.approximate: bool = False
-        self.threshold_at: i64 = 0
-        self.most: i64 = 0
-        self.least_id: bytes = ID_MIN
-        self.limit: i64 = 0
-        self.limit_given: bool = False
-        self.must_exist: bool = False
-        self.id_at: i64 = 0
-        self.stream_id: bytes | None = None  # None: `*`
-        self.sequence_given: bool = True
-
-
-def parse_add_id(options: AddOptions, argument: bytes) -> None:
-    """The id of a new entry, which may leave its sequence open."""
-    if len(argument) > LONGEST_TEXT_BYTES:
-        raise CommandError(INVALID_ID)
-    text, dash, rest = split_id(argument)
-    try:
-        milliseconds = parse_number(text)
-        sequence = 0
-        if dash:
-            if rest == b"*":
-                options.sequence_given = False
-            else:
-                sequence = parse_number(rest)
-    except NotAnId:
-        raise CommandError(INVALID_ID) from None
-    options.stream_id = make_id(milliseconds, sequence)
-
-
-def parse_add_options(session: Session, argv: list[bytes], adds: bool) -> AddOptions:
-    """The options from argv[2] on: for XADD (`adds`) up to and including the id, for XTRIM all."""
-    options = AddOptions()
-    size: i64 = len(argv)
-    i: i64 = 2
-    while i < size:
-        argument = argv[i]
-        if adds and argument == b"*":
-            break
-        word = argument.lower() if len(argument) <= 10 else b""
-        has_more: bool = i + 1 < size
-        if has_more and (word == b"maxlen" or word == b"minid"):
-            i = parse_threshold(options, argv, i, word == b"maxlen")
-        elif has_more and word == b"limit":
-            i += 1
-            options.limit = integer_argument(argv[i])
-            if options.limit < 0:
-                raise CommandError(_NEGATIVE_LIMIT)
-            options.limit_given = True
-        elif adds and word == b"nomkstream":
-            options.must_exist = True
-        elif adds:
-            parse_add_id(options, argument)
-            break
-        else:
-            raise CommandError(SYNTAX)
-        i += 1
-    options.id_at = i
-    check_limit(session, options, adds)
-    return options
-
-
-def parse_threshold(options: AddOptions, argv: list[bytes], i: i64, by_length: bool) -> i64:
-    """MAXLEN or MINID at argv[i]; answers the position of its last argument."""
-    if options.strategy != TRIM_NOT:
-        raise CommandError(_TWO_STRATEGIES)
-    options.strategy = TRIM_MAXLEN if by_length else TRIM_MINID
-    i += 1
-    if i + 1 < i64(len(argv)) and (argv[i] == b"~" or argv[i] == b"="):
-        options.approximate = argv[i] == b"~"
-        i += 1
-    if by_length:
-        options.most = integer_argument(argv[i])
-        if options.most < 0:
-            raise CommandError(_NEGATIVE_MAXLEN)
-    else:
-        options.least_id = id_argument(argv[i])
-    options.threshold_at = i
-    return i
-
-
-def check_limit(session: Session, options: AddOptions, adds: bool) -> None:
-    """Refuse a misplaced LIMIT, and set the default where none was given."""
-    if options.limit > 0 and options.strategy == TRIM_NOT:
-        raise CommandError(_LIMIT_ALONE)
-    if not adds and options.strategy == TRIM_NOT:
-        raise CommandError(_NO_STRATEGY_70 if not session.limits.compat.since_72 else _NO_STRATEGY)
-    if obeys(session):
-        options.limit = 0
-    elif options.limit_given:
-        if not options.approximate:
-            raise CommandError(_LIMIT_OF_EXACT)
-    elif options.approximate:
-        limit: i64 = _LIMIT_PER_NODE_ENTRY * min(session.limits.stream_node_max_entries, _LIMIT_MAX)
-        options.limit = min(limit, _LIMIT_MAX) if limit > 0 else _LIMIT_DEFAULT
-
-
-def obeys(session: Session) -> bool:
-    """Whether the command comes from an AOF or a primary: then its effect is decided already."""
-    state = session.state
-    return not state.expires_now and not state.hides_expired
-
-
-def trim_stream(stream: Stream, options: AddOptions) -> i64:
-    """Trim the stream as the options say; answer how many entries were removed."""
-    if options.strategy == TRIM_MAXLEN:
-        return stream.trim_to_length(options.most, options.approximate, options.limit)
-    return stream.trim_below(options.least_id, options.approximate, options.limit)
-
-
-def with_exact_threshold(argv: list[bytes], options: AddOptions, stream: Stream) -> list[bytes]:
-    """The command with the exact threshold that trimming reached: it removes the same entries everywhere."""
-    exact = argv[:]
-    exact[options.threshold_at - 1] = b"="
-    if options.strategy == TRIM_MAXLEN:
-        exact[options.threshold_at] = format_int(stream.entry_count)
-    else:
-        exact[options.threshold_at] = format_id(stream.first_kept_id())
-    return exact
 
 
 def id_to_add(session: Session, stream: Stream, options: AddOptions) -> bytes:
@@ -214,7 +74,8 @@ def id_to_add(session: Session, stream: Stream, options: AddOptions) -> bytes:
 
 
 def xadd(session: Session, argv: list[bytes]) -> None:
-    """XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value ...]"""
+    """XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO producer | IDMP producer message]
+    [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value ...]"""
     options = parse_add_options(session, argv, True)
     start: i64 = options.id_at + 1
     size: i64 = len(argv)
@@ -228,7 +89,11 @@ def xadd(session: Session, argv: list[bytes]) -> None:
         if options.must_exist:
             session.reply.null()
             return
-        stream = Stream()
+        stream = new_stream(session)
+    if options.producer:
+        options.message = options.message or content_id(argv[start:])
+        if options.stream_id is None and answer_duplicate(session, stream, options.producer, options.message):
+            return
     stream_id = id_to_add(session, stream, options)
     content_bytes: i64 = 0
     i: i64 = start
@@ -238,6 +103,8 @@ def xadd(session: Session, argv: list[bytes]) -> None:
     if content_bytes > NODE_BYTES_MAX:
         raise CommandError(_TOO_LARGE)
     stream.append(stream_id, argv, start, content_bytes, session.limits)
+    if options.producer:
+        record_message(session, stream, options.producer, options.message, stream_id)
     trimmed: i64 = 0
     if options.strategy != TRIM_NOT:
         trimmed = trim_stream(stream, options)
@@ -248,15 +115,15 @@ def xadd(session: Session, argv: list[bytes]) -> None:
     if trimmed > 0:
         session.notify(NOTIFY_STREAM, b"xtrim", key)
     generated: bool = options.stream_id is None or not options.sequence_given
-    if generated or options.approximate:
-        argv = with_exact_threshold(argv, options, stream) if options.approximate else argv[:]
+    if generated or options.approximate or options.mode_at != 0:
+        argv = argv[:]
         if generated:
             argv[options.id_at] = text
-        session.propagate(argv)
+        propagate_trimming(session, argv, options, stream)
 
 
 def xtrim(session: Session, argv: list[bytes]) -> None:
-    """XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]"""
+    """XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]"""
     options = parse_add_options(session, argv, False)
     key = argv[1]
     stream = lookup_stream(session, key, True)
@@ -266,8 +133,7 @@ def xtrim(session: Session, argv: list[bytes]) -> None:
         if removed > 0:
             session.db.store(key, stream)
             session.changed(key, NOTIFY_STREAM, b"xtrim", removed)
-            if options.approximate:
-                session.propagate(with_exact_threshold(argv, options, stream))
+            propagate_trimming(session, argv, options, stream)
     session.reply.integer(removed)
 
 

@@ -195,7 +195,7 @@ def single_key_of(keys: tuple[KeySpec, ...]) -> i64:
 
 # The order in which COMMAND prints ACL categories.
 CATEGORY_ORDER: Final = (
-    "keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "bitmap", "hyperloglog", "geo",
+    "keyspace", "read", "write", "set", "sortedset", "list", "hash", "string", "array", "bitmap", "hyperloglog", "geo",
     "stream", "pubsub", "admin", "fast", "slow", "blocking", "dangerous", "connection", "transaction",
     "scripting",
 )  # fmt: skip

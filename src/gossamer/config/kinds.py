@@ -15,7 +15,7 @@ from gossamer.base.compat import Compat
 from gossamer.base.errors import ConfigError
 from gossamer.base.numbers import NotAnInteger, NotANumber, is_int64, parse_double, to_int64
 from gossamer.base.quoting import quote
-from gossamer.keyspace.events import format_event_classes, parse_event_classes
+from gossamer.keyspace.events import NOTIFY_ALL, NOTIFY_ARRAY, format_event_classes, parse_event_classes
 from gossamer.rdb.format import VERSION_LAST
 
 # Flags of a directive.
@@ -474,6 +474,8 @@ class EventClasses(Directive):
         newer = "ocaSTIV" if compat.overwrite_and_field_events else ""
         if mask is None:
             raise ConfigError(f"Invalid event class character. Use 'Ag$lshzxeKEtmdn{newer}'.")
+        if not compat.lists_arrays and mask | NOTIFY_ARRAY == mask | NOTIFY_ALL:
+            return mask | NOTIFY_ARRAY  # every class of that release is "A"
         return mask
 
     def spell(self, value: object) -> bytes:

@@ -161,6 +161,26 @@ class Array(Value):
         self.size_bytes += part.overhead_bytes() - before + BYTES_OVERHEAD + len(value)
         return True
 
+    def insert(self, value: bytes) -> None:
+        self.put(self.cursor, value)
+        self.cursor += 1
+
+    def fit_ring(self, size: int) -> None:
+        """If a ring shrinks, or grows after it has wrapped, keep its newest gapless run from index 0 on."""
+        end = self.end()
+        if size == end or (size > end and not 0 < self.cursor < end):
+            return
+        newest: list[bytes] = []
+        while len(newest) < min(size, end):
+            value = self.get((self.cursor - 1 - len(newest)) % end)
+            if value is None:
+                break
+            newest.append(value)
+        self.remove_range(0, end)
+        self.cursor = 0
+        while newest:
+            self.insert(newest.pop())
+
     def remove(self, index: int) -> bool:
         """Remove an element; False if there is none."""
         old = self.get(index)

@@ -9,6 +9,7 @@ Invariants: every pending entry of a group is pending for exactly one consumer, 
 row, or for NOBODY, and then it is in `released`; a consumer's number belongs to it alone as long as the group lives.
 """
 
+from heapq import heapify, heappop, heappush
 from typing import Final, final
 
 from librt.strings import BytesWriter, read_i64_le, write_i64_le
@@ -78,7 +79,8 @@ class ConsumerGroup:
         self.names: dict[i64, bytes] = {}
         self.next_number: i64 = 0
         self.released: dict[bytes, None] = {}  # by XNACK, in that order
-        self.earliest_delivery_ms: i64 = 0  # no consumer got a pending entry before this time
+        # A heap of (delivery time, id), kept once XREADGROUP CLAIM is used. It may hold outdated items.
+        self.deliveries: list[tuple[int, bytes]] | None = None
 
     def add_consumer(self, name: bytes, seen_time_ms: i64, active_time_ms: i64) -> Consumer:
         """Add a consumer under a name that is free."""
@@ -127,7 +129,7 @@ class ConsumerGroup:
             entry.consumer_number = consumer.number
             consumer.pending.put(stream_id)
         self.pending.put(entry.row(stream_id))
-        self.earliest_delivery_ms = min(self.earliest_delivery_ms, entry.delivery_time_ms)
+        self._note_delivery(stream_id, entry.delivery_time_ms)
 
     def deliver(self, stream_id: bytes, consumer: Consumer, now_ms: i64) -> None:
         """Make an entry pending for the consumer that gets it, with a delivery count of 1."""
@@ -138,6 +140,28 @@ class ConsumerGroup:
                 self._disown(stream_id, known)
         pending.put(PendingEntry(now_ms, 1, consumer.number).row(stream_id))
         consumer.pending.put(stream_id)
+        self._note_delivery(stream_id, now_ms)
+
+    def _note_delivery(self, stream_id: bytes, time_ms: i64) -> None:
+        heap = self.deliveries
+        if heap is not None:
+            heappush(heap, (int(time_ms), stream_id))
+            if len(heap) > 2 * self.pending.count + 64:
+                self.deliveries = None  # mostly outdated: it is rebuilt when needed
+
+    def pop_idle(self, until_ms: i64) -> bytes | None:
+        """The id of the entry that a consumer has held longest, if since `until_ms`; the caller reassigns it."""
+        heap = self.deliveries
+        if heap is None:
+            heap = [(int(read_i64_le(row, ID_BYTES)), row[:ID_BYTES]) for row in self.pending.rows()]
+            heapify(heap)
+            self.deliveries = heap
+        while heap and heap[0][0] <= until_ms:
+            time_ms, stream_id = heappop(heap)
+            entry = self.find_pending(stream_id)
+            if entry is not None and entry.consumer_number != NOBODY and entry.delivery_time_ms == time_ms:
+                return stream_id
+        return None
 
     def acknowledge(self, stream_id: bytes) -> bool:
         """Forget a pending entry; False if it is not pending."""

@@ -395,6 +395,33 @@ class Stream(Value):
             self.put_node(index, with_deleted(cursor.node, positions, live))
         return len(positions)
 
+    def node_content(self, index: i64) -> tuple[dict[bytes, int], bytes]:
+        """The position of each live entry of a node by its id, and the node's last id even if that is deleted."""
+        if index == i64(len(self.nodes)) - 1:
+            self.close_last()
+        cursor = NodeCursor()
+        cursor.open(self.node_ids[index], self.nodes[index])
+        live: dict[bytes, int] = {}
+        pos: i64 = cursor.first_at
+        while pos < cursor.end:
+            cursor.read(pos)
+            if cursor.flags & ENTRY_DELETED == 0:
+                live[cursor.stream_id()] = int(pos)
+            pos = cursor.after()
+        return live, cursor.stream_id()
+
+    def trim_entries(self, index: i64, positions: list[i64]) -> bool:
+        """Remove entries that node_content() gave; False if the node went with them. Call renew_first_id() next."""
+        live: i64 = live_count(self.nodes[index])
+        self.entry_count -= len(positions)
+        self.top_id = b""
+        if live == len(positions):
+            self.drop_nodes(index, index + 1)
+            return False
+        if positions:
+            self.put_node(index, with_deleted(self.nodes[index], positions, live))
+        return True
+
     # -- groups -------------------------------------------------------------------------------------------
 
     def add_group(self, name: bytes, last_id: bytes, entries_read: i64) -> ConsumerGroup:

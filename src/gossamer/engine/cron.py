@@ -93,6 +93,8 @@ class Cron:
             self.each_second(now_us)
         engine.key_sizes.step()
         stop_hot_keys_if_due(engine)
+        if not engine.pausing.stops_writes() and not engine.turn.runs_command():
+            engine.waiting.poll()
         for task in self.tasks:
             try:
                 task(now_ms)

@@ -65,6 +65,12 @@ class Waiting:
                 if line is not None:
                     self.serve_line(line, db_index, key)
 
+    def poll(self) -> None:
+        """Run again the commands that the passing of time may serve: XREADGROUP with CLAIM."""
+        for client in list(self.rooms.polling.values()):
+            if client.blocked_command is not None:
+                self.run_again(client)
+
     def serve_line(self, line: Line, db_index: i64, key: bytes) -> None:
         """Let those who wait for a key try in turn; nobody else is asked once nothing is left for them."""
         found = self.type_of(db_index, key)

@@ -70,6 +70,7 @@ class WaitingRooms:
         self.waiting: list[dict[bytes, Line]] = [{} for _ in range(databases)]
         self.waiting_keys: i64 = 0
         self.clients: dict[i64, Client] = {}
+        self.polling: dict[i64, Client] = {}  # those with `block_polls`
         self.ready: list[tuple[int, bytes]] = []
         self.ready_set: set[tuple[int, bytes]] = set()
         # (ms of the engine's clock, client id), a heap. Entries of waits that have ended are passed over.
@@ -95,6 +96,8 @@ class WaitingRooms:
         client.blocked_db = client.db.index
         client.blocked_until_ms = until_ms
         self.clients[client.client_id] = client
+        if client.block_polls:
+            self.polling[client.client_id] = client
         if until_ms > 0:
             heapq.heappush(self.deadlines, (int(until_ms), int(client.client_id)))
             if len(self.deadlines) > 2 * len(self.clients) + SPARE_DEADLINES:
@@ -113,6 +116,9 @@ class WaitingRooms:
                 if not line.clients:
                     del room[key]
                     self.waiting_keys -= 1
+        if client.block_polls:
+            client.block_polls = False
+            self.polling.pop(client.client_id, None)
         client.blocked_on = []
         client.blocked_argv = None
         client.blocked_command = None

@@ -18,6 +18,7 @@ NOTIFY_STREAM: Final = 1 << 10  # t
 NOTIFY_KEY_MISS: Final = 1 << 11  # m, not part of A
 NOTIFY_MODULE: Final = 1 << 13  # d
 NOTIFY_NEW: Final = 1 << 14  # n, not part of A
+NOTIFY_ARRAY: Final = 1 << 15  # a
 NOTIFY_OVERWRITTEN: Final = 1 << 20  # o, not part of A
 NOTIFY_TYPE_CHANGED: Final = 1 << 21  # c, not part of A
 NOTIFY_REPLACEMENTS: Final = 3 << 20  # either
@@ -26,7 +27,7 @@ NOTIFY_SUBKEYEVENT: Final = 1 << 23  # T
 NOTIFY_SUBKEYSPACE_ITEM: Final = 1 << 24  # I
 NOTIFY_SUBKEYSPACE_EVENT: Final = 1 << 25  # V
 NOTIFY_SUBKEYS: Final = 15 << 22  # any of the four
-NOTIFY_ALL: Final = 0x27FC  # A: g$lshzxetd
+NOTIFY_ALL: Final = 0xA7FC  # A: g$lshzxetda
 
 _LETTERS: Final = (
     (b"g", NOTIFY_GENERIC),
@@ -39,6 +40,7 @@ _LETTERS: Final = (
     (b"e", NOTIFY_EVICTED),
     (b"t", NOTIFY_STREAM),
     (b"d", NOTIFY_MODULE),
+    (b"a", NOTIFY_ARRAY),
     (b"n", NOTIFY_NEW),
     (b"o", NOTIFY_OVERWRITTEN),
     (b"c", NOTIFY_TYPE_CHANGED),

@@ -12,6 +12,8 @@ from typing import Final, cast, final
 
 from mypy_extensions import i64
 
+from gossamer.base.compat import Compat
+from gossamer.base.digests import Digest
 from gossamer.base.limits import Limits
 from gossamer.base.numbers import format_double_shortest, format_int, parse_int64
 from gossamer.datatypes.arrays import INDEX_LIMIT, Array, ArrayWalk
@@ -32,6 +34,7 @@ _TAG_INTEGER: Final = 1
 _TAG_DOUBLE: Final = 2
 _TAG_SHORT: Final = 3
 _SHORT_MAX_BYTES: Final = 7
+_DIGESTED_GAP_MAX: Final = 256
 _INTEGER_LIMIT: Final = 1 << 61
 
 
@@ -128,3 +131,14 @@ class ArrayType(ValueType):
         while walk.next():
             flat += [format_number(walk.index), walk.value]
         return flat
+
+    def digest(self, value: Value, digest: Digest, compat: Compat) -> None:
+        """Redis mixes in every empty index. A long gap counts by its length here, so that this always ends."""
+        expected = 0
+        walk = ArrayWalk(cast(Array, value), 0, INDEX_LIMIT)
+        while walk.next():
+            gap = walk.index - expected
+            for text in [b"(null)"] * gap if gap <= _DIGESTED_GAP_MAX else [b"(gap)", format_number(gap)]:
+                digest.mix(text)
+            digest.mix(walk.value)
+            expected = walk.index + 1

@@ -1,6 +1,8 @@
 """The command table, built from explicit groups."""
 
 from gossamer.commands import (
+    array_queries,
+    arrays,
     bitmaps,
     dump,
     expiry,
@@ -21,6 +23,7 @@ from gossamer.commands import (
     stream_deletes,
     stream_groups,
     stream_info,
+    stream_producers,
     stream_reads,
     streams,
     string_conditions,
@@ -83,6 +86,9 @@ def all_commands() -> tuple[Command, ...]:
         *stream_claims.COMMANDS,
         *stream_deletes.COMMANDS,
         *stream_info.COMMANDS,
+        *stream_producers.COMMANDS,
+        *arrays.COMMANDS,
+        *array_queries.COMMANDS,
         *keys.COMMANDS,
         *expiry.COMMANDS,
         *scan.COMMANDS,

@@ -1,0 +1,62 @@
+"""Regular expressions from clients. RE2 matches in linear time, so no pattern can stall the server."""
+
+from collections.abc import Callable
+from typing import Final
+
+from gossamer.base.errors import CommandError
+
+PATTERN_MAX_BYTES: Final = 2048
+
+_NOT_INSTALLED: Final = (
+    b"ERR regular expressions need the Python package google-re2 (Gossamer's extra 'regex')"
+)
+# RE2's reasons in the words that clients of Redis see.
+_REASONS: Final = {
+    b"missing )": b"Missing ')'",
+    b"missing ]": b"Missing ']'",
+    b"trailing \\": b"Trailing backslash",
+    b"invalid repetition size": b"Invalid contents of {}",
+    b"invalid character class range": b"Invalid character range",
+}
+
+
+def compile_search(pattern: bytes, nocase: bool) -> Callable[[bytes], object]:
+    """A function that returns None unless the pattern occurs in its argument. Raises CommandError."""
+    if not pattern:
+        raise CommandError(b"ERR regular expression is empty")
+    if len(pattern) > PATTERN_MAX_BYTES:
+        raise CommandError(b"ERR regular expression is too long, maximum is %d bytes" % PATTERN_MAX_BYTES)
+    import importlib
+
+    try:
+        re2 = importlib.import_module("re2")
+    except ImportError:
+        raise CommandError(_NOT_INSTALLED) from None
+    options = re2.Options()
+    options.encoding = re2.Options.Encoding.LATIN1
+    options.case_sensitive = not nocase
+    options.dot_nl = True
+    options.never_capture = True
+    options.log_errors = False
+    options.max_mem = 1 << 20
+    try:
+        search: Callable[[bytes], object] = re2.compile(_translated(pattern), options).search
+    except re2.error as error:
+        reason: bytes = error.args[0].partition(b":")[0]
+        raise CommandError(b"ERR invalid regular expression: " + _REASONS.get(reason, reason)) from None
+    return search
+
+
+def _translated(pattern: bytes) -> bytes:
+    """POSIX extended syntax as RE2's: a backslash in brackets is literal, and the word anchors become boundaries."""
+    import re
+
+    parts: list[bytes] = []
+    for token in re.findall(rb"(?s)\[\^?+\]?+(?:\[:\w+:\]|[^]])*+\]|\\.|.", pattern):
+        if token[:1] == b"[":
+            parts.append(token.replace(b"\\", b"\\\\"))
+        elif token[1:].isdigit():
+            raise CommandError(b"ERR regular expression backreferences are not supported")
+        else:
+            parts.append(rb"\b" if token in (rb"\<", rb"\>") else token)
+    return b"".join(parts)

@@ -1,0 +1,251 @@
+"""ARSCAN, ARGREP and AROP: queries over the elements in a range of an array. Gaps cost nothing."""
+
+from collections.abc import Callable
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.errors import CommandError
+from gossamer.base.glob import match
+from gossamer.base.numbers import (
+    INT64_MAX,
+    NotANumber,
+    is_infinite_long_double,
+    parse_int64,
+    parse_long_double,
+    sum_long_double,
+)
+from gossamer.base.regex import compile_search
+from gossamer.commands.arguments import integer_argument
+from gossamer.commands.arrays import index_argument, lookup_array, reply_index
+from gossamer.commands.session import Session
+from gossamer.commands.table import Command, KeySpec
+from gossamer.datatypes.arrays import ArrayWalk
+from gossamer.resp.errors import SYNTAX, wrong_arity
+
+_PREDICATES_MAX: Final = 250
+_LAST: Final = -1  # what `+` stands for
+_TWO_TO_63: Final = 1 << 63
+
+
+@final
+class Predicate:
+    """`kind` is exact, match, glob or re."""
+
+    def __init__(self, kind: bytes, text: bytes, nocase: bool) -> None:
+        self.kind: bytes = kind
+        self.text: bytes = text.lower() if nocase and kind != b"glob" else text
+        self.nocase: bool = nocase
+        self.search: Callable[[bytes], object] | None = (
+            compile_search(text, nocase) if kind == b"re" else None
+        )
+
+    def holds(self, value: bytes) -> bool:
+        search = self.search
+        if search is not None:
+            return search(value) is not None
+        if self.kind == b"glob":
+            return match(self.text, value, self.nocase)
+        if self.nocase:
+            value = value.lower()
+        return value == self.text if self.kind == b"exact" else self.text in value
+
+
+@final
+class Query:
+    def __init__(self) -> None:
+        self.predicates: list[Predicate] = []
+        self.needs_all: bool = False
+        self.limit: i64 = INT64_MAX
+        self.with_values: bool = False
+
+    def set_limit(self, argument: bytes) -> None:
+        self.limit = integer_argument(argument)
+        if self.limit <= 0:
+            raise CommandError(b"ERR LIMIT must be positive")
+
+    def selects(self, value: bytes) -> bool:
+        for predicate in self.predicates:
+            if predicate.holds(value) != self.needs_all:
+                return not self.needs_all
+        return self.needs_all or not self.predicates
+
+    def reply(self, session: Session, walk: ArrayWalk) -> None:
+        found: list[tuple[int, bytes]] = []
+        while len(found) < self.limit and walk.next():
+            if self.selects(walk.value):
+                found.append((walk.index, walk.value))
+        session.reply.array(len(found))
+        for index, value in found:
+            if self.with_values:
+                session.reply.array(2)
+            reply_index(session, index)
+            if self.with_values:
+                session.reply.bulk(value)
+
+
+def arscan(session: Session, argv: list[bytes]) -> None:
+    """ARSCAN key start end [LIMIT limit]"""
+    first = index_argument(argv[2])
+    last = index_argument(argv[3])
+    query = Query()
+    query.with_values = True
+    if len(argv) == 6:
+        if argv[4].lower() != b"limit":
+            raise CommandError(SYNTAX)
+        query.set_limit(argv[5])
+    elif len(argv) != 4:
+        raise CommandError(wrong_arity(b"arscan"))
+    query.reply(session, ArrayWalk(lookup_array(session, argv[1], False), first, last))
+
+
+def parse_query(argv: list[bytes]) -> Query:
+    query = Query()
+    terms: list[tuple[bytes, bytes]] = []
+    nocase = False
+    i = 4
+    while i < len(argv):
+        word = argv[i].lower()
+        has_more = i + 1 < len(argv)
+        if word in (b"exact", b"match", b"glob", b"re") and has_more:
+            if len(terms) == _PREDICATES_MAX:
+                raise CommandError(b"ERR too many predicates, maximum is %d" % _PREDICATES_MAX)
+            i += 1
+            terms.append((word, argv[i]))
+        elif word == b"limit" and has_more:
+            i += 1
+            query.set_limit(argv[i])
+        elif word == b"and" or word == b"or":
+            query.needs_all = word == b"and"
+        elif word == b"withvalues":
+            query.with_values = True
+        elif word == b"nocase":
+            nocase = True
+        else:
+            raise CommandError(SYNTAX)
+        i += 1
+    if not terms:
+        raise CommandError(SYNTAX)
+    query.predicates = [Predicate(kind, text, nocase) for kind, text in terms]
+    return query
+
+
+def bound_argument(argument: bytes) -> int:
+    if argument == b"-":
+        return 0
+    return _LAST if argument == b"+" else index_argument(argument)
+
+
+def argrep(session: Session, argv: list[bytes]) -> None:
+    """ARGREP key start end (EXACT | MATCH | GLOB | RE) text ... [AND | OR] [LIMIT limit] [WITHVALUES] [NOCASE]"""
+    first = bound_argument(argv[2])
+    last = bound_argument(argv[3])
+    query = parse_query(argv)
+    array = lookup_array(session, argv[1], False)
+    top = array.end() - 1
+    query.reply(session, ArrayWalk(array, top if first == _LAST else first, top if last == _LAST else last))
+
+
+def arop(session: Session, argv: list[bytes]) -> None:
+    """AROP key start end SUM | MIN | MAX | AND | OR | XOR | MATCH value | USED"""
+    first = index_argument(argv[2])
+    last = index_argument(argv[3])
+    operation = argv[4].lower()
+    if operation == b"match":
+        if len(argv) != 6:
+            raise CommandError(b"ERR MATCH requires a value argument")
+    elif operation not in (b"sum", b"min", b"max", b"and", b"or", b"xor", b"used"):
+        raise CommandError(b"ERR unknown operation")
+    elif len(argv) != 5:
+        raise CommandError(wrong_arity(b"arop"))
+    walk = ArrayWalk(lookup_array(session, argv[1], False), min(first, last), max(first, last))
+    if operation == b"match" or operation == b"used":
+        count: i64 = 0
+        while walk.next():
+            if operation == b"used" or walk.value == argv[5]:
+                count += 1
+        session.reply.integer(count)
+    elif operation in (b"sum", b"min", b"max"):
+        session.reply.bulk_or_null(aggregate(walk, operation))
+    else:
+        bits = combine_bits(walk, operation)
+        if bits is None:
+            session.reply.null()
+        else:
+            session.reply.integer(bits)
+
+
+def long_double_of(text: bytes) -> tuple[bool, int, int]:
+    """Whether an element is a number, its significand and its binary exponent."""
+    is_integer, number = parse_int64(text)
+    if is_integer:
+        return True, int(number), 0
+    try:
+        significand, exponent = parse_long_double(text)
+    except NotANumber:
+        return False, 0, 0
+    return True, significand, exponent
+
+
+def combine_bits(walk: ArrayWalk, operation: bytes) -> int | None:
+    """AND, OR or XOR of the numbers that fit 64 bits once their fractions are cut off."""
+    result = -1 if operation == b"and" else 0
+    found = False
+    while walk.next():
+        is_number, significand, exponent = long_double_of(walk.value)
+        number = abs(significand) << exponent if exponent >= 0 else abs(significand) >> -exponent
+        if significand < 0:
+            number = -number
+        if is_number and -_TWO_TO_63 <= number < _TWO_TO_63:
+            found = True
+            if operation == b"and":
+                result &= number
+            else:
+                result = result | number if operation == b"or" else result ^ number
+    return result if found else None
+
+
+def aggregate(walk: ArrayWalk, operation: bytes) -> bytes | None:
+    """SUM, MIN or MAX of the numbers, in long double arithmetic."""
+    result = (0, 0)
+    found = False
+    infinities: set[bytes] = set()
+    while walk.next():
+        is_number, significand, exponent = long_double_of(walk.value)
+        if not is_number:
+            continue
+        if exponent > 0 and is_infinite_long_double(walk.value):
+            infinities.add(b"inf" if significand > 0 else b"-inf")
+            continue
+        if operation == b"sum" or not found:
+            result = sum_long_double(result, (significand, exponent))
+        elif (sum_long_double(result, (-significand, exponent))[0] > 0) == (operation == b"min"):
+            result = (significand, exponent)
+        found = True
+    extreme = b"-inf" if operation == b"min" else b"inf"
+    if extreme in infinities:
+        return b"nan" if operation == b"sum" and len(infinities) == 2 else extreme
+    if infinities and (operation == b"sum" or not found):
+        return infinities.pop()
+    return format_17_digits(result[0], result[1]) if found else None
+
+
+def format_17_digits(significand: int, exponent: int) -> bytes:
+    """A long double as C's %.17Lg prints it."""
+    import decimal
+
+    context = decimal.Context(prec=17)
+    number = context.normalize(context.divide(significand << max(exponent, 0), pow(2, max(-exponent, 0))))
+    power = number.adjusted()
+    if -4 <= power < 17:
+        return format(number, "f").encode()
+    return (format(context.scaleb(number, -power), "f") + "e" + format(power, "+03d")).encode()
+
+
+_READ: Final = (KeySpec("RO access", 1),)
+
+COMMANDS: Final = (
+    Command(b"arscan", arscan, -4, "readonly", "array", _READ, newer=True),
+    Command(b"argrep", argrep, -6, "readonly", "array", _READ, newer=True),
+    Command(b"arop", arop, -5, "readonly", "array", _READ, newer=True),
+)

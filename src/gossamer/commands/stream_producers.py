@@ -1,0 +1,127 @@
+"""Idempotent production (Redis 8.6): the IDMP options of XADD, XCFGSET and XIDMPRECORD."""
+
+from typing import Final
+
+from mypy_extensions import i64
+
+from gossamer.base.digests import sha1
+from gossamer.base.errors import CommandError
+from gossamer.commands.arguments import integer_argument
+from gossamer.commands.session import Session
+from gossamer.commands.stream_arguments import existing_stream, id_argument, note_change
+from gossamer.commands.table import Command, KeySpec
+from gossamer.datatypes.stream_ids import format_id
+from gossamer.datatypes.stream_producers import (
+    DEFAULT_DURATION_S,
+    DEFAULT_MAX_SIZE,
+    DURATION_LIMIT_S,
+    MAX_SIZE_LIMIT,
+    Producers,
+)
+from gossamer.datatypes.streams import Stream
+from gossamer.resp.errors import SYNTAX
+
+
+def set_producers(session: Session, stream: Stream, producers: Producers) -> None:
+    stream.producers = None if producers.is_unused() else producers
+    session.state.may_need_newer_rdb = True
+
+
+def new_stream(session: Session) -> Stream:
+    """An empty stream with the configured idempotence limits."""
+    stream = Stream()
+    limits = session.limits
+    if limits.stream_idmp_duration != DEFAULT_DURATION_S or limits.stream_idmp_maxsize != DEFAULT_MAX_SIZE:
+        set_producers(session, stream, Producers(limits.stream_idmp_duration, limits.stream_idmp_maxsize))
+    return stream
+
+
+def current_producers(session: Session, stream: Stream) -> Producers:
+    producers = stream.producers or Producers()
+    producers.expire(session.state.now_ms)
+    return producers
+
+
+def content_id(flat: list[bytes]) -> bytes:
+    """The idempotency id of IDMPAUTO: a hash of the fields and values, whatever their order."""
+    pairs = [
+        b"%d:%b%d:%b" % (len(flat[i]), flat[i], len(flat[i + 1]), flat[i + 1]) for i in range(0, len(flat), 2)
+    ]
+    return sha1(b"".join(sorted(pairs)))[:16]
+
+
+def answer_duplicate(session: Session, stream: Stream, producer: bytes, message: bytes) -> bool:
+    """For an XADD whose id is `*`: if the message is known, reply with its entry's id and return True.
+
+    Redis propagates `*` only for a duplicate, so a replay adds nothing even where the message is forgotten by now.
+    """
+    producers = current_producers(session, stream)
+    known = producers.find(producer, message)
+    if known is None and not session.state.is_replaying():
+        return False
+    producers.duplicates += 1
+    session.reply.bulk(format_id(known or stream.last_id))
+    return True
+
+
+def record_message(
+    session: Session, stream: Stream, producer: bytes, message: bytes, stream_id: bytes
+) -> None:
+    producers = current_producers(session, stream)
+    producers.record(producer, message, stream_id)
+    set_producers(session, stream, producers)
+
+
+def xcfgset(session: Session, argv: list[bytes]) -> None:
+    """XCFGSET key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]; a change forgets all messages."""
+    stream = existing_stream(session, argv[1], True)
+    given: dict[bytes, int] = {}
+    for i in range(2, len(argv), 2):
+        word = argv[i].upper()
+        if word not in (b"IDMP-DURATION", b"IDMP-MAXSIZE") or i + 1 == len(argv):
+            raise CommandError(SYNTAX)
+        if word in given:
+            raise CommandError(b"ERR %b specified multiple times" % word)
+        given[word] = int(integer_argument(argv[i + 1]))
+        most, unit = (
+            (DURATION_LIMIT_S, b"seconds") if word == b"IDMP-DURATION" else (MAX_SIZE_LIMIT, b"entries")
+        )
+        if not 1 <= given[word] <= most:
+            raise CommandError(b"ERR %b must be between 1 and %d %b" % (word, most, unit))
+    if not given:
+        raise CommandError(b"ERR At least one parameter must be specified")
+    producers = current_producers(session, stream)
+    duration_s: i64 = given.get(b"IDMP-DURATION", int(producers.duration_s))
+    max_size: i64 = given.get(b"IDMP-MAXSIZE", int(producers.max_size))
+    if duration_s != producers.duration_s or max_size != producers.max_size:
+        set_producers(session, stream, producers.with_limits(duration_s, max_size))
+        note_change(session, argv[1], stream, 1)
+    session.reply.ok()
+
+
+def xidmprecord(session: Session, argv: list[bytes]) -> None:
+    """XIDMPRECORD key producer-id idempotency-id entry-id"""
+    stream_id = id_argument(argv[4])
+    if not argv[2]:
+        raise CommandError(b"ERR producer ID must be non-empty")
+    if not argv[3]:
+        raise CommandError(b"ERR idempotent ID must be non-empty")
+    stream = existing_stream(session, argv[1], True)
+    known = current_producers(session, stream).find(argv[2], argv[3])
+    if not session.state.is_replaying():
+        if not stream.contains(stream_id):
+            raise CommandError(b"ERR No such message in stream")
+        if known is not None and known != stream_id:
+            raise CommandError(b"ERR IID already exists for this producer with a different stream ID")
+    if known != stream_id:
+        record_message(session, stream, argv[2], argv[3], stream_id)
+        note_change(session, argv[1], stream, 1)
+    session.reply.ok()
+
+
+_UPDATE: Final = (KeySpec("RW update", 1),)
+
+COMMANDS: Final = (
+    Command(b"xcfgset", xcfgset, -2, "write fast", "stream", _UPDATE, newer=True),
+    Command(b"xidmprecord", xidmprecord, 5, "write denyoom fast", "stream", _UPDATE, newer=True),
+)
