@@ -99,9 +99,8 @@ def test_a_function_library_that_does_not_compile_ends_nothing_but_the_attempt(
     primary.say(full_answer(snapshot(0, functions=(LIBRARY,)), 0, b"6" * 40))
     wait_until(lambda: "Failed trying to load" in replica.log_tail(), 20, "the refusal")
     with replica.client() as client:
-        kept = mode == "swapdb"
-        assert client.call("EXISTS", "old").plain() == (1 if kept else 0)
-        assert (client.call("FCALL_RO", "f", "0").plain() == 7) == kept
+        assert client.call("EXISTS", "old").plain() == 1
+        assert client.call("FCALL_RO", "f", "0").plain() == 7
     serve_well(primary, replica)
 
 

@@ -21,11 +21,23 @@ Request = list[bytes]
 NOT_MEASURED = frozenset(
     ("quit", "reset", "migrate", "hello", "auth", "multi", "exec", "discard", "select", "readonly")
 )
-DATA_GROUPS = ("string", "list", "hash", "set", "sorted-set", "stream", "geo", "hyperloglog", "bitmap")
+DATA_GROUPS = (
+    "string",
+    "list",
+    "hash",
+    "set",
+    "sorted-set",
+    "stream",
+    "geo",
+    "hyperloglog",
+    "bitmap",
+    "array",
+)
 TARGETS = ("destination", "destkey", "newkey", "storekey", "dst", "destination-db")
 
 # By "command name", "group name", then by name alone.
 VALUES: dict[str, str] = {
+    "array end": "100000", "argetrange end": "9", "arring size": "100000", "xidmprecord stream-id": "1-1",
     "zrangestore min": "0", "zrangestore max": "-1", "zrangebylex min": "-", "zrangebylex max": "+",
     "zrevrangebylex min": "-", "zrevrangebylex max": "+", "zlexcount min": "-", "zlexcount max": "+",
     "zremrangebylex min": "-", "zremrangebylex max": "+", "sorted-set min": "-inf", "sorted-set max": "+inf",

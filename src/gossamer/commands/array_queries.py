@@ -209,6 +209,8 @@ def aggregate(walk: ArrayWalk, operation: bytes) -> bytes | None:
     """SUM, MIN or MAX of the numbers, in long double arithmetic."""
     result = (0, 0)
     found = False
+    is_negative_zero = False
+    direction = 1 if operation == b"min" else -1
     infinities: set[bytes] = set()
     while walk.next():
         is_number, significand, exponent = long_double_of(walk.value)
@@ -217,9 +219,10 @@ def aggregate(walk: ArrayWalk, operation: bytes) -> bytes | None:
         if exponent > 0 and is_infinite_long_double(walk.value):
             infinities.add(b"inf" if significand > 0 else b"-inf")
             continue
-        if operation == b"sum" or not found:
+        if operation == b"sum":
             result = sum_long_double(result, (significand, exponent))
-        elif (sum_long_double(result, (-significand, exponent))[0] > 0) == (operation == b"min"):
+        elif not found or sum_long_double(result, (-significand, exponent))[0] * direction > 0:
+            is_negative_zero = significand == 0 and walk.value.startswith(b"-")
             result = (significand, exponent)
         found = True
     extreme = b"-inf" if operation == b"min" else b"inf"
@@ -227,6 +230,8 @@ def aggregate(walk: ArrayWalk, operation: bytes) -> bytes | None:
         return b"nan" if operation == b"sum" and len(infinities) == 2 else extreme
     if infinities and (operation == b"sum" or not found):
         return infinities.pop()
+    if is_negative_zero:
+        return b"-0"
     return format_17_digits(result[0], result[1]) if found else None
 
 

@@ -17,7 +17,7 @@ from gossamer.keyspace.events import NOTIFY_GENERIC
 from gossamer.keyspace.state import ACCESS_LFU
 from gossamer.rdb.format import TYPE_HASH_ZIPMAP, includes
 from gossamer.rdb.payload import dump as dump_payload
-from gossamer.rdb.payload import is_sound
+from gossamer.rdb.payload import is_sound, newest_version
 from gossamer.rdb.payload import restore as restore_payload
 from gossamer.rdb.values import needs_newer_rdb
 from gossamer.resp.errors import BUSY_KEY, SYNTAX
@@ -50,7 +50,7 @@ def is_verified(session: Session, payload: bytes) -> bool:
     """Whether the footer is valid. A checksum of zero means that the writer computed none."""
     takes_zero = session.limits.compat.restore_zero_checksum or session.state.is_replaying()
     unchecked = session.limits.skip_checksum_validation != 0 or (takes_zero and payload.endswith(bytes(8)))
-    return is_sound(payload, look_at_sum=not unchecked)
+    return is_sound(payload, newest_version(session.limits), not unchecked)
 
 
 def propagate_restore(session: Session, argv: list[bytes], value: bytes | Value, absolute_ms: i64) -> None:

@@ -34,7 +34,7 @@ _STILL_REFERENCED: Final = 2
 class DeleteOptions:
     def __init__(self) -> None:
         self.strategy: i64 = 0
-        self.ids: list[bytes] = []
+        self.ids: list[bytes] = []  # as text: they are checked only if the stream exists
 
 
 def parse_delete_options(argv: list[bytes], start: i64) -> DeleteOptions:
@@ -44,7 +44,7 @@ def parse_delete_options(argv: list[bytes], start: i64) -> DeleteOptions:
     index: i64 = start
     while index < size:
         word = argv[index].upper()
-        if word == b"IDS" and not options.ids and index + 1 < size:
+        if word == b"IDS" and index + 1 < size:
             try:
                 count: i64 = to_int64(argv[index + 1])
             except NotANumber:
@@ -53,13 +53,12 @@ def parse_delete_options(argv: list[bytes], start: i64) -> DeleteOptions:
                 raise CommandError(_IDS_NOT_POSITIVE)
             if count > size - index - 2:
                 raise CommandError(_IDS_NOT_MATCHING)
-            for argument in argv[index + 2 : index + 2 + count]:
-                options.ids.append(id_argument(argument))
+            options.ids = argv[index + 2 : index + 2 + count]
             index += 2 + count
             continue
         strategy: i64 = REFERENCE_MODES.get(word.lower(), 0)
         if strategy == 0 or options.strategy != 0:
-            raise CommandError(_IDS_NOT_MATCHING if options.ids else SYNTAX)
+            raise CommandError(SYNTAX)
         options.strategy = strategy
         index += 1
     if not options.ids:
@@ -138,8 +137,9 @@ def xdelex(session: Session, argv: list[bytes]) -> None:
         reply_absent(session, len(options.ids))
         return
     deletion = Deletion(stream)
-    session.reply.array(len(options.ids))
-    for stream_id in options.ids:
+    ids = [id_argument(text) for text in options.ids]
+    session.reply.array(len(ids))
+    for stream_id in ids:
         answer: i64 = _ABSENT
         if options.strategy == ACKED and not deletion.is_done_with(stream_id):
             answer = _STILL_REFERENCED
@@ -162,8 +162,9 @@ def xackdel(session: Session, argv: list[bytes]) -> None:
         reply_absent(session, len(options.ids))
         return
     deletion = Deletion(stream)
-    session.reply.array(len(options.ids))
-    for stream_id in options.ids:
+    ids = [id_argument(text) for text in options.ids]
+    session.reply.array(len(ids))
+    for stream_id in ids:
         answer: i64 = _ABSENT
         if deletion.acknowledge(group_name, stream_id):
             answer = _DELETED
@@ -171,8 +172,8 @@ def xackdel(session: Session, argv: list[bytes]) -> None:
                 answer = _STILL_REFERENCED
             else:
                 deletion.delete(stream_id)
-        if options.strategy == DELREF and not stream.contains(stream_id):
-            deletion.forget_references(stream_id)
+            if options.strategy == DELREF:
+                deletion.forget_references(stream_id)
         session.reply.integer(answer)
     deletion.tell(session, key)
 

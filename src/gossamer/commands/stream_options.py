@@ -216,7 +216,7 @@ def trim_by_entry(stream: Stream, options: AddOptions) -> i64:
             if options.mode == DELREF or deletion.is_done_with(stream_id):
                 chosen.append(position)
                 deletion.deleted.append(stream_id)
-        if stream.trim_entries(index, chosen):
+        if stream.trim_entries(index, chosen, is_whole):
             index += 1
     stream.renew_first_id()
     return len(deletion.deleted)

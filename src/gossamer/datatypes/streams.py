@@ -410,12 +410,12 @@ class Stream(Value):
             pos = cursor.after()
         return live, cursor.stream_id()
 
-    def trim_entries(self, index: i64, positions: list[i64]) -> bool:
+    def trim_entries(self, index: i64, positions: list[i64], may_drop_node: bool) -> bool:
         """Remove entries that node_content() gave; False if the node went with them. Call renew_first_id() next."""
         live: i64 = live_count(self.nodes[index])
         self.entry_count -= len(positions)
         self.top_id = b""
-        if live == len(positions):
+        if may_drop_node and live == len(positions):
             self.drop_nodes(index, index + 1)
             return False
         if positions:

@@ -41,6 +41,11 @@ def with_footer(data: bytes, version: int) -> bytes:
     return body + crc64(body).to_bytes(8, "little")
 
 
+def newest_version(limits: Limits) -> int:
+    """The newest version that is tried: any with `rdb-version-check relaxed`."""
+    return 0xFFFF if limits.rdb_version_check else VERSION_LAST
+
+
 def is_sound(payload: bytes, max_version: int = VERSION_LAST, look_at_sum: bool = True) -> bool:
     """Whether footer, version and check sum of a payload are right."""
     size: i64 = len(payload)

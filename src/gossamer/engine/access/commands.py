@@ -70,7 +70,9 @@ def acl_list(client: Caller, argv: list[bytes]) -> None:
 def acl_cat(client: Caller, argv: list[bytes]) -> None:
     categories = client.engine.acl.catalogue.categories()
     if len(argv) == 2:
-        client.reply.bulk_array(list(categories))
+        client.reply.bulk_array(
+            [name for name in categories if name != b"array" or client.limits.compat.lists_arrays]
+        )
         return
     if len(argv) > 3:
         raise CommandError(wrong_shape(argv[1], b"ACL"))

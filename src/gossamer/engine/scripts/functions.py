@@ -20,7 +20,7 @@ from gossamer.engine.scripts.lua import LuaFunction, LuaWorld, ScriptError, lua_
 from gossamer.engine.scripts.run import FLAG_NAMES, NO_WRITES
 from gossamer.engine.scripts.scripting import WRITES_IN_RO, EngineLuaHost, Registrar, Scripts
 from gossamer.rdb.functions import dump_functions, restore_functions
-from gossamer.rdb.payload import is_sound
+from gossamer.rdb.payload import is_sound, newest_version
 from gossamer.resp.errors import quoted
 
 LOAD_TIMEOUT_US: Final = 500_000
@@ -234,7 +234,7 @@ class Functions:
 
     def restore(self, payload: bytes, policy: bytes) -> None:
         """FUNCTION RESTORE; `policy` is flush, append or replace. All or nothing. Raises CommandError."""
-        if not is_sound(payload):
+        if not is_sound(payload, newest_version(self.scripts.limits)):
             raise CommandError(b"ERR DUMP payload version or checksum are wrong")
         try:
             codes = restore_functions(payload)
