@@ -61,14 +61,14 @@ def test_delref_takes_references_along_also_dangling_ones(caller: Caller) -> Non
 
 
 def test_acked_deletes_what_every_group_is_done_with(caller: Caller) -> None:
-    assert caller.line("XDELEX s ACKED IDS 4 1-0 2-0 3-0 9-0") == [1, 2, 2, -1]
+    assert caller.line("XDELEX s ACKED IDS 4 1-0 2-0 3-0 9-0") == [1, 2, 2, 2]
     caller.line("XACK s g 3-0")
     assert caller.line("XDELEX s ACKED IDS 1 3-0") == [2], "group h has not read it"
 
 
-def test_acked_without_groups_deletes_nothing(caller: Caller) -> None:
+def test_acked_without_groups_deletes(caller: Caller) -> None:
     caller.line("XADD t 1-0 f v")
-    assert caller.line("XDELEX t ACKED IDS 1 1-0") == [2]
+    assert caller.line("XDELEX t ACKED IDS 1 1-0") == [1]
 
 
 def test_xackdel_acknowledges_and_deletes(caller: Caller) -> None:

@@ -148,6 +148,8 @@ def one_key(kind: str, key: bytes, size: int) -> list[Request]:
         return [[b"SET", key, b"1" * min(size, 18) if size < 18 else b"x" * size]]
     if kind == "list":
         return [[b"RPUSH", key, *members]]
+    if kind == "array":
+        return [[b"ARINSERT", key, *members]]
     if kind == "numbers":
         return [[b"RPUSH", key, *[b"%d" % (number * 7919 % 10007) for number in range(size)]]]
     if kind == "set":

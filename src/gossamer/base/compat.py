@@ -166,6 +166,7 @@ class Compat:
 
         # Replication and cluster.
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
+        self.shutdown_safe: bool =              row(".   .   .   .   .   .   x", at)
         self.replconf_version: bool =           row(".   .   .   .   .   x   x", at)
         self.replicates_setslot: bool =         row(".   .   .   .   .   x   x", at)
         self.announces_client_ips: bool =       row(".   .   .   .   .   x   x", at)

@@ -128,6 +128,9 @@ class Router(ClusterDoor):
             if command.name not in RUNNING_SCRIPTS:  # as Valkey
                 usage.bytes_in[slot] += wire_bytes(argv) + self.queued_bytes
 
+    def owns_slots(self) -> bool:
+        return self.core.state.myself.slot_count > 0
+
     def reset_statistics(self) -> None:
         self.usage = SlotUsage()
 

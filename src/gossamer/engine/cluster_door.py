@@ -39,6 +39,9 @@ class ClusterDoor:
         """The reply to CLUSTER INFO."""
         return b""
 
+    def owns_slots(self) -> bool:
+        return False
+
     def reset_statistics(self) -> None:
         """CONFIG RESETSTAT"""
 

@@ -7,8 +7,8 @@ from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.base.rng import Random64
 from gossamer.commands.table import Command
-from gossamer.engine.engine import Caller
-from gossamer.resp.errors import SYNTAX
+from gossamer.engine.engine import Caller, Engine
+from gossamer.resp.errors import SHUTDOWN_REFUSED, SYNTAX
 
 
 def time(client: Caller, argv: list[bytes]) -> None:
@@ -27,9 +27,20 @@ def monitor(client: Caller, argv: list[bytes]) -> None:
     client.reply.ok()
 
 
+def may_shut_down_safely(engine: Engine) -> bool:
+    """The option SAFE: a cluster primary that owns slots must stay up. Logs a refusal."""
+    cluster = engine.doors.cluster
+    if cluster is None or not cluster.owns_slots():
+        return True
+    engine.doors.log.warning(
+        "Not shutting down (safe): this primary owns slots. Fail over first, or use force."
+    )
+    return False
+
+
 def shutdown(client: Caller, argv: list[bytes]) -> None:
     save: bool | None = None
-    now = force = abort = False
+    now = force = abort = safe = False
     for word in argv[1:]:
         option = word.lower()
         if option == b"nosave" and save is not True:
@@ -42,6 +53,11 @@ def shutdown(client: Caller, argv: list[bytes]) -> None:
             force = True
         elif option == b"abort":
             abort = True
+        elif option == b"safe" and client.limits.compat.shutdown_safe:
+            safe = True
+        elif option == b"failover" and client.limits.compat.shutdown_safe:
+            if client.engine.doors.cluster is None:  # a cluster primary hands over without being asked
+                raise CommandError(b"ERR SHUTDOWN FAILOVER is only supported in cluster mode.")
         else:
             raise CommandError(SYNTAX)
     if abort and len(argv) > 2:
@@ -54,6 +70,8 @@ def shutdown(client: Caller, argv: list[bytes]) -> None:
         return
     if save is not False and client.engine.scripts.running is not None:
         raise CommandError(client.engine.scripts.busy_error())
+    if safe and not force and not may_shut_down_safely(client.engine):
+        raise CommandError(SHUTDOWN_REFUSED)
     refusal = hooks.shutdown(save, now, force)
     if refusal is not None:
         raise CommandError(refusal)

@@ -34,7 +34,6 @@ AOF_DIRECTIVES = ("appendfsync", "aof-timestamp-enabled", "aof-checksum-enabled"
 RELOAD_FAILED = b"ERR Error trying to load the RDB dump, check server logs."
 RELOAD_FAILED_70 = b"ERR Error trying to load the RDB dump"
 LOOK_AGAIN_MS = 1  # between two looks at a sync that is under way
-SHUTDOWN_REFUSED = b"ERR Errors trying to SHUTDOWN. Check logs."
 
 
 class LoadingFailed(ServerEnds):

@@ -113,7 +113,10 @@ class ArrivingFile(InputFile):
 
 @final
 class IncomingSnapshot(LinkDoor):
-    """One server's side as a replica. `link` is the protocol."""
+    """One server's side as a replica. `link` is the protocol.
+
+    It is large because it follows a snapshot from the connection through its check into the keyspace.
+    """
 
     def __init__(
         self,

@@ -18,10 +18,11 @@ from gossamer.engine.client import Client
 from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Engine
 from gossamer.engine.pausing import BY_SHUTDOWN
-from gossamer.persistence.persistence import SHUTDOWN_REFUSED, Persistence
+from gossamer.persistence.persistence import Persistence
 from gossamer.replication.replica import ONLINE, STATE_NAMES, Replica
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.role import Role
+from gossamer.resp.errors import SHUTDOWN_REFUSED
 
 HANDING_OVER_MS: Final = 3000
 

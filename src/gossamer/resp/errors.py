@@ -3,6 +3,7 @@
 from typing import Final
 
 WRONGTYPE: Final = b"WRONGTYPE Operation against a key holding the wrong kind of value"
+SHUTDOWN_REFUSED: Final = b"ERR Errors trying to SHUTDOWN. Check logs."
 SYNTAX: Final = b"ERR syntax error"
 NOT_INTEGER: Final = b"ERR value is not an integer or out of range"
 NOT_FLOAT: Final = b"ERR value is not a valid float"

@@ -17,6 +17,7 @@ from gossamer.config.config import Config, SentinelLines
 from gossamer.config.file import FileError, UnreadableFile, start
 from gossamer.config.ignored import warn_of_ignored
 from gossamer.engine.access.managing import UsersRefused
+from gossamer.engine.server_commands import may_shut_down_safely
 from gossamer.server.config_door import FileSystemDoor
 from gossamer.server.host import Host
 from gossamer.server.log import Log
@@ -231,6 +232,8 @@ def stop_for_signal(server: Server, log: Log, name: str) -> None:
     log.warning(f"Received {name} scheduling shutdown...")
     options = "shutdown-on-sigint" if name == "SIGINT" else "shutdown-on-sigterm"
     words = server.config.choice(options).split()
+    if b"safe" in words and b"force" not in words and not may_shut_down_safely(server.engine):
+        return
     save = True if b"save" in words else False if b"nosave" in words else None
     now = b"now" in words or server.shutdown.waits
     server.shut_down_between_commands(save, now, b"force" in words)
