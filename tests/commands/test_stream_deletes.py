@@ -104,7 +104,7 @@ def test_where_there_is_nothing(caller: Caller) -> None:
         ("XDELEX s IDS 0 1-0", "Number of IDs must be a positive integer"),
         ("XDELEX s IDS x 1-0", "Number of IDs must be a positive integer"),
         ("XDELEX s IDS 2 1-0", "The `numids` parameter must match the number of arguments"),
-        ("XDELEX s IDS 1 1-0 2-0", "The `numids` parameter must match the number of arguments"),
+        ("XDELEX s IDS 1 1-0 2-0", "syntax error"),
         ("XDELEX s IDS 1 x", "Invalid stream ID"),
         ("XACKDEL s g ACKED IDS", "syntax error"),
     ],

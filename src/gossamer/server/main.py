@@ -233,6 +233,7 @@ def stop_for_signal(server: Server, log: Log, name: str) -> None:
     options = "shutdown-on-sigint" if name == "SIGINT" else "shutdown-on-sigterm"
     words = server.config.choice(options).split()
     if b"safe" in words and b"force" not in words and not may_shut_down_safely(server.engine):
+        server.shutdown.call_off()
         return
     save = True if b"save" in words else False if b"nosave" in words else None
     now = b"now" in words or server.shutdown.waits
