@@ -24,6 +24,7 @@ TOOLS: Final = {
     ),
     "backup": ("backup", "make, list and verify scheduled or continuous backups"),
     "restore": ("restore", "restore a backup or copy a live system, with point-in-time recovery"),
+    "compare": ("compare", "compare the data of two servers, clusters, RDB files or backups"),
     "rdb": ("rdb", "analyze memory use; export, convert, split, merge and diff snapshots"),
     "check-rdb": ("check", "check an RDB file, and salvage the keys of a damaged one"),
     "check-aof": ("check", "check an append-only file, and fix a truncated one"),

@@ -212,9 +212,14 @@ class ServerRestore:
                 destination.writer = TrialWriter(self.router, ledger, self.replaces)
             try:
                 self.write_keys(reader, destination)
+                if not self.options.dry_run:
+                    destination.reconcile()
             except Exception:
-                if not self.is_resumed and not destination.writer.may_have_written:
-                    with suppress(DataError, Unreachable, Refused):
+                self.router.patience_s = 0  # the error to report is the first one
+                with suppress(DataError, Unreachable, Refused):
+                    if self.is_resumed or destination.writer.may_have_written:
+                        self.mark(self.done)  # eviction may have taken the marker too
+                    else:
                         self.unmark()
                 raise
             reader.extras.report(
@@ -224,7 +229,6 @@ class ServerRestore:
                 carry_libraries(
                     self.router, reader.extras.libraries, self.scope, self.options.replaces, ledger
                 )
-                destination.reconcile()
             return ledger, destination.has_failed_over
 
     def write_keys(self, reader: DataReader, destination: Destination) -> None:

@@ -80,8 +80,10 @@ def carry_libraries(
     if scope.patterns:
         for name in libraries:
             ledger.notes.add("function libraries are left out because of --keys", name)
+    elif scope.is_whole():
+        load_libraries(router, libraries, replaces, ledger.losses)
     else:
-        load_libraries(router, libraries, replaces and scope.is_whole(), ledger.losses)
+        load_libraries(router, libraries, False, ledger.notes)
 
 
 def load_libraries(router: Router, libraries: Mapping[bytes, bytes], replaces: bool, losses: Losses) -> None:
