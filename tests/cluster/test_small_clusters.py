@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from gossamer.cluster import manual_failover, quorum, roles
-from gossamer.cluster.nodes import slots_of
+from gossamer.cluster.wire import slots_of
 from sim.cluster.world import Observer, World
 from support.clusters import ClusterOfProcesses
 from support.servers import ServerAbsent, wait_until

@@ -39,6 +39,7 @@ class Move:
         self.wait(3000)
         self.write()
         exports = Exports(world, b"never", False, 0)
+        exports.as_valkey = True
         jobs = exports.jobs[self.target]
         exports.jobs[self.source].export(
             [(MOVED, MOVED)], self.source.state.nodes[self.target.state.myself.node_id]

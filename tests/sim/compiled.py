@@ -45,7 +45,9 @@ def imported_modules(program: str) -> list[str]:
     return [
         name
         for name in sorted(output.split())
-        if name.startswith(COMPILED) and name != program and not program.startswith(f"{name}.")
+        if name.startswith(COMPILED)
+        and name != program
+        and not any(other.startswith(f"{name}.") for other in output.split())
     ]
 
 

@@ -24,6 +24,7 @@ from gossamer.cluster.wire import (
     MEETING,
     PAUSED,
     PING,
+    SPEAKS_HANDOVER,
     TYPE_COUNT,
     Message,
 )
@@ -94,11 +95,11 @@ class Core:
         self.random: Random64 = Random64(1)  # chooses the nodes to ping and to tell of; start() seeds it
         self.packets: i64 = 0  # packets with gossip that were sent so far
         self.left_slots: set[int] = set()  # this replica's primary has lost them, and may not know it
-        # Slots that this node took with SETSLOT NODE, under the id of the source that may still claim them.
-        self.imported: dict[bytes, set[int]] = {}
+        self.granted: tuple[i64, bytes] = (0, b"")  # the last epoch granted for a handover, and to whom
         # what settle() has to do
         self.unsaved: bool = False
         self.durable_epochs: tuple[i64, i64] = (-1, -1)  # on disk: last_vote_epoch, own config_epoch
+        self.is_durable: bool = False  # the last write of the file was
         self.save_failed: bool = False
         self.look_at_state: bool = False
         self.look_at_failover: bool = False
@@ -124,6 +125,8 @@ class Core:
         self.look_at_state = True
         for node in self.state.order:
             node.data_received_ms = 0
+            if node.is_in_handshake():
+                node.created_ms = now_ms
             if node.ping_sent_ms:
                 node.ping_sent_ms = now_ms  # its time to answer begins again
             self.close_links_of(node)
@@ -138,6 +141,10 @@ class Core:
     def save_now(self) -> bool:
         """Write the state, and return whether it is durable now."""
         return self.write(True)
+
+    def make_durable(self) -> bool:
+        """save_now(), unless the disk has the state already."""
+        return (self.is_durable and not self.unsaved) or self.save_now()
 
     def save(self) -> bool:
         """Write the state. Votes and claims are durable at once. The rest is soon: others tell it again."""
@@ -162,6 +169,7 @@ class Core:
             self.unsaved = True
             return False
         self.save_failed = False
+        self.is_durable = durable
         self.unsaved = False
         return True
 
@@ -224,6 +232,7 @@ class Core:
         if myself.primary is not None:
             message.primary = myself.primary.node_id
         message.voters = state.settings.voters_mark
+        message.features = SPEAKS_HANDOVER
         message.message_flags = HAS_EXTENSIONS
         if myself.is_primary() and self.manual.end_ms:
             message.message_flags |= PAUSED
@@ -237,6 +246,8 @@ class Core:
             node = link.node
             if node is not None and node.ping_sent_ms == 0:  # else an older PING waits for its answer
                 node.ping_sent_ms = self.now_ms
+        if message.kind == PING or message.kind == MEET:
+            link.pinged_ms = self.now_ms
         link.sent += 1
         self.sent[message.kind] += 1
         self.door.send(link, message)

@@ -141,8 +141,8 @@ class ClusterDoor:
     def keep_arriving(self, slots: list[int]) -> None:
         """Save which slots' keys still arrive: after a crash this node deletes them. Raises OSError."""
 
-    def claim_settled(self) -> None:
-        """Writes that waited for a source to hear this node's claim may go on."""
+    def handovers_changed(self) -> None:
+        """`State.handovers` or `State.unheard` has changed: writes that waited may be able to run."""
 
     def empty_data(self) -> None:
         """Forget the whole data set."""

@@ -17,11 +17,13 @@ from mypy_extensions import i64
 from gossamer.base.event_log import LOG_VERBOSE
 from gossamer.cluster import failure, membership, quorum
 from gossamer.cluster.core import Core
+from gossamer.cluster.migration.record import OFFERED
 from gossamer.cluster.nodes import Link, Node
 from gossamer.cluster.wire import (
     EXT_CLIENT_IPV4,
     EXT_CLIENT_IPV6,
     EXT_FORGOTTEN,
+    EXT_HANDOVER,
     EXT_HOSTNAME,
     EXT_HUMAN_NAME,
     EXT_SHARD_ID,
@@ -30,6 +32,7 @@ from gossamer.cluster.wire import (
     GOSSIP_BYTES,
     HANDSHAKE,
     ID_BYTES,
+    LISTS_HANDOVERS,
     MYSELF,
     NO_ADDRESS,
     PFAIL,
@@ -59,11 +62,21 @@ KINDS_KNOWN: Final = 64
 
 def send_heartbeat(core: Core, link: Link, kind: i64) -> None:
     """Send a PING, PONG or MEET."""
+    core.send(link, heartbeat(core, link, kind))
+
+
+def heartbeat(core: Core, link: Link, kind: i64) -> Message:
     message = core.new_message(kind)
     message.gossip = choose_entries(core)
     node = link.node
     message.extensions = extensions_for(core, node)
-    core.send(link, message)
+    if kind == PING and node is not None and node.speaks_handover and core.state.myself.is_primary():
+        message.features |= LISTS_HANDOVERS
+        for record in core.state.handovers.values():
+            if record.stage != OFFERED:
+                text = b"%d %b" % (record.round, record.text())
+                message.extensions.append(text_extension(EXT_HANDOVER, text))
+    return message
 
 
 def announce(core: Core) -> None:

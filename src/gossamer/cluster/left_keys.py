@@ -67,7 +67,7 @@ def delete(core: Core) -> None:
     slots: list[int] = []
     for slot in sorted(core.left_slots):
         owner = state.owners[slot]
-        if owner is None or owner is state.myself or owner.is_failed():
+        if owner is None or not state.is_stray(slot) or owner.is_failed():
             continue
         if slot not in state.not_claimed and slot not in state.importing:
             slots.append(slot)

@@ -30,7 +30,7 @@ from gossamer.cluster import (
 )
 from gossamer.cluster.core import Core
 from gossamer.cluster.doors import ClusterDoor
-from gossamer.cluster.migration import unheard
+from gossamer.cluster.migration import handover, unheard
 from gossamer.cluster.nodes import Link, Node, State
 from gossamer.cluster.wire import (
     AUTH_ACK,
@@ -88,6 +88,7 @@ class Cluster:
         left_keys.forget_emptied(core, self.ticks)
         stepping_down.look_at_data(core)
         unheard.advance(core)
+        handover.advance(core, True)
         if self.ticks % TICKS_A_SECOND == 0:
             core.told_suspects = b""
             self.ping_oldest()
@@ -197,7 +198,7 @@ class Cluster:
             if chosen is None or node.pong_received_ms < chosen.pong_received_ms:
                 chosen = node
         if chosen is not None and chosen.link is not None:
-            gossip.send_heartbeat(self.core, chosen.link, PING)
+            gossip.send_heartbeat(self.core, chosen.link, self.greeting(chosen))
 
     def look_after(self, node: Node) -> None:
         """PING a node in time, connect again if its link seems dead, and suspect it if it is silent."""
@@ -222,6 +223,10 @@ class Cluster:
                     core.close_link(link)
             elif node.ping_sent_ms == 0 and now_ms - node.pong_received_ms > timeout_ms // 2:
                 gossip.send_heartbeat(core, link, self.greeting(node))
+            elif node.ping_sent_ms and now_ms - link.pinged_ms > timeout_ms // 2:
+                # The PING or its PONG was dropped. The node's own PINGs keep the link from being replaced,
+                # and only a PONG clears a suspicion.
+                gossip.send_heartbeat(core, link, PING)
             elif core.manual.replica is node and core.manual.end_ms:
                 gossip.send_heartbeat(core, link, PING)
         if core.late_ms and node.ping_sent_ms == now_ms:
@@ -260,7 +265,6 @@ class Cluster:
         if node is None:
             return
         gossip.send_heartbeat(self.core, link, MEET if node.flags & MEETING else PING)
-        node.flags &= ~MEETING
 
     def on_lost(self, link: Link, now_ms: i64) -> None:
         """A link is gone, or could not be made."""
@@ -367,6 +371,8 @@ class Cluster:
             node.ping_sent_ms = 0
             failure.on_answer(core, node)
             unheard.on_answer(core, message, node)
+        if sender is not None:
+            handover.on_heartbeat(core, link, message, sender)
 
     def on_member(self, link: Link, message: Message, sender: Node) -> None:
         """A heartbeat of a member: its address, role, slots, epoch, and what it says of others."""

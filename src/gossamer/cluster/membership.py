@@ -30,6 +30,7 @@ from gossamer.cluster.wire import (
     PFAIL,
     PRIMARY,
     REPLICA,
+    SPEAKS_HANDOVER,
     GossipEntry,
     Message,
 )
@@ -100,7 +101,7 @@ def finish_handshake(core: Core, link: Link, message: Message, sender: Node | No
         return False
     core.state.rename(newcomer, message.sender)
     core.log(LOG_DEBUG, b"Handshake with node %b completed." % newcomer.node_id)
-    newcomer.flags = newcomer.flags & ~HANDSHAKE | message.flags & (PRIMARY | REPLICA)
+    newcomer.flags = newcomer.flags & ~(HANDSHAKE | MEETING) | message.flags & (PRIMARY | REPLICA)
     core.changed()
     return True
 
@@ -251,6 +252,7 @@ def read_forgotten(core: Core, sender: Node, data: bytes) -> None:
 
 def note_sender(message: Message, sender: Node) -> None:
     """Note what every packet tells of its sender."""
+    sender.speaks_handover = message.features & SPEAKS_HANDOVER != 0
     if message.message_flags & HAS_EXTENSIONS:
         sender.speaks_extensions = True
 

@@ -13,11 +13,11 @@ from __future__ import annotations
 
 from typing import Final, final
 
-from librt.strings import read_i64_le
 from mypy_extensions import i64
 
 from gossamer.base.compat import REDIS_72, Compat
 from gossamer.base.crc16 import SLOT_COUNT
+from gossamer.cluster.migration.record import Handover
 from gossamer.cluster.reports import Reports
 from gossamer.cluster.wire import (
     FAILED,
@@ -30,6 +30,7 @@ from gossamer.cluster.wire import (
     PFAIL,
     PRIMARY,
     REPLICA,
+    slots_of,
 )
 
 BUS_PORT_DISTANCE: Final = 10000
@@ -72,6 +73,7 @@ class Link:
         self.created_ms: i64 = created_ms
         self.is_open: bool = is_inbound  # the other side has accepted it
         self.sent: i64 = 0  # messages
+        self.pinged_ms: i64 = created_ms  # when the last PING or MEET was sent on it
         self.is_full: bool = False  # a packet did not fit under the limit: the next tick closes it
         self.peer_ip: bytes = b""
         self.own_ip: bytes = b""  # this side's address, as the other side sees it
@@ -127,6 +129,7 @@ class Node:
         self.offset_ms: i64 = 0
         self.voters_mark: bytes = b""  # which cluster-voters it has, as it last told
         self.speaks_extensions: bool = False
+        self.speaks_handover: bool = False
         self.sent_extensions: i64 = 0  # a bit for each kind that it has sent
 
     def ip_for(self, over_ipv6: bool) -> bytes:
@@ -163,22 +166,6 @@ class Node:
         return count
 
 
-def slots_of(bitmap: bytes) -> list[int]:
-    """The numbers of the slots whose bits are set."""
-    found: list[int] = []
-    index: i64 = 0
-    while index < i64(len(bitmap)):
-        word: i64 = read_i64_le(bitmap, index)
-        if word:
-            bit: i64 = 0
-            while bit < 64:
-                if word >> bit & 1:
-                    found.append(int(index * 8 + bit))
-                bit += 1
-        index += 8
-    return found
-
-
 def ranges_in(bitmap: bytes) -> list[tuple[int, int]]:
     """The slots whose bits are set, as ranges (first, last). Quick if there are few ranges."""
     bits = int.from_bytes(bitmap, "little")
@@ -192,6 +179,13 @@ def ranges_in(bitmap: bytes) -> list[tuple[int, int]]:
         ranges.append((first, (edges & -edges).bit_length() - 2))
         edges &= edges - 1
     return ranges
+
+
+def bitmap_of(slots: list[int]) -> bytes:
+    bitmap = bytearray(NO_SLOTS)
+    for slot in slots:
+        bitmap[slot >> 3] |= 1 << (slot & 7)
+    return bytes(bitmap)
 
 
 def without(bitmap: bytes, other: bytes) -> bytes:
@@ -248,6 +242,8 @@ class State:
         self.importing: dict[i64, Node] = {}
         self.forgotten: dict[bytes, i64] = {}  # ids that gossip may not bring back, and until when
         self.unheard: UnheardClaim | None = None
+        self.handovers: dict[bytes, Handover] = {}  # by name; a replica has its primary's
+        self.imported: dict[bytes, set[int]] = {}  # imported.py: slots, by the id of who may still claim them
         self.current_epoch: i64 = 0
         self.last_vote_epoch: i64 = 0
         self.is_ok: bool = False
@@ -277,6 +273,7 @@ class State:
         for open_slots in (self.migrating, self.importing):
             for slot in [slot for slot, other in open_slots.items() if other is node]:
                 del open_slots[slot]
+        self.imported.pop(node.node_id, None)
         self.detach(node)
         for replica in node.replicas:
             replica.primary = None
@@ -361,6 +358,16 @@ class State:
     def is_unclaimed(self, slot: i64) -> bool:
         """Whether a slot has no owner, or one that has ceased to claim it."""
         return self.owners[slot] is None or slot in self.not_claimed
+
+    def handover_of(self, slot: i64) -> Handover | None:
+        for record in self.handovers.values():
+            if record.covers(slot):
+                return record
+        return None
+
+    def is_stray(self, slot: i64) -> bool:
+        """Whether this node neither owns a slot nor keeps its keys for a handover."""
+        return not self.myself.owns(slot) and self.handover_of(slot) is None
 
     def is_in_doubt(self) -> bool:
         """Whether this node has started with a claim that it may have to give up."""

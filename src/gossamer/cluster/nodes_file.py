@@ -6,8 +6,9 @@ everything behind the first comma as the hostname.
 
     ID ip:port@bus[,hostname[,shard-id=...]...] flags primary|- ping pong epoch connected 0-99 200 [5->-ID] [7-<-ID]
     vars currentEpoch 6 lastVoteEpoch 5 [unheardClaim FORMER-EPOCH,SLOTS-IN-HEX,SOURCE-ID...]
+         [handover RECORD]... [imported SOURCE-ID,SLOTS-IN-HEX]...
 
-Other makes skip a variable that they do not know.
+Redis and Valkey skip a variable that they do not know.
 
 Invariant: what `file_text` writes, `read_file` reads to the same state, at whatever moment the file was
 written. A file that cannot be understood is refused, and the error names the line: a node that guesses its
@@ -26,7 +27,8 @@ from gossamer.base.errors import ConfigError
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.base.quoting import split_arguments
 from gossamer.cluster.membership import is_node_id
-from gossamer.cluster.nodes import BUS_PORT_DISTANCE, Node, State, UnheardClaim, ranges_in
+from gossamer.cluster.migration.record import FENCED, OFFERED, read_bitmap, read_record
+from gossamer.cluster.nodes import BUS_PORT_DISTANCE, Node, State, UnheardClaim, bitmap_of, ranges_in
 from gossamer.cluster.wire import (
     EPOCH_MAX,
     FAILED,
@@ -37,6 +39,7 @@ from gossamer.cluster.wire import (
     PFAIL,
     PRIMARY,
     REPLICA,
+    slots_of,
 )
 
 FLAG_NAMES: Final = (
@@ -50,6 +53,7 @@ FLAG_NAMES: Final = (
     (NO_FAILOVER, b"nofailover"),
 )
 FIELDS_MIN: Final = 8
+MIGRATION_VARIABLES: Final = (b"unheardClaim", b"handover", b"imported")
 
 
 # -- writing ------------------------------------------------------------------------------------------------
@@ -137,6 +141,11 @@ def file_text(state: State) -> bytes:
     if claim is not None:
         words = [b"%d" % claim.former_epoch, claim.slots.hex().encode(), *sorted(claim.sources)]
         lines[-1] += b" unheardClaim " + b",".join(words)
+    for record in state.handovers.values():
+        if record.stage != OFFERED:
+            lines[-1] += b" handover " + record.text()
+    for node_id, slots in state.imported.items():
+        lines[-1] += b" imported %b,%b" % (node_id, bitmap_of(list(slots)).hex().encode())
     return b"\n".join(lines) + b"\n"
 
 
@@ -164,7 +173,7 @@ def read_file(text: bytes, now_ms: i64) -> State | None:
     """The state that a file holds; None for an empty file. Raises ConfigError."""
     rows: list[list[bytes]] = []
     epochs: dict[bytes, i64] = {}
-    claim: UnheardClaim | None = None
+    migrations: list[tuple[bytes, bytes, int]] = []
     for number, line in enumerate(text.split(b"\n"), 1):
         fields = split_arguments(line)
         if fields is None:
@@ -172,8 +181,8 @@ def read_file(text: bytes, now_ms: i64) -> State | None:
         if not fields:
             continue
         if fields[0].lower() == b"vars":
-            if len(fields) > 2 and fields[-2] == b"unheardClaim":
-                claim = claim_of(fields[-1], number)
+            while len(fields) > 2 and fields[-2] in MIGRATION_VARIABLES:
+                migrations.insert(0, (fields[-2], fields[-1], number))
                 fields = fields[:-2]
             read_variables(fields, epochs, number)
         elif len(fields) < FIELDS_MIN or not is_node_id(fields[0]):
@@ -186,19 +195,39 @@ def read_file(text: bytes, now_ms: i64) -> State | None:
         # This is the last line. A file without it was cut off, and this node might vote twice in one epoch.
         raise ConfigError("Unrecoverable error: corrupted cluster config file: the line vars is missing")
     state = build_state(rows, epochs, now_ms)
-    if claim is not None:
+    for name, value, number in migrations:
+        read_migration(state, name, value, number)
+    return state
+
+
+def read_migration(state: State, name: bytes, value: bytes, number: int) -> None:
+    """One of the variables about slots that were changing their owner when this node stopped."""
+    if name == b"unheardClaim":
+        claim = claim_of(value, number)
         claim.replicas = list(state.myself.replicas)
         state.unheard = claim
-    return state
+    elif name == b"handover":
+        record = read_record(value)
+        if record is None:
+            raise damaged(number, "a malformed handover record")
+        if record.stage != FENCED:  # the restart may have cost keys, so the other side's copy is preferred
+            record.abort()
+        state.handovers[record.name] = record
+    else:
+        node_id, _, text = value.partition(b",")
+        bitmap = read_bitmap(text)
+        if not is_node_id(node_id) or not bitmap:
+            raise damaged(number, "a malformed list of imported slots")
+        state.imported[node_id] = set(slots_of(bitmap))
 
 
 def claim_of(text: bytes, number: int) -> UnheardClaim:
     """A claim that was unheard when this node ended: it is in doubt now."""
     words = text.split(b",")
-    if len(words) < 3 or len(words[1]) != SLOT_COUNT // 4 or words[1].strip(b"0123456789abcdef"):
+    if len(words) < 3 or not read_bitmap(words[1]):
         raise damaged(number, "a claim that is none")
     claim = UnheardClaim(epoch_of(words[0], number))
-    claim.slots = bytes.fromhex(words[1].decode())
+    claim.slots = read_bitmap(words[1])
     claim.sources = set(words[2:])
     claim.in_doubt = True
     claim.hides_epoch = True

@@ -3,10 +3,11 @@
     a slot goes to a primary that claims it with a greater config epoch than its owner's, or if nobody has it
     if a slot that this node imports gets another owner, the import goes on from that one
     if a slot goes back to a source that never gave it up, its keys stay, and the import is open again
+    so do keys that are left in a migrating slot when its target takes it
     a node whose claim is old is told of the newer one (UPDATE)
 
 A primary whose last slot went to another one becomes its replica; a primary that lost only some of its slots
-deletes their keys.
+deletes their keys. For the slots of a handover both wait for its end (migration/handover.py).
 """
 
 from __future__ import annotations
@@ -17,10 +18,10 @@ from librt.strings import read_i64_le
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_VERBOSE, LOG_WARNING
-from gossamer.cluster import left_keys, roles
+from gossamer.cluster import epochs, gossip, imported, left_keys, roles
 from gossamer.cluster.core import Core
-from gossamer.cluster.nodes import Node, slots_of, without
-from gossamer.cluster.wire import UPDATE, Message
+from gossamer.cluster.nodes import Node, State, bitmap_of, without
+from gossamer.cluster.wire import NO_SLOTS, UPDATE, Message, slots_of
 
 OCTETS: Final = 2048
 
@@ -29,8 +30,10 @@ def read_claim(core: Core, message: Message, sender: Node) -> None:
     """A heartbeat says what the sender's shard serves."""
     if sender is core.state.myself.primary:
         left_keys.keep_claimed(core, message.slots)
-    if core.imported and sender.node_id in core.imported:
-        forget_given(core, sender, message.slots)
+    if core.state.imported and sender.node_id in core.state.imported:
+        imported.read_claim(core, sender, message.slots)
+    if core.state.importing and core.state.not_claimed:
+        adopt_released(core, message, sender)
     primary = sender if sender.is_primary() else sender.primary
     if primary is None or primary.slots is message.slots or primary.slots == message.slots:
         if primary is sender and core.state.not_claimed:  # it may claim again what it had left out
@@ -42,17 +45,31 @@ def read_claim(core: Core, message: Message, sender: Node) -> None:
         answer_old_claim(core, message, sender)
 
 
-def forget_given(core: Core, source: Node, claimed: bytes) -> None:
-    """A source that no longer claims a slot knows that this node has it."""
-    slots = {slot for slot in core.imported.pop(source.node_id) if claimed[slot >> 3] >> (slot & 7) & 1}
+def adopt_released(core: Core, message: Message, source: Node) -> None:
+    """Finish an import whose SETSLOT NODE reached only the source. One packet may be stale; this is the second."""
+    state = core.state
+    if not (state.settings.compat.replicates_setslot and state.myself.is_primary() and source.is_primary()):
+        return
+    if message.config_epoch < source.config_epoch or state.handovers:
+        return
+    released = slots_of(without(source.slots, message.slots))
+    slots = [slot for slot in released if slot in state.not_claimed and state.importing.get(slot) is source]
     if slots:
-        core.imported[source.node_id] = slots
+        epochs.bump(core)
+        for slot in slots:
+            core.log(LOG_WARNING, b"Taking importing slot %d: its source no longer claims it." % slot)
+            imported.note(core, source, slot)
+            del state.importing[slot]
+        state.take_over(state.myself, slots, b"")
+        core.changed()
+        core.save()
+        gossip.announce(core)
 
 
-def is_taken_back(core: Core, source: Node, slot: i64) -> bool:
-    """Whether the slot's source got a newer epoch before it heard that the move had ended. The keys are only here."""
-    slots = core.imported.get(source.node_id)
-    return slots is not None and int(slot) in slots and core.door.holds_keys(slot)
+def has_only_copy(core: Core, claimant: Node, slot: i64) -> bool:
+    """Whether a node wins a slot of this shard in the middle of a key-by-key move, without the keys that are here."""
+    is_moving = imported.is_from(core, claimant, slot) or core.state.migrating.get(slot) is claimant
+    return is_moving and core.door.holds_keys(slot)
 
 
 def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> None:
@@ -64,12 +81,51 @@ def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> Non
     if state.is_in_doubt() and config_epoch <= myself.config_epoch:
         doubted = without(myself.slots, state.without_doubted(myself.slots))
         claimed = without(claimed, doubted)  # unheard.py decides on these
+    taken = slots_won(state, node, config_epoch, claimed)
+    if not taken:
+        return
     my_primary = state.my_primary()
-    owners = state.owners
-    taken: list[int] = []
     losers: list[Node] = []
     from_us: i64 = 0
+    reopened: bool = False
     lost: list[int] = []  # slots that this shard loses although this node has keys of them
+    for slot in taken:
+        owner = state.owners[slot]
+        if owner is not None and owner is not myself and owner not in losers:
+            losers.append(owner)
+        if owner is my_primary:
+            from_us += 1
+        if state.handover_of(slot) is not None:
+            continue
+        if owner is my_primary and has_only_copy(core, node, slot):
+            if owner is myself:
+                reopened = True
+                state.importing[slot] = node
+                core.log(
+                    LOG_WARNING, b"Slot %d is open again: its new owner lacks keys that are here." % slot
+                )
+        elif owner is my_primary:
+            if (owner is myself or slot not in state.not_claimed) and core.door.holds_keys(slot):
+                lost.append(slot)
+        elif node is my_primary and owner is not None and owner.shard_id != myself.shard_id:
+            imported.note(core, owner, slot)  # this replica may have to defend the keys after a failover
+    state.take_over(node, taken, claimed)
+    for slot in taken:
+        if not (state.settings.compat.replicates_setslot and node.shard_id == myself.shard_id):
+            state.migrating.pop(slot, None)
+        if slot in state.importing:
+            state.importing[slot] = node
+    for loser in losers:
+        if loser.slot_count == 0:
+            state.follow_successor(loser, node)
+    core.changed()
+    core.door.slots_changed(taken)
+    follow_the_slots(core, node, my_primary, i64(0) if reopened else from_us, lost)
+
+
+def slots_won(state: State, node: Node, config_epoch: i64, claimed: bytes) -> list[int]:
+    """The slots that a claim takes from other nodes. Notes which ones the node has stopped claiming."""
+    taken: list[int] = []
     index: i64 = 0
     while index < OCTETS:
         word: i64 = read_i64_le(claimed, index)
@@ -81,36 +137,30 @@ def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> Non
         while bit < 64:
             slot: i64 = index * 8 + bit
             if word >> bit & 1:
-                owner = owners[slot]
+                owner = state.owners[slot]
                 if owner is node:
                     state.not_claimed.discard(slot)
                 elif state.is_unclaimed(slot) or (owner is not None and state.epoch_of(owner) < config_epoch):
-                    if owner is not None and owner is not myself and owner not in losers:
-                        losers.append(owner)
                     taken.append(int(slot))
-                    if owner is myself and is_taken_back(core, node, slot):
-                        state.importing[slot] = node
-                        core.log(LOG_WARNING, b"Slot %d is open again: its source has a newer epoch." % slot)
-                    elif owner is my_primary:
-                        from_us += 1
-                        if (owner is myself or slot not in state.not_claimed) and core.door.holds_keys(slot):
-                            lost.append(int(slot))
             elif held >> bit & 1:
                 state.not_claimed.add(slot)
             bit += 1
         index += 8
-    if taken:
-        state.take_over(node, taken, claimed)
-        for slot in taken:
-            state.migrating.pop(slot, None)
-            if slot in state.importing:
-                state.importing[slot] = node
-        for loser in losers:
-            if loser.slot_count == 0:
-                state.follow_successor(loser, node)
-        core.changed()
-        core.door.slots_changed(taken)
-    follow_the_slots(core, node, my_primary, from_us, lost)
+    return taken
+
+
+def is_replaced(state: State, primary: Node, node: Node) -> bool:
+    """Whether this shard's primary has nothing left after `node` took slots from it.
+
+    The slots of a handover do not count: a successor may know better who owns them. The other shard of the
+    handover is no successor: to replicate it would delete the keys before the outcome is known.
+    """
+    left = primary.slots
+    for record in state.handovers.values():
+        if node.node_id in record.peers:
+            return False
+        left = without(left, record.bitmap)
+    return left == NO_SLOTS
 
 
 def follow_the_slots(core: Core, node: Node, my_primary: Node, from_us: i64, lost: list[int]) -> None:
@@ -118,11 +168,13 @@ def follow_the_slots(core: Core, node: Node, my_primary: Node, from_us: i64, los
     state = core.state
     if (
         from_us
-        and my_primary.slot_count == 0
+        and is_replaced(state, my_primary, node)
         and (state.settings.allow_replica_migration or node.slot_count == from_us)
     ):
         text = b"Configuration change detected. Reconfiguring myself as a replica of %b"
         core.log(LOG_WARNING, text % node.node_id)
+        for slot in slots_of(state.myself.slots):
+            state.set_owner(slot, None)
         roles.follow(core, node)
     elif my_primary is not state.myself:
         core.left_slots.update(lost)
@@ -156,6 +208,10 @@ def send_update(core: Core, receiver: Node, owner: Node) -> None:
         update.about = owner.node_id
         update.about_epoch = owner.config_epoch
         update.about_slots = owner.slots
+        if core.state.not_claimed:  # its present epoch says nothing about slots that it has given up
+            update.about_slots = without(
+                owner.slots, bitmap_of([int(slot) for slot in core.state.not_claimed])
+            )
         core.send(receiver.link, update)
 
 

@@ -48,6 +48,8 @@ def info_text(core: Core) -> bytes:
                 lines.append(b"cluster_stats_messages_%b_%b:%d" % (name, word, count))
         lines.append(b"cluster_stats_messages_%b:%d" % (word, sum(counts)))
     lines.append(b"total_cluster_links_buffer_limit_exceeded:%d" % core.links_over_limit)
+    if state.handovers:
+        lines.append(b"cluster_slots_fenced:%d" % sum([len(each.slots) for each in state.handovers.values()]))
     return b"\r\n".join(lines) + b"\r\n"
 
 

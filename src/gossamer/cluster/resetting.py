@@ -5,7 +5,7 @@ from __future__ import annotations
 from gossamer.base.event_log import LOG_NOTICE, LOG_WARNING
 from gossamer.cluster import membership, roles
 from gossamer.cluster.core import Core, Election
-from gossamer.cluster.nodes import slots_of
+from gossamer.cluster.wire import slots_of
 
 
 def reset(core: Core, hard: bool) -> None:
@@ -17,6 +17,8 @@ def reset(core: Core, hard: bool) -> None:
         core.door.empty_data()
     core.door.forget_replicas()
     state.close_slots()
+    state.handovers = {}
+    core.door.handovers_changed()
     roles.end_manual_failover(core)
     core.election = Election()
     lost = slots_of(myself.slots)

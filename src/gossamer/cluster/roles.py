@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from gossamer.base.event_log import LOG_WARNING
 from gossamer.cluster.core import Core, Election, ManualFailover
-from gossamer.cluster.nodes import Node, slots_of
-from gossamer.cluster.wire import MIGRATE_TO, NO_ID, PRIMARY, REPLICA, Message
+from gossamer.cluster.nodes import Node
+from gossamer.cluster.wire import MIGRATE_TO, NO_ID, PRIMARY, REPLICA, Message, slots_of
 
 
 def read_role(core: Core, message: Message, sender: Node) -> None:
@@ -62,15 +62,20 @@ def follow(core: Core, primary: Node) -> None:
     state = core.state
     myself = state.myself
     assert primary is not myself and myself.slot_count == 0
+    is_same_shard: bool = primary.shard_id == myself.shard_id
     if myself.is_primary():
         myself.flags = myself.flags & ~(PRIMARY | MIGRATE_TO) | REPLICA
-        state.close_slots()
+        if not state.settings.compat.replicates_setslot or not is_same_shard:
+            state.close_slots()
+    for record in state.handovers.values():
+        record.abort()  # until the new primary sends its records
     state.attach(myself, primary)
     if primary.shard_id:
         myself.shard_id = primary.shard_id
     core.door.follow(primary.ip, primary.port)
     core.left_slots.clear()
-    core.imported.clear()
+    if not is_same_shard:
+        state.imported.clear()
     core.election = Election()  # votes for replacing another primary do not count for this one
     end_manual_failover(core)
     core.changed()

@@ -8,6 +8,7 @@ clients.
     nobody's                       CLUSTERDOWN
     leaving     all keys here run, none ASK, some TRYAGAIN
     arriving    after ASKING as mine, but several keys of which one is missing: TRYAGAIN
+    fenced      a handover is undecided: writes get TRYAGAIN
 
 Invariant: to answer changes nothing in the cluster. While a slot moves, a key is on one of two nodes, and the
 answer leads the client there.
@@ -23,6 +24,7 @@ from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.base.errors import CommandError
 from gossamer.cluster.core import Core
 from gossamer.cluster.migration.jobs import SlotJobs
+from gossamer.cluster.migration.record import ABORTED
 from gossamer.cluster.nodes import Link, Node
 from gossamer.cluster.wire import NO_ID, PUBLISH, PUBLISHSHARD, TAKES_LIGHT, Message
 from gossamer.commands.key_positions import find_keys
@@ -39,6 +41,7 @@ if TYPE_CHECKING:
 
 CROSS_SLOT: Final = b"CROSSSLOT Keys in request don't hash to the same slot"
 TRY_AGAIN: Final = b"TRYAGAIN Multiple keys request during rehashing of slot"
+HANDING_OVER: Final = b"TRYAGAIN Slot handover in progress"
 DOWN: Final = b"CLUSTERDOWN The cluster is down"
 DOWN_FOR_WRITES: Final = b"CLUSTERDOWN The cluster is down and only accepts read commands"
 NOT_SERVED: Final = b"CLUSTERDOWN Hash slot not served"
@@ -147,7 +150,7 @@ class Router(ClusterDoor):
             self.keyspace.routed_slot = slot
             state = self.core.state
             # The bits of its own slots stay in the cache of the processor; the list of all owners does not.
-            if state.is_ok and state.myself.owns(slot) and not state.migrating:
+            if state.is_ok and state.myself.owns(slot) and not state.migrating and not state.handovers:
                 return None
         self.queued_bytes = 0
         keys = self.keys_of(client, command, argv)
@@ -189,6 +192,8 @@ class Router(ClusterDoor):
             if refusal is not None:
                 return refusal
         myself = state.myself
+        if state.handovers and owner is myself and not is_channel and self.is_fenced(slot, command, writes):
+            return HANDING_OVER
         on_replica: bool = myself.is_replica() and state.settings.compat.replicates_setslot
         knows_moves: bool = owner is myself or (on_replica and owner is myself.primary)
         leaves_for = state.migrating.get(slot) if knows_moves else None
@@ -210,6 +215,15 @@ class Router(ClusterDoor):
         if myself.primary is owner and not writes and (client.reads_replica or is_channel):
             return None
         return b"MOVED " + self.place(client, slot, owner)
+
+    def is_fenced(self, slot: i64, command: Command, writes: bool) -> bool:
+        """Whether a handover stops a request. At first writes are paused instead, and routed again afterwards."""
+        record = self.core.state.handover_of(slot)
+        if record is None:
+            return False
+        if writes or command.name in RUNNING_SCRIPTS:
+            return not self.slot_jobs.holds_writes or self.engine.scripts.running is not None
+        return record.stage == ABORTED and not record.is_source  # a restart may have cost keys
 
     def refusal_when_down(self, is_channel: bool, writes: bool) -> bytes | None:
         settings = self.core.state.settings
@@ -318,6 +332,8 @@ class Router(ClusterDoor):
 
     def told_in_script(self, command: Command, refusal: bytes) -> bytes:
         """The error that a script gets for a refusal."""
+        if refusal is HANDING_OVER:
+            return refusal
         if refusal is DOWN:
             return SCRIPT_DOWN
         if refusal is DOWN_FOR_WRITES:

@@ -10,10 +10,12 @@ from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.base.errors import CommandError
 from gossamer.base.event_log import LOG_WARNING
 from gossamer.base.numbers import is_int64, to_int64
-from gossamer.cluster import epochs, gossip, roles
+from gossamer.cluster import epochs, gossip, imported, roles
 from gossamer.cluster.core import Core
-from gossamer.cluster.nodes import Node, slots_of
+from gossamer.cluster.migration import handover
+from gossamer.cluster.nodes import Node
 from gossamer.cluster.routing import Router
+from gossamer.cluster.wire import slots_of
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.timeouts import parse_integer_timeout_ms
 from gossamer.engine.engine import Caller
@@ -219,7 +221,7 @@ def setslot(client: Caller, argv: list[bytes]) -> None:
 def check_no_job(client: Caller, slot: i64) -> None:
     """Check that no atomic migration moves the slot: it would delete what MIGRATE sent. Raises CommandError."""
     jobs = router_of(client).slot_jobs
-    if jobs.is_moving(int(slot), True):
+    if jobs.is_moving(int(slot), True) or handover.has_unconfirmed_claim(jobs.core, b""):
         raise CommandError(b"ERR Slot import in progress.")
     if jobs.is_moving(int(slot), False):
         raise CommandError(b"ERR Slot export in progress.")
@@ -265,18 +267,20 @@ def give(core: Core, slot: i64, node: Node) -> None:
     """End a move: the slot belongs to `node` from now on."""
     state = core.state
     myself = state.myself
-    was_mine: bool = state.owners[slot] is myself
+    was_ours: bool = state.owners[slot] is state.my_primary()
     holds_keys: bool = core.door.holds_keys(slot)
     if not holds_keys:
         state.migrating.pop(slot, None)
+    if node is state.my_primary() and slot in state.importing:
+        imported.note(core, state.importing[slot], slot)
     if node is myself and slot in state.importing:
-        core.imported.setdefault(state.importing[slot].node_id, set()).add(slot)
         if epochs.bump(core):
             core.log(LOG_WARNING, b"configEpoch updated after importing slot %d" % slot)
     state.set_owner(slot, node)
-    if was_mine and node is not myself:
+    if was_ours and node is not state.my_primary():
         core.door.slots_changed([int(slot)])
-        if myself.slot_count == 0 and state.settings.allow_replica_migration:
+        is_idle: bool = myself.is_primary() and myself.slot_count == 0 and not state.handovers
+        if is_idle and state.settings.allow_replica_migration:
             text = b"Configuration change detected. Reconfiguring myself as a replica of %b"
             core.log(LOG_WARNING, text % node.node_id)
             roles.follow(core, node)

@@ -12,8 +12,8 @@ from mypy_extensions import i64
 from gossamer.base.event_log import LOG_WARNING
 from gossamer.cluster import quorum
 from gossamer.cluster.core import Core
-from gossamer.cluster.nodes import Node, slots_of
-from gossamer.cluster.wire import AUTH_ACK, FORCE_ACK, Message
+from gossamer.cluster.nodes import Node
+from gossamer.cluster.wire import AUTH_ACK, FORCE_ACK, Message, slots_of
 
 VOTE_TIMEOUTS: Final = 2  # node-timeouts after a vote until another replica of that primary gets one
 
@@ -77,3 +77,19 @@ def claim_refusal(core: Core, message: Message) -> bytes:
             text = b"slot %d epoch (%d) > reqEpoch (%d)"
             return text % (slot, owner.config_epoch, message.config_epoch)
     return b""
+
+
+def grant_epoch(core: Core, primary: Node, epoch: i64) -> bool:
+    """Vote for the config epoch that a primary needs for a slot handover. The question may be repeated."""
+    state = core.state
+    if not quorum.has_vote(state, state.myself) or (
+        core.granted[0] == epoch and core.granted[1] == primary.node_id
+    ):
+        return True
+    if primary.is_failed() or not state.last_vote_epoch < epoch <= state.current_epoch:
+        return False
+    state.last_vote_epoch = epoch
+    if not core.save_now():
+        return False
+    core.granted = (epoch, primary.node_id)
+    return True

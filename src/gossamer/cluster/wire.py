@@ -9,7 +9,8 @@ header of 2,256 bytes and what belongs to its type; numbers are big-endian.
       10 port u16        24 config epoch u64   2168 ip[46]               2248 bus port u16       2256 payload
                          32 offset u64
 
-* The first eight bytes say which `cluster-voters` the sender has; other servers neither set nor read them.
+* The first eight bytes say which `cluster-voters` the sender has, the ninth its features;
+  other servers neither set nor read them.
 
 Slot s is bit s % 8, from the lowest, of byte s / 8. Gossip entries have 104 bytes each; behind them stand extensions:
 length u32 (all of it, a multiple of 8), type u16, 0 u16, data.
@@ -29,6 +30,7 @@ from librt.strings import (
     read_i16_be,
     read_i32_be,
     read_i64_be,
+    read_i64_le,
     write_i16_be,
     write_i32_be,
     write_i64_be,
@@ -95,6 +97,11 @@ PAUSED: Final = 1  # a primary that has stopped writes for a manual failover
 FORCE_ACK: Final = 2  # vote although the primary is up
 HAS_EXTENSIONS: Final = 4  # the sender understands extensions
 
+# Features, which only Gossamer sets.
+FEATURES_AT: Final = 2224
+SPEAKS_HANDOVER: Final = 1
+LISTS_HANDOVERS: Final = 2  # this packet carries all handover records of its sender
+
 # Extensions.
 EXT_HOSTNAME: Final = 0
 EXT_HUMAN_NAME: Final = 1
@@ -102,6 +109,8 @@ EXT_FORGOTTEN: Final = 2
 EXT_SHARD_ID: Final = 3
 EXT_CLIENT_IPV4: Final = 4  # of Valkey; Redis 8 sends a secret under the same number
 EXT_CLIENT_IPV6: Final = 5
+EXT_HANDOVER: Final = 0x4700  # of Gossamer (migration/rounds.py)
+EXT_HANDOVER_ANSWER: Final = 0x4701
 
 
 @final
@@ -178,6 +187,7 @@ class Message:
         self.slots: bytes = NO_SLOTS
         self.primary: bytes = NO_ID  # which node the sender replicates
         self.voters: bytes = NO_VOTERS  # which list of voters the sender has
+        self.features: i64 = 0
         self.gossip: bytes = b""  # entries as they travel, GOSSIP_BYTES each
         self.extensions: list[Extension] = []
         self.about: bytes = NO_ID  # FAIL, UPDATE: the node that it is about
@@ -226,6 +236,22 @@ def epoch_at(data: bytes, position: i64) -> i64:
     return value
 
 
+def slots_of(bitmap: bytes) -> list[int]:
+    """The numbers of the slots whose bits are set."""
+    found: list[int] = []
+    index: i64 = 0
+    while index < i64(len(bitmap)):
+        word: i64 = read_i64_le(bitmap, index)
+        if word:
+            bit: i64 = 0
+            while bit < 64:
+                if word >> bit & 1:
+                    found.append(int(index * 8 + bit))
+                bit += 1
+        index += 8
+    return found
+
+
 def text_at(data: bytes, start: i64, size: i64) -> bytes:
     """A text in a field of fixed size."""
     return data[start : start + size].partition(b"\0")[0]
@@ -249,6 +275,7 @@ def decode(data: bytes) -> Message:
     message.primary = data[2128:2168]
     message.ip = text_at(data, 2168, IP_BYTES)
     message.voters = data[2216 : 2216 + VOTERS_BYTES]
+    message.features = data[FEATURES_AT]
     message.plain_port = u16(data, 2246)
     message.bus_port = u16(data, 2248)
     message.flags = u16(data, 2250)
@@ -421,7 +448,8 @@ def encode(message: Message) -> bytes:
     out.write(message.ip.ljust(IP_BYTES, b"\0"))
     put_u16(out, i64(len(message.extensions)))
     out.write(message.voters)
-    out.write(bytes(30 - VOTERS_BYTES))
+    out.append(u8(message.features))
+    out.write(bytes(29 - VOTERS_BYTES))
     put_u16(out, message.plain_port)
     put_u16(out, message.bus_port)
     put_u16(out, message.flags)

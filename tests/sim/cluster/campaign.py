@@ -30,6 +30,7 @@ class Figures:
         self.worlds = 0
         self.faults = 0
         self.elections = 0
+        self.handovers = 0
         self.writes = 0
         self.confirmed = 0
         self.lost = 0
@@ -43,6 +44,7 @@ class Figures:
         self.worlds += 1
         self.faults += sum(process is None for _, process, _ in run.world.history)
         self.elections += run.rules.elections
+        self.handovers += sum(text.startswith("hands slots") for _, _, text in run.world.history)
         self.confirmed += len(run.rules.confirmed)
         self.virtual_ms += run.world.now - START_MS
         self.writes += len(run.rules.taken)
@@ -61,6 +63,7 @@ class Figures:
         for name in ("worlds", "faults", "elections", "writes", "confirmed", "lost", "late", "virtual_ms"):
             setattr(self, name, getattr(self, name) + getattr(other, name))
         self.longest_loss = max(self.longest_loss, other.longest_loss)
+        self.handovers += other.handovers
         self.healing += other.healing
         self.problems += other.problems
 
@@ -69,7 +72,8 @@ class Figures:
         p50, p99 = (healing[int(len(healing) * share)] for share in (0.5, 0.99))
         return [
             f"{self.worlds:,} worlds in {elapsed_s:.0f} s, {self.virtual_ms / 3_600_000:.1f} hours of their time",
-            f"{self.faults:,} faults, {self.elections:,} elections won, {self.confirmed:,} writes confirmed by WAIT",
+            f"{self.faults:,} faults, {self.elections:,} elections won, {self.handovers:,} slot handovers, "
+            f"{self.confirmed:,} writes confirmed by WAIT",
             f"agreement after the last fault, in node timeouts: p50 {p50:.1f}, p99 {p99:.1f}, most {healing[-1]:.1f}",
             f"{len(self.late)} worlds agreed later than two node timeouts and 5 s: {self.late[:10]}",
             f"without WAIT {self.lost:,} of {self.writes:,} writes were lost; "

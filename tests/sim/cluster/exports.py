@@ -100,8 +100,9 @@ class Connection(ExportLink):
     def lose(self) -> None:
         """Both ends learn of it, if they are there."""
         self.closed = True
-        if self.source.life == self.source_life and self.source.alive and self.job.state != slot_jobs.GRANTED:
-            self.source.guard(self.exports.jobs[self.source].fail, self.job, b"lost")
+        jobs = self.exports.jobs[self.source]
+        if self.source.life == self.source_life and self.source.alive and not jobs.is_granted(self.job):
+            self.source.guard(jobs.fail, self.job, b"lost")
 
     # -- the target's client ------------------------------------------------------------------------------
 
@@ -128,6 +129,8 @@ class Connection(ExportLink):
     # -- the source's link --------------------------------------------------------------------------------
 
     def say(self, word: bytes) -> None:
+        if word.startswith(b"CAPA") and self.exports.as_valkey:
+            return
         self.later(self.target, self.exports.jobs[self.target].on_source_word, self, word.lower())
 
     def send_keys(self) -> None:
@@ -167,6 +170,7 @@ class Exports:
     def __init__(self, world: World, state: bytes, ends_other: bool, back_after_ms: int) -> None:
         self.world = world
         self.wanted = (state, ends_other, back_after_ms)
+        self.as_valkey = False  # sources do not offer a handover
         self.interrupted = False
         self.jobs: dict[Process, SlotJobs] = {}
         self.lives: dict[Process, int] = {}
@@ -203,7 +207,7 @@ class Exports:
     def begin(self, process: Process) -> None:
         """A process has started: what was arriving when it ended goes."""
         for slot in self.arriving.pop(process, []):
-            if process.state.owners[slot] is not process.state.myself:
+            if process.state.is_stray(slot):
                 drop_keys(process, slot)
         engine: Any = SimpleNamespace(
             turn=SimpleNamespace(unix_us=lambda: self.world.now * 1000, running=None),
@@ -220,6 +224,7 @@ class Exports:
         self.seen.pop(process, None)
         door: Any = process.machine.door
         door.keep_arriving = lambda slots: self.arriving.__setitem__(process, slots)
+        door.handovers_changed = jobs.on_handovers_changed
         enter = jobs.enter
 
         def watched(job: Job, state: bytes) -> None:

@@ -9,6 +9,16 @@ from collections.abc import Callable
 from typing import Final
 
 from gossamer.cluster import election, manual_failover, membership, roles, stepping_down
+from gossamer.cluster.migration.record import (
+    CLAIMED,
+    CONFIRMED,
+    ELECTING,
+    FENCED,
+    PREPARED,
+    RELEASED,
+    Handover,
+)
+from sim.cluster.handovers import hand_over
 from sim.cluster.moves import FIX_MS, Moves
 from sim.cluster.world import BUS_PORT, PORT, Process, World
 
@@ -18,9 +28,11 @@ FORGET_MS: Final = 100  # from node to node
 class Faults:
     """A plan for one world."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: World, handed_over: list[int]) -> None:
+        self.handed_over = handed_over  # slots, which the client then prefers
         self.world = world
         self.random = world.random
+        self.victim: Process | None = None  # the next fault takes this node
         self.healed = False
         self.renumbered = False
         self.data_lost = False
@@ -44,6 +56,8 @@ class Faults:
             (2, self.lose_data),
             (2, self.terminate_primary),
             (3, self.move_slots),
+            (2, self.stall_bus),
+            (2, self.filter_packets),
             (2, self.change_shard),
             (2, self.forget_replica),
         ]
@@ -53,6 +67,11 @@ class Faults:
         functions = [function for weight, function in self.kinds for _ in range(weight)]
         if self.random.random() < 0.7:
             functions = [self.random.choice(functions) for _ in range(3)]
+        if self.random.random() < 0.5:  # a reshard is running
+            for when in range(start_ms + 500, start_ms + length_ms, length_ms // 6):
+                for _ in range(self.random.choice((1, 1, 3))):
+                    self.world.after(when - self.world.now, self.begin, self.hand_over_slots)
+            start_ms += self.random.randrange(length_ms // 2)
         first = self.random.choice((self.crash_primary, self.isolate_primary, self.random.choice(functions)))
         self.world.after(start_ms - self.world.now, self.begin, first)
         for _ in range(self.random.randrange(2, 7)):
@@ -68,11 +87,11 @@ class Faults:
         self.world.after(self.random.randrange(least_ms, most_ms), function, *arguments)
 
     def anybody(self) -> Process:
-        return self.random.choice(self.world.processes)
+        return self.victim or self.random.choice(self.world.processes)
 
     def a_primary(self) -> Process:
         primaries = [p for p in self.world.processes if p.alive and p.state.myself.slot_count]
-        return self.random.choice(primaries or self.world.processes)
+        return self.victim or self.random.choice(primaries or self.world.processes)
 
     # -- processes ----------------------------------------------------------------------------------------
 
@@ -238,9 +257,49 @@ class Faults:
         """Some slots with data go from one primary to another."""
         source, target = self.a_primary(), self.a_primary()
         slots = sorted({slot for slot, _ in source.version.writes() if source.serves(slot)})
+        slots = [slot for slot in slots if slot not in self.handed_over]
         if source is not target and slots:
             for slot in self.random.sample(slots, min(len(slots), 3)):
                 self.moves.begin(source, target, slot)
+
+    def hand_over_slots(self) -> None:
+        """An atomic migration ends, and up to three faults hit the two shards in one of its stages."""
+        source = self.a_primary()
+        target = self.random.choice(
+            [p for p in self.world.processes if p is not source and not p.upstream] or [source]
+        )
+        slots = sorted(
+            {slot for slot, _ in source.version.writes() if source.serves(slot)} - self.moves.moved
+        )[:3]
+        records = hand_over(self.world, source, target, slots) if slots else []
+        if records:
+            self.handed_over += slots
+            stage = self.random.choice((PREPARED, FENCED, ELECTING, CLAIMED, CLAIMED, CONFIRMED, RELEASED))
+            self.await_stage(records, stage, [source, target], 1500)
+
+    def await_stage(self, records: list[Handover], stage: bytes, ends: list[Process], left_ms: int) -> None:
+        if stage in [record.stage for record in records]:
+            replicas = [p for p in self.world.processes if p.upstream in (ends[0].ip, ends[1].ip)]
+            for _ in range(self.random.randrange(4)):
+                self.later(0, 2 * self.world.delay_ms, self.hit, self.random.choice(ends * 3 + replicas))
+        elif left_ms:
+            self.world.after(1, self.await_stage, records, stage, ends, left_ms - 1)
+
+    def hit(self, process: Process) -> None:
+        """One of the faults that concern a single node."""
+        if not self.healed:
+            kinds: list[Callable[[], None]] = [
+                self.crash_anybody,
+                self.crash_anybody,
+                self.pause,
+                self.isolate_primary,
+                self.stall_bus,
+                self.fail_disk,
+            ]
+            self.victim = process
+            self.world.record(process, "is hit")
+            self.begin(self.random.choice(kinds))
+            self.victim = None
 
     # -- the network --------------------------------------------------------------------------------------
 
@@ -272,6 +331,15 @@ class Faults:
             pairs.append((a.index, b.index))
         self.cut(pairs)
 
+    def stall_bus(self) -> None:
+        self.a_primary().bus_stalled_until_ms = self.world.now + self.random.randrange(200, 14_000)
+
+    def filter_packets(self) -> None:
+        """DEBUG DROP-CLUSTER-PACKET-FILTER on one node or on all."""
+        until_ms = self.world.now + self.random.randrange(200, 3 * self.world.node_timeout_ms)
+        for process in self.random.choice(([self.anybody()], self.world.processes)):
+            process.filters_until_ms = until_ms
+
     def lose_packets(self) -> None:
         self.world.loss = self.random.choice((0.05, 0.3))
         self.later(1000, 10_000, self.lose_none)
@@ -295,6 +363,7 @@ class Faults:
         self.world.loss = 0.0
         for process in self.world.processes:
             process.disk_fails = False
+            process.bus_stalled_until_ms = process.filters_until_ms = 0
             process.crash_after_steps = 0
             process.crashes_after_vote = False
             self.resume(process, process.life)

@@ -111,6 +111,7 @@ class AtomicRun(MigrationRun):
         case, state = divmod(self.seed, len(STATES))
         back_after_ms = 4 * world.node_timeout_ms if case & 2 else 50
         exports = Exports(world, STATES[state], bool(case & 1), back_after_ms)
+        exports.as_valkey = bool(case & 4)
         source, target = world.random.sample(world.processes[: world.shards], 2)
         moves = Moves(world)
         client.wanted = sorted({slot for slot, _ in source.version.writes()})[:SLOTS_AT_ONCE]

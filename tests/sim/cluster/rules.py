@@ -131,6 +131,8 @@ class Rules(Observer):
                 followed = world.at_ip.get(process.upstream)
                 if followed is None or followed.state.myself.node_id != state.myself.primary.node_id:
                     return f"n{process.index} does not get its primary's data"
+            if state.handovers:
+                return f"n{process.index} has an unfinished handover"
             if state.migrating or state.importing:
                 return f"n{process.index} has open slots"
         epochs = [process.state.myself.config_epoch for process in alive if process.state.myself.slot_count]

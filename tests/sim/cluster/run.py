@@ -133,8 +133,7 @@ class Run:
         if rules.unsettled(world):
             rules.broken("founding", rules.unsettled(world))
             return
-        Client(world, rules)
-        faults = Faults(world)
+        faults = Faults(world, Client(world, rules).wanted)
         length_ms = world.random.randrange(3, 12) * world.node_timeout_ms
         faults.plan(world.now + 200, length_ms)
         self.run_watching(world.now + length_ms)

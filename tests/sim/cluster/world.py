@@ -78,9 +78,13 @@ class Process:
         self.crash_after_steps = 0
         self.crashes_after_vote = False
         self.clock_step_ms = 0
+        self.bus_stalled_until_ms = 0  # its bus packets arrive only then; clients and replication go on
+        self.filters_until_ms = 0  # it drops the packets that it gets, and the links stay open
         # data
         self.version = EMPTY
         self.synced = EMPTY  # what a crash leaves
+        self.indexed = EMPTY  # the version for which `slots_with_keys` was computed
+        self.slots_with_keys: set[int] = set()
         self.upstream: bytes = b""  # ip of whom it replicates
         self.heard_ms = 0
         self.has_data = False  # of the primary that it follows
@@ -185,7 +189,7 @@ class Process:
 
     def heard(self, link: Link, message: Message) -> None:
         wire = link.handle
-        if not isinstance(wire, Wire):
+        if not isinstance(wire, Wire) or self.world.now < self.filters_until_ms:
             return
         other = wire.target if link is wire.link else wire.source
         self.last_heard[other.index] = self.world.now
@@ -258,6 +262,7 @@ class Process:
             and state.is_ok
             and state.owners[slot] is state.myself
             and slot not in state.migrating
+            and state.handover_of(slot) is None
             and self.world.now >= self.held_until_ms
         )
 
@@ -370,7 +375,11 @@ class WorldDoor(ClusterDoor):
         self.process.held_until_ms = 0
 
     def holds_keys(self, slot: i64) -> bool:
-        return True
+        process = self.process
+        if process.indexed is not process.version:
+            process.indexed = process.version
+            process.slots_with_keys = {write[0] for write in process.version.writes()}
+        return int(slot) in process.slots_with_keys
 
     def delete_keys(self, slots: list[int]) -> None:
         process = self.process
@@ -478,7 +487,7 @@ class World(Timeline):
                 self.lose(wire)  # the other side does not know it any more
             return
         link = wire.answering if there else wire.link
-        due = self.now + self.latency()
+        due = max(self.now, source.bus_stalled_until_ms, target.bus_stalled_until_ms) + self.latency()
         if there:
             due = wire.there_ms = max(due, wire.there_ms)
         else:

@@ -158,6 +158,8 @@ def syncslots(client: Caller, argv: list[bytes]) -> None:
     jobs = router_of(client).slot_jobs
     client.propagate_nothing()  # replicas are told separately
     word = argv[2].lower()
+    if word == b"capa" and b"handover" in [name.lower() for name in argv[FIRST_WORD:]]:
+        word = b"capa handover"
     if word == b"establish":
         establish(client, argv)
     elif word == b"finish":
@@ -225,6 +227,4 @@ def finish(client: Caller, argv: list[bytes]) -> None:
     for job in jobs.active():
         if job.name == words.get(b"name") and job.state == ON_PRIMARY:
             jobs.finish(job, SUCCESS if state == SUCCESS else FAILED, words.get(b"message", b""))
-            client.reply.ok()
-            return
-    raise CommandError(b"ERR No such slot migration job")
+    client.reply.ok()  # also if the claim came first on the bus, and has ended the job

@@ -6,6 +6,7 @@ from typing import Final, final
 
 from mypy_extensions import i64, mypyc_attr
 
+from gossamer.cluster.migration.record import Handover
 from gossamer.cluster.nodes import Node
 from gossamer.engine.client import Client
 
@@ -84,6 +85,8 @@ class Job:
         self.paused_ms: i64 = 0  # of an import: when the source said that it holds writes
         self.take_by_ms: i64 = 0  # of an import: until then the source surely holds writes
         self.last_offset: i64 = 0  # the offset that this node's replicas must reach then
+        self.hands_over: bool = False  # both ends speak the protocol of handover.py
+        self.record: Handover | None = None
 
     def is_over(self) -> bool:
         return self.state in ENDED

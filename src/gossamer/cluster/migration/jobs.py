@@ -10,6 +10,9 @@ target's port for clients. ExportLink sends the keys and writes.
     source: hears that, lets the writes go on (to the target), drops the keys
     target: holds writes until the source has heard it (unheard.py)
 
+That is Valkey's protocol, whose pause ends by timeout. A Gossamer source also sends CAPA HANDOVER, and a Gossamer
+target then answers REQUEST-HANDOVER instead of REQUEST-PAUSE: handover.py takes over after PAUSED.
+
 Invariants: the target takes slots only while the source's writes are held, and has every write then; keys
 that a failed job has brought are deleted, also after a crash (`ClusterDoor.keep_arriving`); each side gives
 up when it hears nothing for `repl-timeout`.
@@ -28,7 +31,7 @@ from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.base.event_log import LOG_NOTICE, LOG_WARNING
 from gossamer.cluster import epochs, failure, gossip
 from gossamer.cluster.core import Core
-from gossamer.cluster.migration import arriving_writes, unheard
+from gossamer.cluster.migration import arriving_writes, handover, unheard
 from gossamer.cluster.migration.job import (
     CANCELLED,
     CONNECTING,
@@ -48,6 +51,7 @@ from gossamer.cluster.migration.job import (
     Job,
     SlotRanges,
 )
+from gossamer.cluster.migration.record import CONFIRMED, OFFERED, RELEASED
 from gossamer.cluster.nodes import Node, without
 from gossamer.cluster.wire import PING
 from gossamer.engine.client import REPLY_OFF, Client
@@ -63,6 +67,7 @@ PAUSE_MS: Final = 10_000  # for the target to hear of the pause and to answer
 GRANTED_MS: Final = 2000  # at least, for the new owner's claim to arrive
 DRAIN_MS: Final = 1000  # after this time writes are held, even if much still waits to be sent
 REPLICAS_MS: Final = 2000  # for the target's replicas to have everything
+HANDOVER_PAUSE_MS: Final = 1000  # after this time only the slots of the handover refuse writes
 SMALL_BYTES: Final = 64 * 1024
 TOO_MUCH_BYTES: Final = 32 << 20  # if more waits to be sent, writers have to wait
 KEPT_JOBS: Final = 1000
@@ -88,11 +93,13 @@ class SlotJobs:
         return [job for job in self.jobs if not job.is_over()]
 
     def is_moving(self, slot: int, is_import: bool) -> bool:
+        if self.core.state.handover_of(slot) is not None:
+            return True
         return any([job.is_import == is_import and slot in job.slots for job in self.active()])
 
     def is_taking(self) -> bool:
         """Whether this node is about to take slots, and a new epoch with them."""
-        return any([job.state == REQUESTED for job in self.jobs])
+        return any([job.state == REQUESTED and not job.hands_over for job in self.jobs])
 
     def enter(self, job: Job, state: bytes) -> None:
         text = b"Slot migration %b (%b) state transition: %b -> %b"
@@ -123,6 +130,7 @@ class SlotJobs:
         link = job.link
         if link is not None:
             job.heard_ms = self.core.now_ms
+            link.say(b"CAPA HANDOVER")
             link.say(b"ACK")
             self.enter(job, SNAPSHOTTING)
             link.send_keys()
@@ -138,11 +146,12 @@ class SlotJobs:
         job.heard_ms = self.core.now_ms
         if word == b"ack":
             job.acked_s = self.engine.turn.unix_us() // 1_000_000
-        elif word == b"request-pause" and job.state == STREAMING:
+        elif word in (b"request-pause", b"request-handover") and job.state == STREAMING:
+            job.hands_over = word == b"request-handover"
             job.asked_ms = self.core.now_ms
             self.enter(job, WAITING_TO_PAUSE)
             self.try_pause(job)
-        elif word == b"request-failover" and job.state == PAUSED:
+        elif word == b"request-failover" and job.state == PAUSED and not job.hands_over:
             self.grant(job)
         else:
             self.fail(job, b"Unexpected state machine transition")
@@ -156,10 +165,27 @@ class SlotJobs:
         if self.engine.turn.running is not None:  # a slow script: its writes are still to come
             return
         if link.unsent_bytes() <= SMALL_BYTES or now_ms - job.asked_ms > DRAIN_MS:
-            job.pause_ends_ms = now_ms + PAUSE_MS
+            if not job.hands_over:
+                job.pause_ends_ms = now_ms + PAUSE_MS
+            elif not self.begin_handover(job):
+                return
             self.judge_pause()
             link.say(b"PAUSED")
             self.enter(job, PAUSED)
+
+    def begin_handover(self, job: Job) -> bool:
+        peer = self.core.state.nodes.get(job.source if job.is_import else job.target)
+        if peer is None:
+            self.fail(job, b"The other node was removed from the cluster")
+            return False
+        job.paused_ms = self.core.now_ms
+        job.record = handover.begin(self.core, job.name, sorted(job.slots), peer, not job.is_import)
+        return True
+
+    def is_granted(self, job: Job) -> bool:
+        """Whether the target may take the slots without another word from this source."""
+        record = job.record
+        return job.state == GRANTED or (record is not None and record.stage != OFFERED)
 
     def grant(self, job: Job) -> None:
         link = job.link
@@ -182,6 +208,8 @@ class SlotJobs:
             limit: i64 = SMALL_BYTES if self.holds_writes else i64(TOO_MUCH_BYTES)
             if job.pause_ends_ms or waiting > limit:
                 wanted = True
+            if job.record is not None and self.core.now_ms - job.paused_ms < HANDOVER_PAUSE_MS:
+                wanted = wanted or job.is_import or self.core.state.myself.owns(job.ranges[0][0])
         if wanted != self.holds_writes:
             self.holds_writes = wanted
             if wanted:
@@ -191,7 +219,7 @@ class SlotJobs:
 
     def cancel(self) -> bool:
         """End every export but those that were granted, for which it is too late; False if there is none."""
-        exports = [job for job in self.active() if not job.is_import and job.state != GRANTED]
+        exports = [job for job in self.active() if not job.is_import and not self.is_granted(job)]
         for job in exports:
             self.finish(job, CANCELLED, b"")
         return bool(exports)
@@ -219,6 +247,9 @@ class SlotJobs:
         for job in self.active():
             if job.is_import:
                 arriving |= job.slots
+        for record in self.core.state.handovers.values():
+            if not record.is_source:
+                arriving |= frozenset(record.slots)
         if arriving != self.engine.state.hidden_slots:
             self.engine.state.hidden_slots = arriving
             try:
@@ -279,14 +310,21 @@ class SlotJobs:
                 self.enter(job, RECEIVING)
         elif word == b"snapshot-eof" and job.state == RECEIVING:
             job.take_by_ms = self.core.now_ms + PAUSE_MS - GRANTED_MS
-            self.answer(client, b"REQUEST-PAUSE")
+            self.answer(client, b"REQUEST-HANDOVER" if job.hands_over else b"REQUEST-PAUSE")
             self.enter(job, WAITING_FOR_PAUSED)
+        elif word == b"capa handover":
+            job.hands_over = job.hands_over or job.state == WAITING_FOR_ACK
+        elif word == b"paused" and job.state == WAITING_FOR_PAUSED and job.hands_over:
+            if self.begin_handover(job):
+                self.judge_pause()
+                self.enter(job, REQUESTED)
+                handover.advance(self.core, False)
         elif word == b"paused" and job.state == WAITING_FOR_PAUSED and job.paused_ms == 0:
             job.paused_ms = self.core.now_ms
             job.last_offset = self.engine.doors.replication.offset()
             self.engine.doors.replication.ask_for_acknowledgements()
             self.try_request(job)
-        elif word == b"failover-granted" and job.state == REQUESTED:
+        elif word == b"failover-granted" and job.state == REQUESTED and not job.hands_over:
             self.take_over(job)
         elif word != b"capa":
             self.fail(job, b"Unexpected state machine transition")
@@ -380,6 +418,9 @@ class SlotJobs:
         core = self.core
         job.message = message
         job.pause_ends_ms = 0
+        if job.record is not None:
+            handover.cancel(core, job.record)
+            job.record = None
         was_on_primary: bool = job.state == ON_PRIMARY
         self.enter(job, state)
         core.log(
@@ -392,14 +433,12 @@ class SlotJobs:
         if job.client is not None:
             job.client.close_soon()
             job.client = None
+        self.judge_pause()
         if not job.is_import:
-            self.judge_pause()
             return
         if core.state.myself.is_primary():
             if state != SUCCESS:
-                core.door.delete_keys(
-                    [slot for slot in sorted(job.slots) if not core.state.myself.owns(slot)]
-                )
+                core.door.delete_keys([slot for slot in sorted(job.slots) if core.state.is_stray(slot)])
             words = [b"CLUSTER", b"SYNCSLOTS", b"FINISH", b"STATE", state, b"NAME", job.name]
             self.tell_replicas([*words, b"MESSAGE", message] if message else words)
         elif not was_on_primary:
@@ -410,6 +449,18 @@ class SlotJobs:
         """The data set was emptied, so the keys that were sent are out of date."""
         for job in self.active():
             self.fail(job, b"Data was flushed")
+
+    def on_handovers_changed(self) -> None:
+        """End the jobs whose handover has ended."""
+        for job in self.active():
+            record = job.record
+            if record is not None and record.name not in self.core.state.handovers:
+                if record.stage == (CONFIRMED if job.is_import else RELEASED):
+                    self.finish(job, SUCCESS, b"")
+                else:
+                    self.fail(job, b"The handover was aborted: the slots stay with the source")
+        self.hide()
+        self.judge_pause()
 
     def look_at_owners(self) -> None:
         """End the jobs whose slots have got a new owner."""
@@ -423,7 +474,9 @@ class SlotJobs:
                     self.fail(job, b"A failover occurred during slot import")
                 elif owner is state.my_primary():
                     self.finish(job, SUCCESS, b"")
-            elif not state.myself.is_primary() and owner_id != job.target:
+            elif job.record is not None and state.myself.is_primary():
+                self.judge_pause()
+            elif not state.myself.is_primary() and (owner_id != job.target or job.hands_over):
                 self.fail(job, b"This node is no primary any more")
             elif not job.is_import and owner_id == job.target:
                 self.core.save_now()  # before the keys go: a target in doubt believes what this node claims
@@ -448,7 +501,13 @@ class SlotJobs:
     def look_after(self, job: Job) -> None:
         now_ms: i64 = self.core.now_ms
         client = job.client
-        if job.pause_ends_ms and (now_ms >= job.pause_ends_ms or self.engine.pausing.holders == 0):
+        if job.record is not None:
+            if self.is_granted(job):
+                if job.state == PAUSED:
+                    self.enter(job, GRANTED)
+            elif now_ms - job.paused_ms > PAUSE_MS:
+                self.fail(job, b"The target did not reach this node on the cluster bus")
+        elif job.pause_ends_ms and (now_ms >= job.pause_ends_ms or self.engine.pausing.holders == 0):
             text = b"Unpaused before migration completed (migration may have succeeded with lost writes)"
             self.fail(job, text if job.state == GRANTED else b"Timed out before streaming completed")
         elif job.state == GRANTED:
@@ -464,7 +523,7 @@ class SlotJobs:
             self.fail(job, text + b"more information.")
         elif job.state == WAITING_FOR_PAUSED and job.paused_ms:
             self.try_request(job)
-        if job.is_over() or now_ms - job.said_ms < ACK_EVERY_MS:
+        if job.is_over() or job.record is not None or now_ms - job.said_ms < ACK_EVERY_MS:
             return
         job.said_ms = now_ms
         if client is not None and job.state != WAITING_FOR_ACK:

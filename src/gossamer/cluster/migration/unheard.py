@@ -1,5 +1,7 @@
 """A claim that an atomic migration has saved, and that perhaps no other node has heard.
 
+Only for sources that speak Valkey's protocol; Gossamer nodes use handover.py.
+
 Owns `State.unheard`. The target holds writes until the source has heard its claim. If it ends before that,
 the source may go on with the slots, and a replica may be elected in the claim's epoch. So after a start the
 claim is in doubt: this node keeps the keys, is down, leaves the slots out of its packets, and asks all twice.
@@ -22,8 +24,8 @@ from mypy_extensions import i64
 from gossamer.base.event_log import LOG_WARNING
 from gossamer.cluster import gossip, quorum, roles
 from gossamer.cluster.core import Core
-from gossamer.cluster.nodes import Node, UnheardClaim, is_suspect, slots_of, without
-from gossamer.cluster.wire import HANDSHAKE, MYSELF, NO_ADDRESS, PING, Message
+from gossamer.cluster.nodes import Node, UnheardClaim, is_suspect, without
+from gossamer.cluster.wire import HANDSHAKE, MYSELF, NO_ADDRESS, PING, Message, slots_of
 
 HOLD_MS: Final = 1000  # a source that has died must not stop the target's clients for longer
 ELECTION_MS: Final = 1000  # after the start, for an election that is under way to end
@@ -135,4 +137,4 @@ def end(core: Core) -> None:
     core.state.unheard = None
     core.look_at_state = True
     core.save_now()
-    core.door.claim_settled()
+    core.door.handovers_changed()

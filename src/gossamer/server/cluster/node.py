@@ -174,8 +174,8 @@ class SystemClusterDoor(ClusterDoor):
     def keep_arriving(self, slots: list[int]) -> None:
         self.node.keep_arriving(slots)
 
-    def claim_settled(self) -> None:
-        self.node.router.slot_jobs.judge_pause()
+    def handovers_changed(self) -> None:
+        self.node.router.slot_jobs.on_handovers_changed()
 
     def leaves(self, slot: i64) -> None:
         self.node.engine.tracking.invalidate_slots([int(slot)])
@@ -370,6 +370,7 @@ class ClusterNode:
         """The data set was loaded: check which keys belong here, and whether a replica may have more data."""
         self.is_loaded = True
         self.drop_half_arrived()
+        self.router.slot_jobs.hide()
         self.check_data()
         myself = self.state.myself
         is_complete: bool = self.config.settings.appendonly and has_keys(self.engine)
@@ -403,7 +404,7 @@ class ClusterNode:
         slots = [int(word) for word in words if word.isdigit() and int(word) < SLOT_COUNT]
         if myself.is_primary():
             self.log.notice("Deleting the keys of slots that were still arriving when this server ended.")
-            self.engine.keyspace.delete_slots([slot for slot in slots if not myself.owns(slot)])
+            self.engine.keyspace.delete_slots([slot for slot in slots if self.state.is_stray(slot)])
         os.unlink(self.arriving_file)
 
     def check_data(self) -> None:
@@ -414,7 +415,7 @@ class ClusterNode:
         changed = False
         for slot in range(SLOT_COUNT):
             owner = state.owners[slot]
-            if owner is state.myself or slot in state.importing or not self.machine.door.holds_keys(slot):
+            if not state.is_stray(slot) or slot in state.importing or not self.machine.door.holds_keys(slot):
                 continue
             changed = True
             if owner is None:

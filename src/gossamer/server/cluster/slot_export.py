@@ -20,7 +20,7 @@ from mypy_extensions import i64
 from gossamer.base.crc16 import key_slot
 from gossamer.base.errors import ProtocolError
 from gossamer.base.outgoing import OutgoingHandler
-from gossamer.cluster.migration.job import GRANTED, ExportLink, ExportLinks, Job
+from gossamer.cluster.migration.job import ExportLink, ExportLinks, Job
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.routing import Router
 from gossamer.commands.key_positions import find_keys
@@ -78,7 +78,7 @@ class SystemExportLink(ExportLink):
 
     def say(self, word: bytes) -> None:
         self.export.settle()
-        write_request(self.export.out, [b"CLUSTER", b"SYNCSLOTS", word])
+        write_request(self.export.out, [b"CLUSTER", b"SYNCSLOTS", *word.split()])
         self.export.flush()
 
     def unsent_bytes(self) -> i64:
@@ -187,7 +187,7 @@ class SlotExport(OutgoingHandler):
         jobs.on_established(self.job)
 
     def on_lost(self, reason: str) -> None:
-        if self.job.state != GRANTED:  # after that the slots may be the target's: its claim tells
+        if not self.links.router.slot_jobs.is_granted(self.job):  # after that the bus tells the outcome
             text = f"Connection lost to target ({reason}). Check CLUSTER GETSLOTMIGRATIONS on the target node for "
             self.links.router.slot_jobs.fail(self.job, text.encode() + b"more information.")
 
@@ -290,6 +290,8 @@ class SlotExport(OutgoingHandler):
         name = argv[0].lower()
         if command is None or name in FLUSHING:
             self.links.loop.add_timer(0, self.on_flushed)
+            return
+        if self.job.record is not None:  # only expiry and eviction touch fenced slots
             return
         keys = [argv[reference.position] for reference in find_keys(command, argv)]
         if not keys:

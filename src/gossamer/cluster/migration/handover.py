@@ -1,0 +1,264 @@
+"""The last step of an atomic migration between Gossamer nodes: the slots change owner, or provably do not.
+
+Each arrow is one complete round (rounds.py), and each stage is in nodes.conf before its round begins.
+
+    target   prepared -> electing -> claimed -> confirmed -> serves the slots
+    source   fenced ---------------------------------------> released -> deletes its keys
+
+A target that restarts, and a replica of either side that is promoted, abort unless the outcome is decided.
+Then the roles are swapped: the source wins the slots with a newer epoch, and the target deletes its copy.
+
+Invariants: no timeout lifts a fence. A shard serves the slots again only under a claim that a quorum and both
+shards have accepted. A copy of the keys is deleted only after another primary has said that it serves them.
+The new epoch is won by a vote, so a primary that has been replaced cannot get one.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gossamer.base.event_log import LOG_NOTICE
+from gossamer.cluster import epochs, failure, gossip, ownership
+from gossamer.cluster.core import Core
+from gossamer.cluster.migration import rounds
+from gossamer.cluster.migration.record import (
+    ABORTED,
+    CLAIMED,
+    CONFIRMED,
+    ELECTING,
+    FENCED,
+    NO_RECORD,
+    OFFERED,
+    PREPARED,
+    RELEASED,
+    Handover,
+)
+from gossamer.cluster.nodes import Link, Node, bitmap_of, without
+from gossamer.cluster.wire import NO_ID, NO_SLOTS, PING, PONG, Message
+
+ASK_AGAIN_MS: Final = 500
+QUICK_REPEATS: Final = 5  # rounds that follow at once; later ones wait for a tick
+PREPARED_MS: Final = 10_000  # for the target's replicas to catch up
+DELETED_MS: Final = 2000  # for replicas to apply the deletions
+TAKING: Final = frozenset((PREPARED, ELECTING, CLAIMED, CONFIRMED))
+
+
+# -- events -------------------------------------------------------------------------------------------------
+
+
+def begin(core: Core, name: bytes, slots: list[int], peer: Node, is_source: bool) -> Handover:
+    """The source has stopped writes to the slots, or the target has received the last one."""
+    peers = {node.node_id for node in [peer, *peer.replicas]}
+    record = Handover(name, is_source, OFFERED if is_source else PREPARED, bitmap_of(slots), peers)
+    record.since_ms = core.now_ms
+    if not is_source:
+        record.fallback = PREPARED
+        record.offset = core.door.offset()
+        core.unsaved = True
+    core.state.handovers[name] = record
+    return record
+
+
+def cancel(core: Core, record: Handover) -> None:
+    """The migration has failed. Only an offer can simply be forgotten."""
+    if record.stage == OFFERED:
+        core.state.handovers.pop(record.name, None)
+    else:
+        record.abort()
+        core.unsaved = True
+
+
+def on_heartbeat(core: Core, link: Link, message: Message, sender: Node) -> None:
+    """Called after the sender's role and claim have been read."""
+    if message.kind == PING and link.is_inbound:
+        rounds.answer(core, link, message, sender)
+    elif message.kind == PONG and not link.is_inbound and core.state.handovers:
+        rounds.read_answers(core, message, sender)
+    advance(core, False)
+
+
+def advance(core: Core, is_tick: bool) -> None:
+    """Act on complete rounds, and open the next ones."""
+    state = core.state
+    if not state.handovers or core.is_silent or core.door.is_loading():
+        return
+    for record in list(state.handovers.values()):
+        if record.stage == OFFERED or not state.myself.is_primary():
+            continue
+        if record.round and rounds.is_complete(core, record):
+            record.round = 0
+            record.repeats += 1
+            decide(core, record)
+        if record.round:
+            if core.now_ms - record.asked_ms >= ASK_AGAIN_MS:
+                rounds.ask(core, record)
+        elif record.name in state.handovers and (is_tick or record.repeats <= QUICK_REPEATS):
+            if core.make_durable():
+                rounds.begin(core, record)
+
+
+# -- decisions ----------------------------------------------------------------------------------------------
+
+
+def decide(core: Core, record: Handover) -> None:
+    """Take the step that the answers of a complete round allow."""
+    stage = record.stage
+    is_agreed = all([answer.agrees for answer in record.answers.values()])
+    if stage == RELEASED:
+        delete_copy(core, record)
+    elif stage == CLAIMED or stage == CONFIRMED:
+        if without(record.bitmap, core.state.myself.slots) != NO_SLOTS:
+            enter(core, record, record.fallback)
+        elif is_agreed and stage == CONFIRMED:
+            end(core, record)
+        elif is_agreed and not is_contested(core, record):
+            enter(core, record, CONFIRMED)
+    elif is_served_elsewhere(core, record):
+        enter(core, record, RELEASED)
+    elif stage == ELECTING:
+        if is_agreed and may_claim(core, record) and record.epoch > core.state.myself.config_epoch:
+            claim(core, record)
+        else:
+            enter(core, record, record.fallback)
+    elif is_agreed and may_claim(core, record):
+        state = core.state
+        record.epoch = epochs.greatest(core) + 1
+        state.current_epoch = record.epoch
+        state.last_vote_epoch = record.epoch
+        enter(core, record, ELECTING)
+    elif stage == PREPARED:
+        if ABORTED in primary_stages(record) or core.now_ms - record.since_ms > PREPARED_MS:
+            record.fallback = ABORTED
+            enter(core, record, ABORTED)
+
+
+def primary_stages(record: Handover) -> set[bytes]:
+    return {answer.stage for answer in record.answers.values() if answer.message.primary == NO_ID}
+
+
+def is_contested(core: Core, record: Handover) -> bool:
+    """Whether the other shard is taking the slots, or would after a failover. A claim outranks a plan."""
+    for answer in record.answers.values():
+        if answer.stage in TAKING and answer.message.primary != core.state.myself.node_id:
+            if answer.stage != PREPARED or record.stage != CLAIMED:
+                return True
+    return False
+
+
+def is_served_elsewhere(core: Core, record: Handover) -> bool:
+    """Whether the owner of each slot has answered that it claims the slot and has finished the handover."""
+    left = record.bitmap
+    for owner in rounds.owners(core, record):
+        if owner is None or owner.node_id not in record.answers:
+            return False
+        answer = record.answers[owner.node_id]
+        if answer.stage == NO_RECORD and answer.message.primary == NO_ID:
+            left = without(left, answer.message.slots)
+    return left == NO_SLOTS
+
+
+def may_claim(core: Core, record: Handover) -> bool:
+    """Whether this node's copy of the keys is the one to keep."""
+    state = core.state
+    if is_contested(core, record) or core.manual.end_ms or state.is_in_doubt():
+        return False
+    is_unopposed = all([state.myself.owns(slot) or state.is_unclaimed(slot) for slot in record.slots])
+    if record.is_source:
+        return is_unopposed or ABORTED in primary_stages(record)
+    if has_unconfirmed_claim(core, record.name):
+        return False
+    if record.fallback == PREPARED:
+        return is_source_fenced(core, record) and have_replicas_caught_up(core, record)
+    return is_unopposed and is_last_copy(core, record)
+
+
+def has_unconfirmed_claim(core: Core, but: bytes) -> bool:
+    """Whether a new epoch would also renew a claim to slots that their source may be taking back."""
+    slots = core.state.myself.slots
+    for record in core.state.handovers.values():
+        if record.name != but and not record.is_source and without(slots, record.bitmap) != slots:
+            return True
+    return False
+
+
+def is_source_fenced(core: Core, record: Handover) -> bool:
+    """Whether the source, and every replica that could replace it, has stopped writes to the slots."""
+    for owner in rounds.owners(core, record):
+        if owner is None or owner.node_id not in record.answers:
+            return False
+        if record.answers[owner.node_id].stage != FENCED:
+            return False
+        for replica in owner.replicas:
+            answer = record.answers.get(replica.node_id)
+            if answer is not None and replica.speaks_handover and answer.stage == NO_RECORD:
+                return False
+    return True
+
+
+def have_replicas_caught_up(core: Core, record: Handover) -> bool:
+    """A replica with offset 0 has no data yet, and cannot be elected."""
+    for replica in core.state.myself.replicas:
+        answer = record.answers.get(replica.node_id)
+        if answer is not None and 0 < answer.message.offset < record.offset:
+            return False
+    return True
+
+
+def is_last_copy(core: Core, record: Handover) -> bool:
+    """Whether every node of the source's shard has given up its keys, or has been removed from the cluster."""
+    for node_id in record.peers:
+        if node_id in core.state.nodes:
+            answer = record.answers.get(node_id)
+            if answer is None or answer.stage not in (NO_RECORD, RELEASED):
+                return False
+    return True
+
+
+# -- steps --------------------------------------------------------------------------------------------------
+
+
+def enter(core: Core, record: Handover, stage: bytes) -> None:
+    core.log(LOG_NOTICE, b"Slot handover %b: %b -> %b" % (record.name, record.stage, stage))
+    # After a lost vote, wait for a tick: two candidates that retry at once would split the votes again.
+    record.repeats = QUICK_REPEATS + 1 if stage == record.fallback else 0
+    record.stage = stage
+    core.unsaved = True
+
+
+def claim(core: Core, record: Handover) -> None:
+    state = core.state
+    if not core.save_now():  # the disk has failed since the vote
+        return
+    state.myself.config_epoch = record.epoch
+    state.take_over(state.myself, record.slots, b"")
+    enter(core, record, CLAIMED)
+    failure.update_state(core)
+    if core.make_durable():
+        gossip.announce(core)
+
+
+def delete_copy(core: Core, record: Handover) -> None:
+    """The replicas know the outcome. Keep the record until they have the deletions too."""
+    myself = core.state.myself
+    slots = [slot for slot in record.slots if not myself.owns(slot) and core.door.holds_keys(slot)]
+    if slots:
+        core.door.delete_keys(slots)
+        record.offset = core.door.offset()
+        record.since_ms = core.now_ms
+    elif have_replicas_caught_up(core, record) or core.now_ms - record.since_ms > DELETED_MS:
+        end(core, record)
+        for owner in rounds.owners(core, record):
+            if record.is_source and owner is not None and myself.is_primary():
+                ownership.follow_the_slots(core, owner, myself, len(record.slots), [])
+
+
+def end(core: Core, record: Handover) -> None:
+    """Lift the fence, here and on the replicas."""
+    state = core.state
+    core.log(LOG_NOTICE, b"Slot handover %b: finished as %b" % (record.name, record.stage))
+    del state.handovers[record.name]
+    core.changed()
+    for replica in state.myself.replicas:
+        if replica.link is not None:
+            gossip.send_heartbeat(core, replica.link, PING)
+    core.door.handovers_changed()

@@ -1,0 +1,191 @@
+"""The question rounds of a slot handover: who is asked, what they answer, and when a round is complete.
+
+A primary's PINGs carry its records, each with the number of its open round. The receiver saves what it has
+learned from the packet, and answers with a second PONG. A replica keeps a copy of its primary's records.
+
+    EXT_HANDOVER          ROUND RECORD
+    EXT_HANDOVER_ANSWER   NAME ROUND STAGE yes|no
+
+Redis and Valkey nodes get no such extension; their ordinary PONG counts as an answer.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gossamer.cluster import election, gossip, quorum, voting
+from gossamer.cluster.core import Core, Election
+from gossamer.cluster.migration.record import (
+    CLAIMED,
+    CONFIRMED,
+    ELECTING,
+    FENCED,
+    NO_RECORD,
+    OFFERED,
+    PREPARED,
+    RELEASED,
+    Answer,
+    Handover,
+    read_record,
+)
+from gossamer.cluster.nodes import Link, Node, without
+from gossamer.cluster.wire import (
+    EXT_HANDOVER,
+    EXT_HANDOVER_ANSWER,
+    LISTS_HANDOVERS,
+    NO_SLOTS,
+    PING,
+    PONG,
+    Extension,
+    Message,
+    text_extension,
+)
+
+ROUND_NUMBERS: Final = 1 << 60
+
+
+# -- asking -------------------------------------------------------------------------------------------------
+
+
+def begin(core: Core, record: Handover) -> None:
+    """Open a round. Answers to earlier ones no longer count."""
+    state = core.state
+    for node in state.order:
+        if node.primary is state.myself:
+            record.peers.discard(node.node_id)
+        elif node.primary is not None and node.primary.node_id in record.peers:
+            record.peers.add(node.node_id)
+    record.round = 1 + core.random.below(ROUND_NUMBERS)
+    record.answers = {}
+    ask(core, record)
+
+
+def ask(core: Core, record: Handover) -> None:
+    """PING the nodes whose answers are missing."""
+    state = core.state
+    record.asked_ms = core.now_ms
+    involved = participants(core, record)
+    for node in state.order:
+        link = node.link
+        if link is not None and node.node_id not in record.answers:
+            if node in involved or (needs_quorum(record) and (node.votes() or quorum.has_vote(state, node))):
+                gossip.send_heartbeat(core, link, PING)
+
+
+def needs_quorum(record: Handover) -> bool:
+    return record.stage == ELECTING or record.stage == CLAIMED
+
+
+def owners(core: Core, record: Handover) -> set[Node | None]:
+    return {core.state.owners[slot] for slot in record.slots}
+
+
+def participants(core: Core, record: Handover) -> list[Node]:
+    """This node's replicas; until the outcome is decided also the other shard and the slots' owners."""
+    myself = core.state.myself
+    if record.stage == CONFIRMED or record.stage == RELEASED:
+        return list(myself.replicas)
+    owning = owners(core, record)
+    return [
+        node
+        for node in core.state.order
+        if node is not myself and (node.primary is myself or node.node_id in record.peers or node in owning)
+    ]
+
+
+def is_complete(core: Core, record: Handover) -> bool:
+    """Whether every participant that has not failed has answered, and a quorum where one is needed.
+
+    The target also waits for a failed source that has slots: its successor gets a newer epoch.
+    """
+    for node in participants(core, record):
+        is_excused = (node.is_failed() or not node.has_address()) and (record.is_source or not node.votes())
+        if node.node_id not in record.answers and not is_excused:
+            return False
+    if not needs_quorum(record):
+        return True
+    state = core.state
+    answered = [node for node in state.order if node is state.myself or node.node_id in record.answers]
+    return quorum.are_most(state, answered)
+
+
+def read_answers(core: Core, message: Message, sender: Node) -> None:
+    """A PONG has come back on a link that this node opened."""
+    records = core.state.handovers
+    if not sender.speaks_handover:
+        for each in records.values():
+            if message.current_epoch >= each.epoch:
+                each.answers[sender.node_id] = Answer(message, NO_RECORD, True)
+        return
+    for extension in message.extensions:
+        words = extension.text().split(b" ")
+        if extension.kind == EXT_HANDOVER_ANSWER and len(words) == 4:
+            record = records.get(words[0])
+            if record is not None and words[1] == b"%d" % record.round:
+                record.answers[sender.node_id] = Answer(message, words[2], words[3] == b"yes")
+
+
+# -- answering ----------------------------------------------------------------------------------------------
+
+
+def answer(core: Core, link: Link, message: Message, sender: Node) -> None:
+    """A PING has come on a link that its sender opened, so the PINGs of one sender keep their order."""
+    state = core.state
+    asked: list[tuple[bytes, Handover]] = []
+    for extension in message.extensions:
+        if extension.kind == EXT_HANDOVER:
+            number, _, text = extension.text().partition(b" ")
+            parsed = read_record(text)
+            if parsed is not None:
+                asked.append((number, parsed))
+    if not asked and not state.handovers:
+        return
+    answers: list[Extension] = []
+    for number, record in asked:
+        verdict = b"yes" if agrees(core, message, sender, record) else b"no"
+        words = [record.name, number, stage_for(core, sender, record), verdict]
+        answers.append(text_extension(EXT_HANDOVER_ANSWER, b" ".join(words)))
+    if sender is state.myself.primary and message.features & LISTS_HANDOVERS:
+        mirror(core, [pair[1] for pair in asked])
+    # A replica need not wait for its disk: after a restart it does not stand before it has synchronized.
+    if answers and not core.door.is_loading() and (state.myself.is_replica() or core.make_durable()):
+        reply = gossip.heartbeat(core, link, PONG)
+        reply.extensions += answers
+        core.send(link, reply)
+
+
+def agrees(core: Core, message: Message, sender: Node, record: Handover) -> bool:
+    """Whether this node sees the sender as the owner of all that it claims, and grants the vote it asks for."""
+    if not sender.is_primary() or without(message.slots, sender.slots) != NO_SLOTS:
+        return False
+    if record.stage != ELECTING:
+        return True
+    if sender is core.state.myself.primary:
+        if election.may_stand(core):
+            return False
+        core.election = Election()  # late votes must not elect this replica in an older epoch
+    return voting.grant_epoch(core, sender, record.epoch)
+
+
+def stage_for(core: Core, sender: Node, theirs: Handover) -> bytes:
+    """This node's stage in the same handover. An offer becomes binding when the prepared target asks."""
+    record = core.state.handovers.get(theirs.name)
+    if record is None:
+        return NO_RECORD
+    if record.stage == OFFERED and theirs.stage == PREPARED and sender.node_id in record.peers:
+        record.stage = FENCED
+        core.unsaved = True
+        if not core.make_durable():
+            record.stage = OFFERED
+    return record.stage
+
+
+def mirror(core: Core, records: list[Handover]) -> None:
+    """Keep the primary's records in the stage in which this replica would continue after a failover."""
+    state = core.state
+    for record in records:
+        record.abort()
+    if [each.text() for each in records] != [each.text() for each in state.handovers.values()]:
+        state.handovers = {each.name: each for each in records}
+        core.unsaved = True
+        core.door.handovers_changed()
