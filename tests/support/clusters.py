@@ -119,19 +119,21 @@ class ClusterOfProcesses:
         )
 
     def meet(self) -> None:
-        """Introduce everybody to the first node, and again whose handshake took too long on a busy machine."""
+        """Introduce everybody to the first node, once. Only with Redis or Valkey nodes it is repeated:
+        they drop a handshake that takes too long on a busy machine."""
+        meetings = 1 if all(node.kind == "gossamer" for node in self.nodes) else MEETINGS
 
         def is_over() -> bool:
             return all(self.known(index) == len(self.nodes) for index in self.indices())
 
-        for attempt in range(MEETINGS):
+        for attempt in range(meetings):
             for index in range(1, len(self.nodes)):
                 if attempt == 0 or self.known(index) < len(self.nodes):
                     self.call(
                         index, "CLUSTER", "MEET", self.host_of(0), self.nodes[0].port, self.bus_ports[0]
                     )
             with contextlib.suppress(AssertionError):
-                wait_until(is_over, JOIN_TIMEOUT_S / MEETINGS, "the meeting")
+                wait_until(is_over, JOIN_TIMEOUT_S / meetings, "the meeting")
                 return
         raise AssertionError("the nodes do not get to know one another")
 

@@ -170,6 +170,11 @@ class Compat:
         self.replconf_version: bool =           row(".   .   .   .   .   x   x", at)
         self.replicates_setslot: bool =         row(".   .   .   .   .   x   x", at)
         self.announces_client_ips: bool =       row(".   .   .   .   .   x   x", at)
+        self.slot_stats_by_kind: bool =         row(".   .   .   .   x   .   .", at)
+        self.cluster_info_migrations: bool =    row(".   .   .   .   x   .   .", at)
+        self.cluster_info_traffic: bool =       row(".   .   .   .   .   .   x", at)
+        self.announces_ports_and_zone: bool =   row(".   .   .   .   .   .   x", at)
+        self.cluster_shards_ids: bool =         row(".   .   .   .   .   .   x", at)
         self.script_slot_errors: bool =         row(".   .   x   x   x   x   x", at)
         # fmt: on
 

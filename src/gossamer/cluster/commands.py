@@ -22,8 +22,9 @@ from gossamer.cluster.migration.commands import (
     migrateslots,
     syncslots,
 )
+from gossamer.cluster.migration.redis_commands import migration, trimslots
 from gossamer.cluster.nodes import BUS_PORT_DISTANCE, Node
-from gossamer.cluster.nodes_file import node_line, nodes_text, shown_names
+from gossamer.cluster.nodes_file import node_line, shown_names
 from gossamer.cluster.routing import comes_over_ipv6
 from gossamer.cluster.slot_commands import (
     addslots,
@@ -32,6 +33,7 @@ from gossamer.cluster.slot_commands import (
     countkeysinslot,
     delslots,
     delslotsrange,
+    flushslot,
     flushslots,
     getkeysinslot,
     keyslot,
@@ -56,8 +58,11 @@ def named_node(core: Core, node_id: bytes) -> Node:
     return node
 
 
-def sees_plain_ports(client: Caller) -> bool:
-    return router_of(client).bus_is_encrypted and not client.door.is_encrypted()
+def shown_line(client: Caller, node: Node) -> bytes:
+    """A node's line with the address for this client."""
+    router = router_of(client)
+    ip = node.ip_for(comes_over_ipv6(client))
+    return node_line(router.core.state, node, router.port_for(client, node), ip, shown_names(node))
 
 
 # -- what is known ------------------------------------------------------------------------------------------
@@ -69,13 +74,12 @@ def help_text(client: Caller, argv: list[bytes]) -> None:
 
 
 def nodes(client: Caller, argv: list[bytes]) -> None:
-    client.reply.verbatim(
-        b"txt", nodes_text(core_of(client).state, sees_plain_ports(client), comes_over_ipv6(client))
-    )
+    lines = [shown_line(client, node) + b"\n" for node in core_of(client).state.order]
+    client.reply.verbatim(b"txt", b"".join(lines))
 
 
 def info(client: Caller, argv: list[bytes]) -> None:
-    client.reply.verbatim(b"txt", replies.info_text(core_of(client)))
+    client.reply.verbatim(b"txt", replies.info_text(core_of(client), router_of(client)))
 
 
 def myid(client: Caller, argv: list[bytes]) -> None:
@@ -103,14 +107,7 @@ def replicas(client: Caller, argv: list[bytes]) -> None:
     node = named_node(core, argv[2])
     if node.is_replica():
         raise CommandError(b"ERR The specified node is not a master")
-    plain: bool = sees_plain_ports(client)
-    over_ipv6: bool = comes_over_ipv6(client)
-    client.reply.bulk_array(
-        [
-            node_line(core.state, replica, plain, replica.ip_for(over_ipv6), shown_names(replica))
-            for replica in node.replicas
-        ]
-    )
+    client.reply.bulk_array([shown_line(client, replica) for replica in node.replicas])
 
 
 def count_failure_reports(client: Caller, argv: list[bytes]) -> None:
@@ -168,7 +165,13 @@ def forget(client: Caller, argv: list[bytes]) -> None:
 
 
 def replicate(client: Caller, argv: list[bytes]) -> None:
+    """REPLICATE id | NO ONE"""
     core = core_of(client)
+    if [word.lower() for word in argv[2:]] == [b"no", b"one"]:
+        resetting.leave_shard(core)
+        client.reply.ok()
+        return
+    check_length(argv, 3)
     node = named_node(core, argv[2])
     myself = core.state.myself
     if node is myself:
@@ -224,6 +227,12 @@ def set_config_epoch(client: Caller, argv: list[bytes]) -> None:
 def failover(client: Caller, argv: list[bytes]) -> None:
     """FAILOVER [FORCE | TAKEOVER]"""
     core = core_of(client)
+    if len(argv) == 5 and argv[3].lower() == b"replicaid" and client.brings_own_data:
+        # A Valkey primary that shuts down names its successor in the replication stream.
+        if argv[4] == core.state.myself.node_id and core.state.myself.primary is not None:
+            manual_failover.begin(core, True)
+        client.reply.ok()
+        return
     check_length(argv, 3)
     how = argv[2].lower() if len(argv) == 3 else b""
     if how not in (b"", b"force", b"takeover"):
@@ -288,6 +297,7 @@ HANDLERS: Final[dict[bytes, Handler]] = {
     b"delslots": delslots,
     b"delslotsrange": delslotsrange,
     b"failover": failover,
+    b"flushslot": flushslot,
     b"flushslots": flushslots,
     b"forget": forget,
     b"getkeysinslot": getkeysinslot,
@@ -298,6 +308,7 @@ HANDLERS: Final[dict[bytes, Handler]] = {
     b"links": links,
     b"meet": meet,
     b"migrateslots": migrateslots,
+    b"migration": migration,
     b"myid": myid,
     b"myshardid": myshardid,
     b"nodes": nodes,
@@ -313,6 +324,7 @@ HANDLERS: Final[dict[bytes, Handler]] = {
     b"slots": slots,
     b"syncslots": syncslots,
     b"clusterscan": clusterscan,
+    b"trimslots": trimslots,
     b"readonly": readonly,
     b"readwrite": readwrite,
     b"asking": asking,

@@ -106,6 +106,8 @@ class Core:
         # what INFO tells
         self.sent: list[int] = [0] * TYPE_COUNT
         self.received: list[int] = [0] * TYPE_COUNT
+        self.sent_bytes: list[int] = [0] * TYPE_COUNT
+        self.received_bytes: list[int] = [0] * TYPE_COUNT
         self.links_over_limit: i64 = 0
 
     def go_on(self, now_ms: i64) -> bool:

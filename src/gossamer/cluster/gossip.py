@@ -22,11 +22,14 @@ from gossamer.cluster.nodes import Link, Node
 from gossamer.cluster.wire import (
     EXT_CLIENT_IPV4,
     EXT_CLIENT_IPV6,
+    EXT_CLIENT_PORT,
+    EXT_CLIENT_TLS_PORT,
     EXT_FORGOTTEN,
     EXT_HANDOVER,
     EXT_HOSTNAME,
     EXT_HUMAN_NAME,
     EXT_SHARD_ID,
+    EXT_ZONE,
     FAILED,
     FLAGS_AT,
     GOSSIP_BYTES,
@@ -198,6 +201,12 @@ def extensions_for(core: Core, node: Node | None) -> list[Extension]:
         found.append(text_extension(EXT_CLIENT_IPV4, myself.client_ipv4))
     if is_valkey and myself.client_ipv6:
         found.append(text_extension(EXT_CLIENT_IPV6, myself.client_ipv6))
+    if is_valkey and myself.client_port:
+        found.append(text_extension(EXT_CLIENT_PORT, int(myself.client_port).to_bytes(2, "big")))
+    if is_valkey and myself.client_tls_port:
+        found.append(text_extension(EXT_CLIENT_TLS_PORT, int(myself.client_tls_port).to_bytes(2, "big")))
+    if is_valkey and myself.zone:
+        found.append(text_extension(EXT_ZONE, myself.zone))
     return found
 
 
@@ -271,12 +280,8 @@ def read_extensions(core: Core, message: Message, sender: Node) -> None:
             shard_id = extension.data
         elif kind == EXT_FORGOTTEN:
             membership.read_forgotten(core, sender, extension.data)
-        elif (
-            kind == EXT_CLIENT_IPV4 and sender.flags & TAKES_LIGHT and membership.is_address(extension.text())
-        ):
-            sender.client_ipv4 = extension.text()
-        elif kind == EXT_CLIENT_IPV6 and membership.is_address(extension.text()):
-            sender.client_ipv6 = extension.text()
+    if sender.flags & TAKES_LIGHT and message.extensions:
+        read_client_address(core, message, sender)
     if (
         is_name(hostname)
         and is_name(human_name)
@@ -294,6 +299,33 @@ def read_extensions(core: Core, message: Message, sender: Node) -> None:
         core.unsaved = True
 
 
+def read_client_address(core: Core, message: Message, sender: Node) -> None:
+    """Read where a node wants its clients sent. What it no longer announces is dropped."""
+    before = [sender.client_ipv4, sender.client_ipv6, sender.client_port, sender.client_tls_port, sender.zone]
+    sender.client_ipv4 = sender.client_ipv6 = sender.zone = b""
+    sender.client_port = sender.client_tls_port = 0
+    for extension in message.extensions:
+        kind: i64 = extension.kind
+        if kind == EXT_CLIENT_IPV4 and membership.is_address(extension.text()):
+            sender.client_ipv4 = extension.text()
+        elif kind == EXT_CLIENT_IPV6 and membership.is_address(extension.text()):
+            sender.client_ipv6 = extension.text()
+        elif kind == EXT_CLIENT_PORT and extension.data:
+            sender.client_port = u16(extension.data, 0)
+        elif kind == EXT_CLIENT_TLS_PORT and extension.data:
+            sender.client_tls_port = u16(extension.data, 0)
+        elif kind == EXT_ZONE and is_name(extension.text()):
+            sender.zone = extension.text()
+    if before != [
+        sender.client_ipv4,
+        sender.client_ipv6,
+        sender.client_port,
+        sender.client_tls_port,
+        sender.zone,
+    ]:
+        core.unsaved = True
+
+
 def mask_of(kind: i64) -> i64:
     """The bit of a kind; kinds are below 62."""
     bit: i64 = 1
@@ -301,8 +333,8 @@ def mask_of(kind: i64) -> i64:
 
 
 def is_name(name: bytes) -> bool:
-    """Whether a name can be written to nodes.conf: a blank or a line's end would break that file."""
+    """Whether a name can be written to nodes.conf: a blank, a quote or a line's end would break that file."""
     for octet in name:
-        if octet <= 32 or octet == 44 or octet == 127:
+        if octet <= 32 or octet == 34 or octet == 39 or octet == 44 or octet == 127:
             return False
     return True

@@ -30,11 +30,7 @@ class StreamWatch(WriteFeed):
 
     def switch(self, on: bool) -> None:
         """See the primary's writes only while slots may be noted: a feed costs every write."""
-        if on != (self in self.effects.feeds):
-            feeds = [feed for feed in self.effects.feeds if feed is not self]
-            if on:
-                feeds.append(self)
-            self.effects.feeds = feeds
+        self.effects.switch_feed(self, on)
 
     def feed(self, db_index: i64, argv: list[bytes]) -> None:
         name = argv[0].lower()

@@ -4,8 +4,7 @@
     votes with FORCE_ACK -> is the primary
 
 FORCE asks for votes at once (the primary is out of reach), TAKEOVER takes the slots without any vote. Either side
-gives up after five seconds; the primary's pause lasts twice that, so that it never ends before the replica has given
-up.
+gives up after `cluster-manual-failover-timeout`.
 """
 
 from __future__ import annotations
@@ -20,7 +19,6 @@ from gossamer.cluster.core import Core, Election
 from gossamer.cluster.nodes import Link, Node
 from gossamer.cluster.wire import MFSTART, PAUSED, PING, Message
 
-TIMEOUT_MS: Final = 5000
 PAUSE_TIMES: Final = 2
 
 
@@ -28,7 +26,7 @@ def begin(core: Core, forced: bool) -> None:
     """On the replica: ask the primary to pause writes; with FORCE, begin without it."""
     roles.end_manual_failover(core)
     core.election = Election()
-    core.manual.end_ms = core.now_ms + TIMEOUT_MS
+    core.manual.end_ms = core.now_ms + core.state.settings.manual_failover_ms
     core.look_at_failover = True
     primary = core.state.myself.primary
     assert primary is not None
@@ -53,9 +51,9 @@ def on_start(core: Core, link: Link, sender: Node) -> None:
     if sender.primary is not core.state.myself:
         return
     roles.end_manual_failover(core)
-    core.manual.end_ms = core.now_ms + TIMEOUT_MS
+    core.manual.end_ms = core.now_ms + core.state.settings.manual_failover_ms
     core.manual.replica = sender
-    core.door.pause_writes(core.now_ms + TIMEOUT_MS * PAUSE_TIMES)
+    core.door.pause_writes(core.now_ms + core.state.settings.manual_failover_ms * PAUSE_TIMES)
     core.log(LOG_WARNING, b"Manual failover requested by replica %b." % sender.node_id)
     gossip.send_heartbeat(core, link, PING)
 

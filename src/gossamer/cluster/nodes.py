@@ -54,6 +54,10 @@ class Settings:
         self.replica_no_failover: bool = False
         self.link_limit_bytes: i64 = 0
         self.forgotten_ms: i64 = 60_000
+        self.manual_failover_ms: i64 = 5000
+        self.kept_migrations: i64 = 1000
+        self.migration_lag_bytes: i64 = 0  # a source pauses writes once no more is unsent; -1: at once
+        self.migration_offer_ms: i64 = 10_000  # for the target to take up a handover
         self.announced_ip: bytes = b""
         self.voters: dict[bytes, None] = {}  # ids; set by quorum.name_voters
         self.voters_mark: bytes = NO_VOTERS
@@ -107,6 +111,9 @@ class Node:
         self.shard_id: bytes = b""
         self.client_ipv4: bytes = b""
         self.client_ipv6: bytes = b""
+        self.client_port: i64 = 0
+        self.client_tls_port: i64 = 0
+        self.zone: bytes = b""
         # what it serves
         self.config_epoch: i64 = 0
         self.slots: bytes = NO_SLOTS  # never changed in place, since packets carry the same object

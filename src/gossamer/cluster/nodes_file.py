@@ -77,12 +77,18 @@ def further_names(node: Node, compat: Compat) -> bytes:
     ):
         if value:
             fields += [b",", name, b"=", value]
+    if compat.announces_ports_and_zone:
+        if node.client_port:
+            fields.append(b",client-tcp-port=%d" % node.client_port)
+        if node.client_tls_port:
+            fields.append(b",client-tls-port=%d" % node.client_tls_port)
+        if node.zone:
+            fields.append(b",availability-zone=" + node.zone)
     return b"".join(fields) if len(fields) > 2 or node.hostname else b""
 
 
-def node_line(state: State, node: Node, plain: bool, ip: bytes, names: bytes) -> bytes:
-    """A node as CLUSTER NODES shows it; `plain`: with the port for clients without TLS."""
-    port: i64 = node.plain_port if plain and node.plain_port else node.port
+def node_line(state: State, node: Node, port: i64, ip: bytes, names: bytes) -> bytes:
+    """A node as CLUSTER NODES shows it."""
     primary = node.primary
     epoch: i64 = node.config_epoch if primary is None else primary.config_epoch
     is_connected: bool = node is state.myself or node.link is not None
@@ -117,12 +123,6 @@ def slots_text(node: Node) -> bytes:
     return node.slots_text
 
 
-def nodes_text(state: State, plain: bool, over_ipv6: bool) -> bytes:
-    """The reply of CLUSTER NODES."""
-    lines = [node_line(state, node, plain, node.ip_for(over_ipv6), shown_names(node)) for node in state.order]
-    return b"\n".join(lines) + b"\n"
-
-
 def shown_names(node: Node) -> bytes:
     """Clients are told the hostname alone."""
     return b"," + node.hostname if node.hostname else b""
@@ -132,7 +132,7 @@ def file_text(state: State) -> bytes:
     """The whole file."""
     compat = state.settings.compat
     lines = [
-        node_line(state, node, False, node.ip, further_names(node, compat))
+        node_line(state, node, node.port, node.ip, further_names(node, compat))
         for node in state.order
         if not node.is_in_handshake()
     ]
@@ -324,6 +324,12 @@ def read_names(node: Node, names: list[bytes]) -> None:
             node.client_ipv4 = value
         elif name == b"client-ipv6":
             node.client_ipv6 = value
+        elif name == b"client-tcp-port" and is_port(value):
+            node.client_port = int(value)
+        elif name == b"client-tls-port" and is_port(value):
+            node.client_tls_port = int(value)
+        elif name == b"availability-zone":
+            node.zone = value
 
 
 def read_relations(state: State, node: Node, fields: list[bytes], number: int) -> None:

@@ -14,12 +14,12 @@ from gossamer.cluster.routing import (
     Router,
     comes_over_ipv6,
 )
-from gossamer.cluster.wire import TYPE_NAMES
+from gossamer.cluster.wire import FAILED, MODULE, PFAIL, PUBLISH, PUBLISHSHARD, TYPE_NAMES
 from gossamer.engine.client import Client
 from gossamer.resp.writer import ReplyWriter
 
 
-def info_text(core: Core) -> bytes:
+def info_text(core: Core, router: Router) -> bytes:
     """CLUSTER INFO"""
     state = core.state
     assigned: i64 = 0
@@ -37,6 +37,7 @@ def info_text(core: Core) -> bytes:
         b"cluster_slots_ok:%d" % (assigned - suspected - failed),
         b"cluster_slots_pfail:%d" % suspected,
         b"cluster_slots_fail:%d" % failed,
+        *(failing_lines(state) if state.settings.compat.cluster_info_traffic else []),
         b"cluster_known_nodes:%d" % len(state.order),
         b"cluster_size:%d" % state.size,
         b"cluster_current_epoch:%d" % state.current_epoch,
@@ -47,10 +48,39 @@ def info_text(core: Core) -> bytes:
             if count:
                 lines.append(b"cluster_stats_messages_%b_%b:%d" % (name, word, count))
         lines.append(b"cluster_stats_messages_%b:%d" % (word, sum(counts)))
+    if state.settings.compat.cluster_info_traffic:
+        lines += traffic_lines(core)
     lines.append(b"total_cluster_links_buffer_limit_exceeded:%d" % core.links_over_limit)
+    if state.settings.compat.cluster_info_migrations:
+        lines.append(b"cluster_slot_migration_active_tasks:%d" % len(router.slot_jobs.active()))
+        # Slots are trimmed at once, so there never is a background trim to count.
+        for name in (b"running", b"current_job_keys", b"current_job_trimmed"):
+            lines.append(b"cluster_slot_migration_active_trim_%b:0" % name)
+        for name in (b"started", b"completed", b"cancelled"):
+            lines.append(b"cluster_slot_migration_stats_active_trim_%b:0" % name)
     if state.handovers:
         lines.append(b"cluster_slots_fenced:%d" % sum([len(each.slots) for each in state.handovers.values()]))
     return b"\r\n".join(lines) + b"\r\n"
+
+
+def failing_lines(state: State) -> list[bytes]:
+    lines: list[bytes] = []
+    for name, nodes in (
+        (b"nodes", state.order),
+        (b"voting_nodes", [node for node in state.order if node.votes()]),
+    ):
+        lines.append(b"cluster_%b_pfail:%d" % (name, len([node for node in nodes if node.flags & PFAIL])))
+        lines.append(b"cluster_%b_fail:%d" % (name, len([node for node in nodes if node.flags & FAILED])))
+    return lines
+
+
+def traffic_lines(core: Core) -> list[bytes]:
+    lines: list[bytes] = []
+    groups = {b"": list(range(len(TYPE_NAMES))), b"pubsub_": [PUBLISH, PUBLISHSHARD], b"module_": [MODULE]}
+    for name, kinds in groups.items():
+        for word, sizes in ((b"sent", core.sent_bytes), (b"received", core.received_bytes)):
+            lines.append(b"cluster_stats_%bbytes_%b:%d" % (name, word, sum([sizes[kind] for kind in kinds])))
+    return lines
 
 
 # -- CLUSTER SLOTS ------------------------------------------------------------------------------------------
@@ -111,6 +141,8 @@ def put_place(router: Router, client: Client, node: Node) -> None:
         names.append((b"ip", node.ip_for(comes_over_ipv6(client))))
     if kind != ENDPOINT_HOSTNAME and node.hostname:
         names.append((b"hostname", node.hostname))
+    if node.zone and client.limits.compat.announces_ports_and_zone:
+        names.append((b"availability-zone", node.zone))
     reply.map(len(names))
     for name, value in names:
         reply.bulk(name)
@@ -138,8 +170,9 @@ def put_shards(core: Core, router: Router, client: Client) -> None:
     reply = client.reply
     shards = shards_of(core.state)
     reply.array(len(shards))
+    has_ids: bool = core.state.settings.compat.cluster_shards_ids
     for nodes in shards:
-        reply.map(2)
+        reply.map(3 if has_ids else 2)
         reply.bulk(b"slots")
         ranges: list[tuple[int, int]] = []
         for node in nodes:
@@ -154,6 +187,9 @@ def put_shards(core: Core, router: Router, client: Client) -> None:
         reply.array(len(nodes))
         for node in nodes:
             put_member(core, router, client, node)
+        if has_ids:
+            reply.bulk(b"id")
+            reply.bulk(nodes[0].shard_id)
 
 
 def put_member(core: Core, router: Router, client: Client, node: Node) -> None:
@@ -162,9 +198,9 @@ def put_member(core: Core, router: Router, client: Client, node: Node) -> None:
     fields: list[tuple[bytes, bytes | int]] = [(b"id", node.node_id)]
     plain: i64 = node.plain_port if router.bus_is_encrypted else node.port
     if plain:
-        fields.append((b"port", int(plain)))
+        fields.append((b"port", int(node.client_port or plain)))
     if router.bus_is_encrypted and node.port:
-        fields.append((b"tls-port", int(node.port)))
+        fields.append((b"tls-port", int(node.client_tls_port or node.port)))
     fields.append((b"ip", node.ip_for(comes_over_ipv6(client))))
     fields.append((b"endpoint", router.endpoint(client, node)))
     if node.hostname:
@@ -174,6 +210,12 @@ def put_member(core: Core, router: Router, client: Client, node: Node) -> None:
     fields.append((b"role", b"replica" if node.is_replica() else b"master"))
     fields.append((b"replication-offset", int(offset)))
     fields.append((b"health", health))
+    if node.zone and client.limits.compat.announces_ports_and_zone:
+        fields.append((b"availability-zone", node.zone))
+    put_fields(reply, fields)
+
+
+def put_fields(reply: ReplyWriter, fields: list[tuple[bytes, bytes | int]]) -> None:
     reply.map(len(fields))
     for name, value in fields:
         reply.bulk(name)

@@ -3,24 +3,40 @@
 from __future__ import annotations
 
 from gossamer.base.event_log import LOG_NOTICE, LOG_WARNING
-from gossamer.cluster import membership, roles
+from gossamer.cluster import gossip, membership, roles
 from gossamer.cluster.core import Core, Election
 from gossamer.cluster.wire import slots_of
+
+
+def leave_shard(core: Core) -> None:
+    """CLUSTER REPLICATE NO ONE: a replica becomes an empty primary, and stays in the cluster."""
+    if core.state.myself.is_replica():
+        drop_role(core)
+        core.save()
+        gossip.announce(core)
+
+
+def drop_role(core: Core) -> None:
+    """Forget everything that belongs to this node's shard. A replica also drops its data."""
+    state = core.state
+    if state.myself.is_replica():
+        roles.promote(core)
+        core.door.empty_data()
+        state.myself.shard_id = core.door.random_id()
+    core.door.forget_replicas()
+    state.close_slots()
+    state.imported = {}
+    state.handovers = {}
+    core.door.handovers_changed()
+    roles.end_manual_failover(core)
+    core.election = Election()
 
 
 def reset(core: Core, hard: bool) -> None:
     """Become a node without slots that knows no other. The caller has checked that a primary has no keys."""
     state = core.state
     myself = state.myself
-    if myself.is_replica():
-        roles.promote(core)
-        core.door.empty_data()
-    core.door.forget_replicas()
-    state.close_slots()
-    state.handovers = {}
-    core.door.handovers_changed()
-    roles.end_manual_failover(core)
-    core.election = Election()
+    drop_role(core)
     lost = slots_of(myself.slots)
     for slot in lost:
         state.set_owner(slot, None)

@@ -26,6 +26,7 @@ from gossamer.cluster.core import Core
 from gossamer.cluster.migration.jobs import SlotJobs
 from gossamer.cluster.migration.record import ABORTED
 from gossamer.cluster.nodes import Link, Node
+from gossamer.cluster.slot_usage import SlotUsage
 from gossamer.cluster.wire import NO_ID, PUBLISH, PUBLISHSHARD, TAKES_LIGHT, Message
 from gossamer.commands.key_positions import find_keys
 from gossamer.commands.table import WRITE, Command
@@ -87,16 +88,6 @@ class KeysOfRequest:
 
 
 @final
-class SlotUsage:
-    """What the requests for each slot have cost (cluster-slot-stats-enabled)."""
-
-    def __init__(self) -> None:
-        self.cpu_us: list[int] = [0] * SLOT_COUNT
-        self.bytes_in: list[int] = [0] * SLOT_COUNT
-        self.bytes_out: list[int] = [0] * SLOT_COUNT
-
-
-@final
 class Router(ClusterDoor):
     """Decides for one node which requests it runs, and where others are sent."""
 
@@ -106,7 +97,7 @@ class Router(ClusterDoor):
         self.keyspace: KeyspaceState = engine.state
         self.slot_jobs: SlotJobs = SlotJobs(core, engine)
         self.fingerprint: bytes = core.door.random_id()[:8]  # stands for the order of keys in this process
-        self.usage: SlotUsage = SlotUsage()
+        self.usage: SlotUsage = SlotUsage(engine)
         self.request_slot: i64 = -1  # of the request that was checked last
         self.queued_bytes: i64 = 0  # of the transaction that this request (EXEC) ended
         self.endpoint_type: i64 = ENDPOINT_IP
@@ -123,19 +114,29 @@ class Router(ClusterDoor):
     def note_cost(
         self, client: Client, command: Command, argv: list[bytes], elapsed_us: i64, replied: i64
     ) -> None:
-        slot: i64 = self.keyspace.routed_slot if command.single_key > 0 else self.request_slot
-        if slot >= 0 and not client.brings_own_data:
-            usage = self.usage
-            usage.cpu_us[slot] += elapsed_us
-            usage.bytes_out[slot] += replied
-            if command.name not in RUNNING_SCRIPTS:  # as Valkey
-                usage.bytes_in[slot] += wire_bytes(argv) + self.queued_bytes
+        if client.brings_own_data:
+            return
+        is_exec: bool = command.name == b"exec"
+        slot: i64 = self.request_slot
+        if command.single_key > 0:
+            slot = key_slot(argv[command.single_key])
+        elif not is_exec and command.name not in RUNNING_SCRIPTS:  # a woken command was routed long ago
+            slot = self.keys_of(client, command, argv).slot
+        if slot < 0:
+            return
+        usage = self.usage
+        usage.cpu_us[slot] += elapsed_us
+        usage.bytes_out[slot] += replied
+        if client.block_keys is None:  # else it is counted when it runs again
+            usage.bytes_in[slot] += client.door.inline_bytes(argv) or wire_bytes(argv)
+        if is_exec:
+            usage.bytes_in[slot] += self.queued_bytes
 
     def owns_slots(self) -> bool:
         return self.core.state.myself.slot_count > 0
 
     def reset_statistics(self) -> None:
-        self.usage = SlotUsage()
+        self.usage.reset(list(range(SLOT_COUNT)))
 
     # -- requests -----------------------------------------------------------------------------------------
 
@@ -255,6 +256,9 @@ class Router(ClusterDoor):
 
     def port_for(self, client: Client, node: Node) -> i64:
         """The port that a client is told for a node: with TLS or without, as its own connection."""
+        announced: i64 = node.client_tls_port if client.door.is_encrypted() else node.client_port
+        if announced:
+            return announced
         if self.bus_is_encrypted and node.plain_port and not client.door.is_encrypted():
             return node.plain_port
         return node.port
@@ -265,6 +269,8 @@ class Router(ClusterDoor):
         """Send a message to all other nodes; on a sharded channel, only to those of this shard."""
         core = self.core
         myself = core.state.myself
+        if is_sharded:
+            self.usage.note_shard_message(channel, message)
         heavy = core.new_message(PUBLISHSHARD if is_sharded else PUBLISH)
         heavy.message_flags = 0
         light = Message(heavy.kind, NO_ID)
@@ -324,10 +330,12 @@ class Router(ClusterDoor):
         if refusal is not None:
             return self.told_in_script(command, refusal)
         if running.may_cross_slots():
+            self.request_slot = -1  # its cost belongs to no single slot
             return None
         if running.slot == SLOT_UNKNOWN:
             words = running.command  # name, script, number of keys, keys
             running.slot = key_slot(words[3]) if words[2] != b"0" else keys.slot
+        self.request_slot = running.slot
         return None if running.slot == keys.slot else SCRIPT_ACROSS_SLOTS
 
     def told_in_script(self, command: Command, refusal: bytes) -> bytes:

@@ -19,7 +19,9 @@ from gossamer.cluster.wire import slots_of
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.timeouts import parse_integer_timeout_ms
 from gossamer.engine.engine import Caller
+from gossamer.resp.errors import SYNTAX, wrong_shape
 
+IMPORTING: Final = b"ERR Slot import in progress."
 BAD_SLOT: Final = b"ERR Invalid or out of range slot"
 BAD_SETSLOT: Final = b"ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP"
 
@@ -159,6 +161,27 @@ def getkeysinslot(client: Caller, argv: list[bytes]) -> None:
     client.reply.bulk_array(client.db.keys_in_slot(slot, most))
 
 
+def flushslot(client: Caller, argv: list[bytes]) -> None:
+    """FLUSHSLOT slot [SYNC | ASYNC]"""
+    core_of(client)
+    if len(argv) > 4:
+        raise CommandError(wrong_shape(argv[1], b"CLUSTER"))
+    slot: i64 = slot_argument(argv[2])
+    if len(argv) == 4 and argv[3].lower() not in (b"sync", b"async"):
+        raise CommandError(SYNTAX)
+    delete_slots(client, [int(slot)])
+
+
+def delete_slots(client: Caller, slots: list[int]) -> None:
+    """Delete the slots' keys in all databases. They are propagated one by one, which every replica can apply."""
+    jobs = router_of(client).slot_jobs
+    if not client.state.is_replaying() and any([jobs.is_moving(slot, True) for slot in slots]):
+        raise CommandError(IMPORTING)
+    client.keyspace.delete_slots(slots)
+    client.propagate_nothing()
+    client.reply.ok()
+
+
 # -- moving -------------------------------------------------------------------------------------------------
 
 
@@ -222,7 +245,7 @@ def check_no_job(client: Caller, slot: i64) -> None:
     """Check that no atomic migration moves the slot: it would delete what MIGRATE sent. Raises CommandError."""
     jobs = router_of(client).slot_jobs
     if jobs.is_moving(int(slot), True) or handover.has_unconfirmed_claim(jobs.core, b""):
-        raise CommandError(b"ERR Slot import in progress.")
+        raise CommandError(IMPORTING)
     if jobs.is_moving(int(slot), False):
         raise CommandError(b"ERR Slot export in progress.")
 

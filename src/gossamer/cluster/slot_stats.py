@@ -1,4 +1,4 @@
-"""CLUSTER SLOT-STATS: how the slots of this node are used (Valkey).
+"""CLUSTER SLOT-STATS: how the slots of this node are used.
 
 SLOTSRANGE first last | ORDERBY metric [LIMIT count] [ASC | DESC]
 """
@@ -14,8 +14,13 @@ from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.cluster.slot_commands import core_of, router_of, slot_argument
 from gossamer.engine.engine import Caller
-from gossamer.resp.errors import SYNTAX, wrong_arity, wrong_shape
+from gossamer.engine.observation.memory_commands import key_bytes
+from gossamer.resp.errors import SYNTAX, wrong_shape
 
+CPU: Final = 1  # the bits of cluster-slot-stats-enabled
+NETWORK: Final = 2
+MEMORY: Final = 4
+MEASURED_KEYS: Final = 4 * SLOT_COUNT
 BAD_LIMIT: Final = b"ERR Limit has to lie in between 1 and 16384 (maximum number of slots)."
 
 
@@ -39,9 +44,9 @@ def slot_stats(client: Caller, argv: list[bytes]) -> None:
     elif choice == b"orderby":
         limit, ascending = order_arguments(argv)
     else:
-        raise CommandError(wrong_arity(b"cluster|slot-stats"))
-    metrics = metrics_of(client)
+        raise CommandError(wrong_shape(argv[1], b"CLUSTER"))
     slots = [slot for slot in range(first, last + 1) if mine.owns(slot)]
+    metrics = metrics_of(client, slots)
     if choice == b"orderby":
         values = metrics.get(argv[3].lower())
         if values is None:
@@ -51,18 +56,39 @@ def slot_stats(client: Caller, argv: list[bytes]) -> None:
     put_rows(client, slots, metrics)
 
 
-def metrics_of(client: Caller) -> dict[bytes, list[int]]:
+def metrics_of(client: Caller, slots: list[int]) -> dict[bytes, list[int]]:
     """Each metric with its values by slot. CPU time and network bytes only while they are counted."""
     counts = [0] * SLOT_COUNT
     for database in client.keyspace.databases:
         counts = [sum(pair) for pair in zip(counts, database.counts_by_slot(), strict=True)]
     metrics = {b"key-count": counts}
-    if client.engine.config.settings.cluster_slot_stats_enabled:
-        usage = router_of(client).usage
+    usage = router_of(client).usage
+    enabled = CPU | NETWORK if usage.is_on else 0
+    if client.limits.compat.slot_stats_by_kind:
+        enabled = client.engine.config.number("cluster-slot-stats-enabled")
+    if enabled & MEMORY:
+        metrics[b"memory-bytes"] = memory_of(client, [slot for slot in slots if counts[slot]])
+    if enabled & CPU:
         metrics[b"cpu-usec"] = usage.cpu_us
+    if enabled & NETWORK:
         metrics[b"network-bytes-in"] = usage.bytes_in
         metrics[b"network-bytes-out"] = usage.bytes_out
     return metrics
+
+
+def memory_of(client: Caller, slots: list[int]) -> list[int]:
+    """The memory of each slot, estimated from a sample if there are too many keys to measure at once."""
+    sizes = [0] * SLOT_COUNT
+    for database in client.keyspace.databases:
+        for slot in slots:
+            keys = database.keys_in_slot(slot, MEASURED_KEYS // len(slots))
+            measured = 0
+            for key in keys:
+                if database.locate(key):
+                    measured += int(key_bytes(key, database.found_value()))
+            if keys:
+                sizes[slot] += measured * int(database.count_in_slot(slot)) // len(keys)
+    return sizes
 
 
 def order_arguments(argv: list[bytes]) -> tuple[i64, bool]:

@@ -16,11 +16,10 @@ from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_WARNING
 from gossamer.cluster.core import Core
-from gossamer.cluster.manual_failover import TIMEOUT_MS
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.wire import NO_FAILOVER
 
-PATIENCE_MS: Final = TIMEOUT_MS + 500  # by then an attempt has succeeded, or was given up
+MARGIN_MS: Final = 500  # after the timeout of an attempt
 
 
 def successor(core: Core, with_data: bool) -> Node | None:
@@ -65,5 +64,6 @@ def look_at_data(core: Core) -> None:
         core.look_at_state = True
         if lacks:
             core.log(LOG_WARNING, b"My replicas may have more data than I: one of them should take over.")
-    if lacks and (core.asked_ms == 0 or core.now_ms - core.asked_ms > PATIENCE_MS) and ask(core, True):
+    patience_ms: i64 = core.state.settings.manual_failover_ms + MARGIN_MS
+    if lacks and (core.asked_ms == 0 or core.now_ms - core.asked_ms > patience_ms) and ask(core, True):
         core.asked_ms = core.now_ms

@@ -109,6 +109,9 @@ EXT_FORGOTTEN: Final = 2
 EXT_SHARD_ID: Final = 3
 EXT_CLIENT_IPV4: Final = 4  # of Valkey; Redis 8 sends a secret under the same number
 EXT_CLIENT_IPV6: Final = 5
+EXT_CLIENT_PORT: Final = 6
+EXT_CLIENT_TLS_PORT: Final = 7
+EXT_ZONE: Final = 8
 EXT_HANDOVER: Final = 0x4700  # of Gossamer (migration/rounds.py)
 EXT_HANDOVER_ANSWER: Final = 0x4701
 

@@ -296,7 +296,7 @@ class Choice(Directive):
 
 
 class Switches(Choice):
-    """Parts of a feature that can be enabled one by one; here any of them enables all."""
+    """Parts of a feature that can be enabled one by one; the setting says whether any is."""
 
     def setting(self, value: object) -> object:
         return bool(value)

@@ -46,6 +46,8 @@ class Settings:
         self.cluster_announce_bus_port: int = 0
         self.cluster_announce_client_ipv4: bytes = b""
         self.cluster_announce_client_ipv6: bytes = b""
+        self.cluster_announce_client_port: int = 0
+        self.cluster_announce_client_tls_port: int = 0
         self.cluster_announce_hostname: bytes = b""
         self.cluster_announce_human_nodename: bytes = b""
         self.cluster_announce_ip: bytes = b""
@@ -56,6 +58,7 @@ class Settings:
         self.cluster_databases: int = 0
         self.cluster_enabled: bool = False
         self.cluster_link_sendbuf_limit: int = 0
+        self.cluster_manual_failover_timeout: int = 0
         self.cluster_migration_barrier: int = 0
         self.cluster_node_timeout: int = 0
         self.cluster_port: int = 0
@@ -63,6 +66,9 @@ class Settings:
         self.cluster_replica_no_failover: bool = False
         self.cluster_replica_validity_factor: int = 0
         self.cluster_require_full_coverage: bool = False
+        self.cluster_slot_migration_handoff_max_lag_bytes: int = 0
+        self.cluster_slot_migration_log_max_len: int = 0
+        self.cluster_slot_migration_write_pause_timeout: int = 0
         self.cluster_slot_stats_enabled: bool = False
         self.cluster_voters: bytes = b""
         self.commandlog_large_reply_max_len: int = 0
@@ -127,6 +133,7 @@ class Settings:
         self.shutdown_timeout: int = 0
         self.slowlog_entry_max_argc: int = 32
         self.slowlog_entry_max_string_len: int = 128
+        self.slot_migration_max_failover_repl_bytes: int = 0
         self.slowlog_log_slower_than: int = 0
         self.slowlog_max_len: int = 0
         self.stop_writes_on_bgsave_error: bool = False

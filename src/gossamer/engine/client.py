@@ -69,6 +69,10 @@ class ClientDoor:
         """Whether so many replies wait that the connection is to be closed without them."""
         return False
 
+    def inline_bytes(self, argv: list[bytes]) -> i64:
+        """The length of this request if it was sent as an inline command, else 0."""
+        return 0
+
     def is_encrypted(self) -> bool:
         """Whether the client speaks TLS."""
         return False

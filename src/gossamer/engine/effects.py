@@ -30,6 +30,11 @@ class Effects:
         self.databases: list[i64] = []  # of each of them
         self.differ: bool = False  # some effects are not for all feeds
 
+    def switch_feed(self, feed: WriteFeed, on: bool) -> None:
+        """Add or remove a feed. The list is replaced, since it may be being iterated."""
+        if on != (feed in self.feeds):
+            self.feeds = [*self.feeds, feed] if on else [other for other in self.feeds if other is not feed]
+
     def add(self, db_index: i64, argv: list[bytes]) -> None:
         """Remember an effect until flush()."""
         self.waiting.append(argv)

@@ -95,6 +95,8 @@ class RequestParser:
         self.argv_bytes: i64 = 0
         self.waiting: list[bytes] = []  # arrived behind `buffer`, joined to it when it is next looked at
         self.waiting_bytes: i64 = 0
+        self.inline_words: list[bytes] = []  # the last inline request, and its length
+        self.inline_bytes: i64 = 0
         self.line_seen: i64 = 0  # bytes at `position` that are known to hold no end of an inline request
         self.line_endless: bool = False  # no later end counts either, since a NUL stands before it
         self.batch: Batch = Batch()
@@ -298,9 +300,12 @@ class RequestParser:
         if stop > start and buffer[stop - 1] == 13:
             stop -= 1
         line = buffer[start:stop]
+        self.inline_bytes = end + 1 - start
         if not quoted:
-            return line.split() if blank or not line else [line]
+            self.inline_words = line.split() if blank or not line else [line]
+            return self.inline_words
         argv = split_arguments(line)
         if argv is None:
             raise ProtocolError(b"unbalanced quotes in request")
+        self.inline_words = argv
         return argv

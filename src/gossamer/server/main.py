@@ -21,6 +21,7 @@ from gossamer.engine.server_commands import may_shut_down_safely
 from gossamer.server.config_door import FileSystemDoor
 from gossamer.server.host import Host
 from gossamer.server.log import Log
+from gossamer.server.network.connection import TlsError
 from gossamer.server.network.listener import ListenError
 from gossamer.server.process.life import Life
 from gossamer.server.process.process import (
@@ -170,7 +171,7 @@ def refuse_start(refusal: Exception, config: Config, log: Log) -> int:
         log.warning(line)
     if isinstance(refusal, ListenError):
         log.warning(f"Failed listening on port {config.settings.port} (TCP), aborting.")
-    elif not isinstance(refusal, UsersRefused):
+    elif isinstance(refusal.__cause__, TlsError):
         log.warning("Failed to configure TLS. Check logs for more info.")
     return 1
 

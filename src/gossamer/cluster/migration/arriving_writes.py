@@ -27,6 +27,8 @@ def is_allowed(client: Client, command: Command, argv: list[bytes], slots: froze
         return False
     if name == b"cluster|syncslots":
         return client.queued is None and argv[2].lower() != b"establish"
+    if name == b"cluster|flushslot":
+        return argv[2].isdigit() and len(argv[2]) <= 5 and int(argv[2]) in slots
     if not command.flags & WRITE and name not in SENT_AS_WRITES:
         return name in WITHOUT_KEYS
     references = find_keys(command, argv, True)

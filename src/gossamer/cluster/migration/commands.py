@@ -8,8 +8,11 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64
-from gossamer.cluster.migration.job import ENDED, FAILED, ON_PRIMARY, SUCCESS, Job, SlotRanges
+from gossamer.cluster.migration.job import CANCELLED, ENDED, FAILED, ON_PRIMARY, SUCCESS, Job, SlotRanges
+from gossamer.cluster.migration.jobs import SlotJobs
+from gossamer.cluster.migration.redis_commands import read_task
 from gossamer.cluster.nodes import Node
+from gossamer.cluster.replies import put_fields
 from gossamer.cluster.slot_commands import core_of, router_of, slot_argument
 from gossamer.cluster.wire import ID_BYTES
 from gossamer.engine.engine import Caller
@@ -115,7 +118,8 @@ def migrateslots(client: Caller, argv: list[bytes]) -> None:
 
 def cancelslotmigrations(client: Caller, argv: list[bytes]) -> None:
     """CANCELSLOTMIGRATIONS"""
-    if not router_of(client).slot_jobs.cancel():
+    jobs = router_of(client).slot_jobs
+    if not jobs.cancel([job for job in jobs.jobs if not job.is_import]):
         raise CommandError(b"ERR No migrations ongoing")
     client.reply.ok()
 
@@ -134,20 +138,15 @@ def getslotmigrations(client: Caller, argv: list[bytes]) -> None:
         if job.target:
             fields += [(b"target_node", job.target), (b"source_node", job.source)]
         fields += [
-            (b"create_time", int(job.created_s)),
-            (b"last_update_time", int(job.changed_s)),
-            (b"last_ack_time", int(job.acked_s)),
+            (b"create_time", int(job.created_ms // 1000)),
+            (b"last_update_time", int(job.changed_ms // 1000)),
+            (b"last_ack_time", int(job.acked_ms // 1000)),
             (b"state", job.state),
             (b"message", job.message),
             (b"cow_size", 0),  # no copy-on-write: the server itself sends the keys
+            (b"remaining_repl_size", 0 if job.link is None else int(job.link.unsent_bytes())),
         ]
-        reply.map(len(fields))
-        for name, value in fields:
-            reply.bulk(name)
-            if isinstance(value, int):
-                reply.integer(value)
-            else:
-                reply.bulk(value)
+        put_fields(reply, fields)
 
 
 # -- between nodes ------------------------------------------------------------------------------------------
@@ -162,6 +161,8 @@ def syncslots(client: Caller, argv: list[bytes]) -> None:
         word = b"capa handover"
     if word == b"establish":
         establish(client, argv)
+    elif word == b"conf" and client.state.is_replaying():
+        read_task(client, argv)
     elif word == b"finish":
         finish(client, argv)
     elif not jobs.on_source_word(client, word):
@@ -200,19 +201,35 @@ def establish(client: Caller, argv: list[bytes]) -> None:
         index += 2
     if not ranges or not name.isalnum() or not source:
         raise CommandError(SYNTAX)
-    job = Job(name, True, ranges, client.engine.turn.unix_us() // 1_000_000)
+    job = Job(name, True, ranges, jobs.unix_ms())
     job.source = source
     if not is_told:
         if source not in state.nodes:
             raise CommandError(b"ERR Target node does not know the source node")
         if source == state.myself.node_id:
             raise CommandError(b"ERR Source node is target node itself")
-        if any([jobs.is_moving(slot, True) for slot in job.slots]):
+        requested = request_for(jobs, job)
+        if requested is None and any([jobs.is_moving(slot, True) for slot in job.slots]):
             raise CommandError(ALREADY_IMPORTED)
         if owner is not state.nodes[source]:
             raise CommandError(b"ERR Target node does not agree about current slot ownership")
+        if requested is not None:
+            job.task_id = requested.task_id
+            jobs.jobs.remove(requested)
     client.reply.ok()
     jobs.establish(client, job)
+
+
+def request_for(jobs: SlotJobs, job: Job) -> Job | None:
+    """The CLUSTER MIGRATION IMPORT that a source responds to. Raises CommandError if it was cancelled meanwhile."""
+    for other in jobs.jobs:
+        if other.awaits_source and other.source == job.source and other.slots == job.slots:
+            if other.state == CANCELLED:
+                other.awaits_source = False
+                raise CommandError(b"ERR The import was cancelled")
+            if not other.is_over():
+                return other
+    return None
 
 
 def finish(client: Caller, argv: list[bytes]) -> None:

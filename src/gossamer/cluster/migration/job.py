@@ -56,13 +56,19 @@ class ExportLinks:
         """Connect, log in, and send ESTABLISH. Then call SlotJobs.on_established() or fail()."""
         raise NotImplementedError
 
+    def request_export(self, job: Job, source: Node) -> None:
+        """Send CLUSTER MIGRATESLOTS to the source of an import. If it refuses, call SlotJobs.fail()."""
+        raise NotImplementedError
+
 
 @final
 class Job:
     """One migration, under way or over."""
 
-    def __init__(self, name: bytes, is_import: bool, ranges: SlotRanges, now_s: i64) -> None:
+    def __init__(self, name: bytes, is_import: bool, ranges: SlotRanges, unix_ms: i64) -> None:
         self.name: bytes = name
+        self.task_id: bytes = name  # in CLUSTER MIGRATION, where the target chooses it
+        self.awaits_source: bool = False  # CLUSTER MIGRATION IMPORT has asked the source to begin
         self.is_import: bool = is_import
         self.ranges: SlotRanges = ranges
         self.slots: frozenset[int] = frozenset(
@@ -70,9 +76,9 @@ class Job:
         )
         self.source: bytes = b""
         self.target: bytes = b""
-        self.created_s: i64 = now_s
-        self.changed_s: i64 = now_s
-        self.acked_s: i64 = now_s
+        self.created_ms: i64 = unix_ms
+        self.changed_ms: i64 = unix_ms
+        self.acked_ms: i64 = unix_ms
         self.heard_ms: i64 = 0
         self.said_ms: i64 = 0  # when the last ACK left
         self.state: bytes = WAITING_FOR_ACK if is_import else CONNECTING
@@ -82,9 +88,10 @@ class Job:
         self.asked_ms: i64 = 0  # when the target asked for the pause
         self.pause_ends_ms: i64 = 0
         self.grant_is_due: bool = False  # the target has asked for the slots
-        self.paused_ms: i64 = 0  # of an import: when the source said that it holds writes
+        self.paused_ms: i64 = 0  # since when the source holds writes
         self.take_by_ms: i64 = 0  # of an import: until then the source surely holds writes
         self.last_offset: i64 = 0  # the offset that this node's replicas must reach then
+        self.pause_length_ms: i64 = 0
         self.hands_over: bool = False  # both ends speak the protocol of handover.py
         self.record: Handover | None = None
 
@@ -97,7 +104,10 @@ class Job:
     def establish_words(self) -> list[bytes]:
         """The request that tells the target, and the target's replicas, of this migration."""
         words = [b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", b"SOURCE", self.source, b"NAME", self.name]
-        words.append(b"SLOTSRANGE")
+        return words + self.range_words()
+
+    def range_words(self) -> list[bytes]:
+        words = [b"SLOTSRANGE"]
         for first, last in self.ranges:
             words += [b"%d" % first, b"%d" % last]
         return words

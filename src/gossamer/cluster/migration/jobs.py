@@ -55,6 +55,7 @@ from gossamer.cluster.migration.record import CONFIRMED, OFFERED, RELEASED
 from gossamer.cluster.nodes import Node, without
 from gossamer.cluster.wire import PING
 from gossamer.engine.client import REPLY_OFF, Client
+from gossamer.engine.observation.command_log import wire_bytes
 from gossamer.engine.pausing import BY_MIGRATION
 from gossamer.resp.errors import quoted
 from gossamer.resp.writer import ReplyWriter
@@ -70,7 +71,6 @@ REPLICAS_MS: Final = 2000  # for the target's replicas to have everything
 HANDOVER_PAUSE_MS: Final = 1000  # after this time only the slots of the handover refuse writes
 SMALL_BYTES: Final = 64 * 1024
 TOO_MUCH_BYTES: Final = 32 << 20  # if more waits to be sent, writers have to wait
-KEPT_JOBS: Final = 1000
 VERSION_WITH_JOBS: Final = 9
 NOT_PROCESSED: Final = b"Failed to process command during slot migration: "
 
@@ -87,7 +87,11 @@ class SlotJobs:
         self.engine: Engine = engine
         self.links: ExportLinks = ExportLinks()
         self.jobs: list[Job] = []
+        self.imported_bytes: i64 = 0
         self.holds_writes: bool = False
+
+    def unix_ms(self) -> i64:
+        return self.engine.turn.unix_us() // 1000
 
     def active(self) -> list[Job]:
         return [job for job in self.jobs if not job.is_over()]
@@ -105,21 +109,18 @@ class SlotJobs:
         text = b"Slot migration %b (%b) state transition: %b -> %b"
         self.core.log(LOG_NOTICE, text % (job.name, job.ranges_text(), job.state, state))
         job.state = state
-        job.changed_s = self.engine.turn.unix_us() // 1_000_000
+        job.changed_ms = self.unix_ms()
 
     def add(self, job: Job) -> None:
         job.heard_ms = job.said_ms = self.core.now_ms
         self.jobs.insert(0, job)
         self.core.left_slots.difference_update(job.slots)
-        over = [old for old in self.jobs if old.is_over()]
-        for old in over[KEPT_JOBS:]:
-            self.jobs.remove(old)
 
     # -- the source ---------------------------------------------------------------------------------------
 
     def export(self, ranges: SlotRanges, target: Node) -> None:
         """Begin to give slots to a node."""
-        job = Job(self.core.door.random_id(), False, ranges, self.engine.turn.unix_us() // 1_000_000)
+        job = Job(self.core.door.random_id(), False, ranges, self.unix_ms())
         job.source = self.core.state.myself.node_id
         job.target = target.node_id
         self.add(job)
@@ -145,7 +146,9 @@ class SlotJobs:
         """The target has said CLUSTER SYNCSLOTS word."""
         job.heard_ms = self.core.now_ms
         if word == b"ack":
-            job.acked_s = self.engine.turn.unix_us() // 1_000_000
+            job.acked_ms = self.unix_ms()
+        elif word.startswith(b"task:"):
+            job.task_id = word[5:]
         elif word in (b"request-pause", b"request-handover") and job.state == STREAMING:
             job.hands_over = word == b"request-handover"
             job.asked_ms = self.core.now_ms
@@ -164,7 +167,9 @@ class SlotJobs:
             return
         if self.engine.turn.running is not None:  # a slow script: its writes are still to come
             return
-        if link.unsent_bytes() <= SMALL_BYTES or now_ms - job.asked_ms > DRAIN_MS:
+        lag_bytes: i64 = self.core.state.settings.migration_lag_bytes
+        if lag_bytes < 0 or link.unsent_bytes() <= lag_bytes or now_ms - job.asked_ms > DRAIN_MS:
+            job.paused_ms = now_ms
             if not job.hands_over:
                 job.pause_ends_ms = now_ms + PAUSE_MS
             elif not self.begin_handover(job):
@@ -217,12 +222,12 @@ class SlotJobs:
             else:
                 self.engine.pausing.release_writes(BY_MIGRATION)
 
-    def cancel(self) -> bool:
-        """End every export but those that were granted, for which it is too late; False if there is none."""
-        exports = [job for job in self.active() if not job.is_import and not self.is_granted(job)]
-        for job in exports:
+    def cancel(self, chosen: list[Job]) -> int:
+        """End these jobs, unless their slots are changing owner already. Returns how many were ended."""
+        early = [job for job in chosen if not job.is_over() and not self.is_granted(job)]
+        for job in early:
             self.finish(job, CANCELLED, b"")
-        return bool(exports)
+        return len(early)
 
     # -- the target ---------------------------------------------------------------------------------------
 
@@ -245,7 +250,7 @@ class SlotJobs:
         """Hide arriving keys from clients, and save that a crash must delete them. False if saving fails."""
         arriving: frozenset[int] = frozenset()
         for job in self.active():
-            if job.is_import:
+            if job.is_import and not job.awaits_source:
                 arriving |= job.slots
         for record in self.core.state.handovers.values():
             if not record.is_source:
@@ -266,6 +271,7 @@ class SlotJobs:
         if job is None:
             return
         job.heard_ms = self.core.now_ms
+        self.imported_bytes += wire_bytes(argv)
         command = self.engine.commands.find(argv)
         if command is None or not arriving_writes.is_allowed(client, command, argv, job.slots):
             self.fail(job, NOT_PROCESSED + quoted(argv[0][:64]) + b" is no known write to these slots")
@@ -279,7 +285,7 @@ class SlotJobs:
         out = client.reply.out
         mark: i64 = len(out)
         errors: i64 = self.engine.statistics.error_replies
-        if argv[0].lower() == b"cluster":
+        if command.full_name == b"cluster|syncslots":
             self.engine.process(client, argv)
         else:
             arriving_writes.run(self.engine, client, argv)
@@ -305,7 +311,7 @@ class SlotJobs:
             return False
         job.heard_ms = self.core.now_ms
         if word == b"ack":
-            job.acked_s = self.engine.turn.unix_us() // 1_000_000
+            job.acked_ms = self.unix_ms()
             if job.state == WAITING_FOR_ACK:
                 self.enter(job, RECEIVING)
         elif word == b"snapshot-eof" and job.state == RECEIVING:
@@ -314,6 +320,8 @@ class SlotJobs:
             self.enter(job, WAITING_FOR_PAUSED)
         elif word == b"capa handover":
             job.hands_over = job.hands_over or job.state == WAITING_FOR_ACK
+            if job.task_id != job.name:
+                self.answer(client, b"TASK:" + job.task_id)
         elif word == b"paused" and job.state == WAITING_FOR_PAUSED and job.hands_over:
             if self.begin_handover(job):
                 self.judge_pause()
@@ -396,15 +404,16 @@ class SlotJobs:
             self.fail(job, b"Full resynchronization occurred")
         for item in text.split(b",")[:-1]:
             name, *words = item.split()
-            ranges = [word.partition(b"-") for word in words]
-            if all(
-                [first.isdigit() and last.isdigit() and int(last) < SLOT_COUNT for first, _, last in ranges]
-            ):
-                pairs = [(int(first), int(last)) for first, _, last in ranges]
-                job = Job(name, True, pairs, self.engine.turn.unix_us() // 1_000_000)
-                job.state = ON_PRIMARY
-                self.add(job)
-        self.hide()
+            self.follow_import(name, words)
+
+    def follow_import(self, name: bytes, words: list[bytes]) -> None:
+        """This replica's primary imports the slot ranges in `words`."""
+        ranges = [word.partition(b"-") for word in words]
+        if all([first.isdigit() and last.isdigit() and int(last) < SLOT_COUNT for first, _, last in ranges]):
+            job = Job(name, True, [(int(first), int(last)) for first, _, last in ranges], self.unix_ms())
+            job.state = ON_PRIMARY
+            self.add(job)
+            self.hide()
 
     # -- the end ------------------------------------------------------------------------------------------
 
@@ -418,6 +427,8 @@ class SlotJobs:
         core = self.core
         job.message = message
         job.pause_ends_ms = 0
+        if job.paused_ms:
+            job.pause_length_ms = core.now_ms - job.paused_ms
         if job.record is not None:
             handover.cancel(core, job.record)
             job.record = None
@@ -434,7 +445,7 @@ class SlotJobs:
             job.client.close_soon()
             job.client = None
         self.judge_pause()
-        if not job.is_import:
+        if not job.is_import or job.awaits_source:
             return
         if core.state.myself.is_primary():
             if state != SUCCESS:
@@ -493,6 +504,9 @@ class SlotJobs:
         if not self.jobs:
             return
         self.look_at_owners()
+        over = [old for old in self.jobs if old.is_over()]
+        for old in over[self.core.state.settings.kept_migrations :]:
+            self.jobs.remove(old)
         for job in self.active():
             if job.state != ON_PRIMARY:
                 self.look_after(job)
@@ -505,7 +519,7 @@ class SlotJobs:
             if self.is_granted(job):
                 if job.state == PAUSED:
                     self.enter(job, GRANTED)
-            elif now_ms - job.paused_ms > PAUSE_MS:
+            elif now_ms - job.paused_ms > self.core.state.settings.migration_offer_ms:
                 self.fail(job, b"The target did not reach this node on the cluster bus")
         elif job.pause_ends_ms and (now_ms >= job.pause_ends_ms or self.engine.pausing.holders == 0):
             text = b"Unpaused before migration completed (migration may have succeeded with lost writes)"

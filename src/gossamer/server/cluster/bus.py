@@ -147,6 +147,7 @@ class BusConnection(OutgoingHandler):
             kind = kind_of(packet)
             if kind < TYPE_COUNT:
                 received[kind] += 1  # even if it is ignored
+                bus.machine.core.received_bytes[kind] += len(packet)
             try:
                 message = decode(packet)
             except BadPacket as bad:
@@ -211,6 +212,7 @@ class BusConnection(OutgoingHandler):
         if limit > 0 and unsent > 0 and unsent + i64(len(packet)) > limit:
             self.link.is_full = True
         else:
+            self.bus.machine.core.sent_bytes[message.kind] += len(packet)
             self.connection.send(packet)
 
     def close(self) -> None:

@@ -18,30 +18,30 @@ from gossamer.base.errors import ConfigError
 from gossamer.cluster import left_keys, stepping_down
 from gossamer.cluster.doors import ClusterDoor
 from gossamer.cluster.machine import TICKS_A_SECOND, Cluster
-from gossamer.cluster.nodes import BUS_PORT_DISTANCE, Link, Node, State, new_myself
+from gossamer.cluster.nodes import Link, Node, State, new_myself
 from gossamer.cluster.nodes_file import file_text, open_slots_text, read_open_slots
-from gossamer.cluster.quorum import name_voters
-from gossamer.cluster.routing import ENDPOINT_HOSTNAME, ENDPOINT_IP, ENDPOINT_UNKNOWN, Router
-from gossamer.cluster.wire import NO_FAILOVER, TAKES_LIGHT, Message
+from gossamer.cluster.routing import Router
+from gossamer.cluster.wire import Message
 from gossamer.config.config import Config
 from gossamer.engine.doors import Facts, WriteFeed
 from gossamer.engine.engine import Engine
-from gossamer.engine.gates import GATE_METERED
 from gossamer.engine.pausing import BY_FAILOVER
 from gossamer.replication.primary_link import NO_PRIMARY, PrimaryLink
 from gossamer.server.cluster.bus import Bus, BusConnection
 from gossamer.server.cluster.file import FileOfNodes
+from gossamer.server.cluster.node_request import NodeRequest
+from gossamer.server.cluster.settings import CONFIG_NAMES, apply_settings, bus_port
 from gossamer.server.cluster.slot_export import FLUSHING, SystemExportLinks
-from gossamer.server.cluster.stepping_down import TakeOverRequest
 from gossamer.server.host import Host
-from gossamer.server.log import LEVELS, Log
+from gossamer.server.log import Log
 from gossamer.server.loop import Loop
+from gossamer.server.network.connection import TlsError
 from gossamer.server.network.listener import Listener
+from gossamer.server.network.reception import TLS_DIRECTIVES
 
 OPEN_SLOTS: Final = b"cluster-slot-states"  # fields of snapshots: this one Valkey knows as well
 IMPORTS: Final = b"cluster-slot-imports"
 MISSED_TICKS_MS: Final = 1000 // TICKS_A_SECOND
-ENDPOINTS: Final = {b"ip": ENDPOINT_IP, b"hostname": ENDPOINT_HOSTNAME, b"unknown-endpoint": ENDPOINT_UNKNOWN}
 PORT_MAX: Final = 65535
 
 
@@ -117,16 +117,11 @@ class SystemClusterDoor(ClusterDoor):
 
     def ask_to_take_over(self, replica: Node, forced: bool) -> None:
         node = self.node
-        config = node.config
-        kind = "primary" if config.compat.primary_directives else "master"
-        user, password = config.text(kind + "user"), config.text(kind + "auth")
-        requests = [[b"CLUSTER", b"FAILOVER", b"FORCE"] if forced else [b"CLUSTER", b"FAILOVER"]]
-        if password:
-            requests.insert(0, [b"AUTH", user, password] if user else [b"AUTH", password])
-        port: i64 = replica.port
-        if replica.plain_port and not config.settings.tls_replication:
-            port = replica.plain_port
-        TakeOverRequest(node.loop, node.config, node.log, requests).begin(replica.ip, int(port))
+        argv = [b"CLUSTER", b"FAILOVER", b"FORCE"] if forced else [b"CLUSTER", b"FAILOVER"]
+        NodeRequest(node.loop, node.config, argv, self.on_refused).begin(replica)
+
+    def on_refused(self, reason: str) -> None:
+        self.node.log.warning(f"The replica cannot be asked to take over: {reason}")
 
     def is_loading(self) -> bool:
         return not self.node.is_loaded
@@ -159,6 +154,7 @@ class SystemClusterDoor(ClusterDoor):
 
     def delete_keys(self, slots: list[int]) -> None:
         self.node.engine.keyspace.delete_slots(slots)
+        self.node.router.usage.reset(slots)
 
     def empty_data(self) -> None:
         for database in self.node.engine.keyspace.databases:
@@ -169,6 +165,7 @@ class SystemClusterDoor(ClusterDoor):
         self.node.router.slot_jobs.look_at_owners()
         self.node.engine.tracking.invalidate_slots(slots)
         self.node.leave_channels(slots)
+        self.node.router.usage.reset(slots)
         self.node.stream_watch.switch(self.node.is_replica())
 
     def keep_arriving(self, slots: list[int]) -> None:
@@ -186,6 +183,7 @@ class SystemClusterDoor(ClusterDoor):
     def publish(self, channel: bytes, message: bytes, is_sharded: bool) -> None:
         pubsub = self.node.engine.pubsub
         if is_sharded:
+            self.node.router.usage.note_shard_message(channel, message)
             pubsub.publish_shard(channel, message)
         else:
             pubsub.publish(channel, message)
@@ -266,74 +264,38 @@ class ClusterNode:
         self.apply()
 
     def apply(self) -> None:
-        config = self.config
-        settings = self.state.settings
-        settings.compat = config.compat
-        settings.node_timeout_ms = config.settings.cluster_node_timeout
-        settings.replica_validity_factor = config.settings.cluster_replica_validity_factor
-        settings.repl_ping_period_ms = config.settings.repl_ping_replica_period * 1000
-        settings.migration_barrier = config.settings.cluster_migration_barrier
-        settings.allow_replica_migration = config.settings.cluster_allow_replica_migration
-        settings.require_full_coverage = config.settings.cluster_require_full_coverage
-        settings.allow_reads_when_down = config.settings.cluster_allow_reads_when_down
-        settings.allow_pubsubshard_when_down = config.settings.cluster_allow_pubsubshard_when_down
-        settings.replica_no_failover = config.settings.cluster_replica_no_failover
-        settings.link_limit_bytes = config.settings.cluster_link_sendbuf_limit
-        settings.forgotten_ms = max(config.settings.cluster_blacklist_ttl, 0) * 1000
-        settings.announced_ip = config.settings.cluster_announce_ip
-        names = config.settings.cluster_voters
-        name_voters(self.state, names.split(b",") if names else [], self.machine.core.now_ms)
-        settings.log_level = LEVELS[config.settings.loglevel]
-        self.router.endpoint_type = ENDPOINTS[config.settings.cluster_preferred_endpoint_type]
-        self.router.bus_is_encrypted = config.settings.tls_cluster
-        self.engine.gates.set(GATE_METERED, config.settings.cluster_slot_stats_enabled)
-        self.announce()
-        self.machine.core.look_at_state = True
+        apply_settings(self.config, self.router)
 
-    def announce(self) -> None:
-        """Set what this node tells others of itself."""
-        config = self.config
-        myself = self.state.myself
-        plain: i64 = config.settings.cluster_announce_port or config.settings.port
-        encrypted: i64 = config.settings.cluster_announce_tls_port or config.settings.tls_port
-        over_tls: bool = config.settings.tls_cluster
-        myself.port = encrypted if over_tls else plain
-        myself.plain_port = plain if over_tls else 0
-        myself.bus_port = config.settings.cluster_announce_bus_port or self.bus_port()
-        if self.state.settings.announced_ip:
-            myself.ip = self.state.settings.announced_ip
-        myself.hostname = config.settings.cluster_announce_hostname
-        if config.compat.since_72:
-            myself.human_name = config.settings.cluster_announce_human_nodename
-        if config.compat.announces_client_ips:
-            myself.flags |= TAKES_LIGHT
-            myself.client_ipv4 = config.settings.cluster_announce_client_ipv4
-            myself.client_ipv6 = config.settings.cluster_announce_client_ipv6
-        if config.settings.cluster_replica_no_failover:
-            myself.flags |= NO_FAILOVER
-        else:
-            myself.flags &= ~NO_FAILOVER
+    def load_certificates(self) -> None:
+        """For new links of the bus. Raises ConfigError, and then the old certificates stay in use."""
+        if self.config.settings.tls_cluster:
+            from gossamer.server.network import tls
 
-    def bus_port(self) -> i64:
-        config = self.config
-        base = config.settings.tls_port if config.settings.tls_cluster else config.settings.port
-        return config.settings.cluster_port or base + BUS_PORT_DISTANCE
+            try:
+                accepting = tls.server_context(self.config)
+                self.client_tls = tls.client_context(self.config)
+            except TlsError as error:
+                raise ConfigError(str(error)) from error
+            self.server_tls = accepting
 
     # -- life ---------------------------------------------------------------------------------------------
 
     def start(self) -> None:
         """Open the bus port and begin to tick. Raises ListenError and ConfigError."""
-        port = int(self.bus_port())
+        port = int(bus_port(self.config))
         if port > PORT_MAX:
             raise ConfigError(
                 "Redis port number too high for cluster mode: the cluster bus port is 10,000 higher; "
                 "lower the port or set cluster-port."
             )
-        if self.config.settings.tls_cluster:
-            from gossamer.server.network import tls
-
-            self.server_tls = tls.server_context(self.config)
-            self.client_tls = tls.client_context(self.config)
+        self.load_certificates()
+        for name in {
+            *TLS_DIRECTIVES,
+            "tls-client-cert-file",
+            "tls-client-key-file",
+            "tls-client-key-file-pass",
+        }:
+            self.config.on_change(name, self.load_certificates)
         binds = [os.fsdecode(address) for address in self.config.addresses()]
         for sock in self.loop.host.listen(binds, port, self.config.settings.tcp_backlog):
             listener = Listener(sock, False, self.welcome)
@@ -380,13 +342,10 @@ class ClusterNode:
 
     def keep_arriving(self, slots: list[int]) -> None:
         """Write the slots that still arrive into a file beside nodes.conf. Raises OSError."""
-        feeds = self.engine.effects.feeds
+        self.engine.effects.switch_feed(self.flush_watch, bool(slots))
         if not slots:
-            self.engine.effects.feeds = [feed for feed in feeds if feed is not self.flush_watch]
             os.unlink(self.arriving_file)
             return
-        if self.flush_watch not in feeds:
-            self.engine.effects.feeds = [*feeds, self.flush_watch]
         with open(self.arriving_file, "wb") as file:
             file.write(b" ".join([b"%d" % slot for slot in slots]))
             file.flush()
@@ -519,6 +478,16 @@ class ClusterNode:
     def add_facts(self, facts: Facts) -> None:
         """The fields of INFO about the cluster."""
         connections = self.bus.connections
+        jobs = self.router.slot_jobs
+        sources = [job.client for job in jobs.jobs if job.client is not None]
+        facts[b"mem_cluster_slot_import"] = sum([source.door.input_bytes() for source in sources])
+        facts[b"mem_cluster_slot_export"] = sum(
+            [each.connection.unsent.size for each in self.export_links.exports]
+        )
+        facts[b"mem_cluster_slot_migration_input_buffer"] = facts[b"mem_cluster_slot_import"]
+        facts[b"mem_cluster_slot_migration_output_buffer"] = facts[b"mem_cluster_slot_export"]
+        facts[b"total_net_cluster_slot_import_bytes"] = jobs.imported_bytes
+        facts[b"total_net_cluster_slot_export_bytes"] = self.export_links.sent_bytes
         facts[b"cluster_enabled"] = 1
         facts[b"cluster_connections"] = len(connections)
         facts[b"mem_cluster_links"] = sum([connection.memory_bytes() for connection in connections.values()])
@@ -557,15 +526,3 @@ def new_state(host: Host, now_ms: i64) -> State:
     myself = new_myself(host.new_identity(), now_ms)
     myself.shard_id = host.new_identity()
     return State(myself)
-
-
-CONFIG_NAMES: Final = (
-    "cluster-node-timeout", "cluster-replica-validity-factor", "repl-ping-replica-period",
-    "cluster-migration-barrier", "cluster-allow-replica-migration", "cluster-require-full-coverage",
-    "cluster-allow-reads-when-down", "cluster-allow-pubsubshard-when-down", "cluster-replica-no-failover",
-    "cluster-link-sendbuf-limit", "cluster-announce-ip", "cluster-announce-port", "cluster-announce-tls-port",
-    "cluster-announce-bus-port", "cluster-announce-hostname", "cluster-announce-human-nodename",
-    "cluster-announce-client-ipv4", "cluster-announce-client-ipv6", "cluster-preferred-endpoint-type",
-    "cluster-slot-stats-enabled", "cluster-blacklist-ttl", "cluster-voters",
-    "loglevel",
-)  # fmt: skip

@@ -33,6 +33,7 @@ from gossamer.persistence.aof_content import write_value_commands
 from gossamer.rdb.payload import dump
 from gossamer.resp.parser import RequestParser
 from gossamer.resp.requests import write_request
+from gossamer.server.cluster.node_request import NodeRequest, connect_to, login_requests
 from gossamer.server.loop import Loop
 from gossamer.server.network.connection import TlsError
 from gossamer.server.network.outgoing import OutgoingConnection
@@ -57,6 +58,7 @@ class SystemExportLinks(ExportLinks):
         self.loop: Loop = loop
         self.config: Config = config
         self.router: Router = router
+        self.sent_bytes: i64 = 0
         self.exports: list[SlotExport] = []
 
     def open(self, job: Job, target: Node) -> ExportLink:
@@ -64,6 +66,15 @@ class SystemExportLinks(ExportLinks):
         self.exports.append(export)
         export.begin(target)
         return SystemExportLink(export)
+
+    def request_export(self, job: Job, source: Node) -> None:
+        def refused(reason: str) -> None:
+            self.router.slot_jobs.fail(
+                job, b"The source does not run CLUSTER MIGRATESLOTS: " + reason.encode()
+            )
+
+        argv = [b"CLUSTER", b"MIGRATESLOTS", *job.range_words(), b"NODE", job.target]
+        NodeRequest(self.loop, self.config, argv, refused).begin(source)
 
 
 @final
@@ -124,16 +135,8 @@ class SlotExport(OutgoingHandler):
     # -- the connection -----------------------------------------------------------------------------------
 
     def begin(self, target: Node) -> None:
-        config = self.links.config
         try:
-            context: object | None = None
-            over_tls: bool = config.settings.tls_replication
-            if over_tls:
-                from gossamer.server.network import tls
-
-                context = tls.client_context(config)
-            port: i64 = target.plain_port if target.plain_port and not over_tls else target.port
-            self.connection.connect(target.ip, int(port), context, config.settings.bind_source_addr)
+            connect_to(self.connection, self.links.config, target)
         except (OSError, TlsError) as error:
             reason = str(error)
             self.links.loop.add_timer(0, lambda: self.give_up(reason))
@@ -144,12 +147,9 @@ class SlotExport(OutgoingHandler):
         return -1
 
     def on_connected(self) -> None:
-        config = self.links.config
-        kind = "primary" if config.compat.primary_directives else "master"
-        user, password = config.text(kind + "user"), config.text(kind + "auth")
-        if password:
-            self.answers_due = 2
-            write_request(self.out, [b"AUTH", user, password] if user else [b"AUTH", password])
+        for argv in login_requests(self.links.config):
+            self.answers_due += 1
+            write_request(self.out, argv)
         write_request(self.out, self.job.establish_words())
         self.flush()
 
@@ -195,12 +195,12 @@ class SlotExport(OutgoingHandler):
         if len(self.out):
             data = self.out.getvalue()
             self.out.truncate(0)
+            self.links.sent_bytes += len(data)
             self.connection.send(data)
 
     def close(self) -> None:
-        feeds = self.links.engine.effects.feeds
-        if self.feed is not None and self.feed in feeds:
-            self.links.engine.effects.feeds = [feed for feed in feeds if feed is not self.feed]
+        if self.feed is not None:
+            self.links.engine.effects.switch_feed(self.feed, False)
         self.feed = None
         self.coming = []
         self.pending = {}
@@ -215,7 +215,7 @@ class SlotExport(OutgoingHandler):
         self.coming = sorted(self.job.slots, reverse=True)
         self.not_begun = set(self.job.slots)
         self.feed = ExportFeed(self)
-        self.links.engine.effects.feeds = [*self.links.engine.effects.feeds, self.feed]
+        self.links.engine.effects.switch_feed(self.feed, True)
         self.links.loop.add_timer(0, self.go_on)
 
     def go_on(self) -> int:

@@ -103,6 +103,10 @@ class ConnectionDoor(ClientDoor):
     def is_over_output_limit(self) -> bool:
         return self.connection.is_over_output_limit()
 
+    def inline_bytes(self, argv: list[bytes]) -> i64:
+        parser = self.connection.parser
+        return parser.inline_bytes if parser.inline_words is argv else i64(0)
+
     def is_encrypted(self) -> bool:
         return self.connection.tls is not None
 
