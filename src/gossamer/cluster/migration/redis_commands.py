@@ -119,7 +119,7 @@ def trimslots(client: Caller, argv: list[bytes]) -> None:
 
 
 def read_task(client: Caller, argv: list[bytes]) -> None:
-    """SYNCSLOTS CONF ASM-TASK id:source:target:operation:state:ranges, from a Redis primary. Other options are hints."""
+    """SYNCSLOTS CONF ASM-TASK id:source:target:operation:state:ranges, from a Redis primary."""
     jobs = router_of(client).slot_jobs
     fields = argv[-1].split(b":")
     if argv[-2].lower() == b"asm-task" and len(fields) == 6 and fields[3] == b"import":
