@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 from pathlib import Path
 from typing import Any
 
@@ -48,3 +49,18 @@ def test_a_cluster_of_three_makes_over_tls(tmp_path: Path) -> None:
                 cluster.call(index, "PUBLISH", "news", str(index))
             wait_until(lambda: heard.append(listener.read().plain()[2]) or len(heard) == 2)  # type: ignore[func-returns-value]
             assert sorted(heard, key=str) == [b"0", b"2"]
+
+
+def test_the_bus_uses_a_renewed_certificate(tmp_path: Path) -> None:
+    (tmp_path / "new").mkdir()
+    old, new = make_certificates(tmp_path), make_certificates(tmp_path / "new")
+    with ClusterOfProcesses(["gossamer"], shards=2, join=False, certificates=old) as cluster:
+        files = {"cert": "server.crt", "key": "server.key", "ca-cert": "ca.crt"}
+        words = [word for name, file in files.items() for word in (f"tls-{name}-file", str(new / file))]
+        for index in cluster.indices():
+            assert cluster.call(index, "CONFIG", "SET", *words) == b"+OK\r\n"
+        assert (
+            ssl.get_server_certificate(("127.0.0.1", cluster.bus_ports[0]))
+            == (new / "server.crt").read_text()
+        )
+        cluster.meet()

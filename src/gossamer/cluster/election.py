@@ -65,7 +65,21 @@ def has_recent_data(core: Core) -> bool:
     age_ms: i64 = core.door.data_age_ms()
     if age_ms > settings.node_timeout_ms:
         age_ms -= settings.node_timeout_ms  # this was needed to notice the failure
-    return age_ms <= settings.repl_ping_period_ms + settings.node_timeout_ms * factor
+    return age_ms <= validity_ms(core)
+
+
+def validity_ms(core: Core) -> i64:
+    settings = core.state.settings
+    return settings.repl_ping_period_ms + settings.node_timeout_ms * settings.replica_validity_factor
+
+
+def could_stand(core: Core, replica: Node) -> bool:
+    """Whether another replica could be elected with the data that it has, if it is configured like this node."""
+    if replica.flags & NO_FAILOVER:
+        return False
+    if not replica.is_failed() or core.state.settings.replica_validity_factor == 0:
+        return True
+    return core.now_ms - replica.failed_ms <= validity_ms(core)
 
 
 def replicas_before_me(core: Core) -> list[Node]:

@@ -99,6 +99,7 @@ class Router(ClusterDoor):
         self.fingerprint: bytes = core.door.random_id()[:8]  # stands for the order of keys in this process
         self.usage: SlotUsage = SlotUsage(engine)
         self.request_slot: i64 = -1  # of the request that was checked last
+        self.script_crosses: bool = False  # that request ran a script that may use several slots
         self.queued_bytes: i64 = 0  # of the transaction that this request (EXEC) ended
         self.endpoint_type: i64 = ENDPOINT_IP
         self.lost_kind: i64 = -1
@@ -127,6 +128,8 @@ class Router(ClusterDoor):
         usage = self.usage
         usage.cpu_us[slot] += elapsed_us
         usage.bytes_out[slot] += replied
+        if self.script_crosses and command.name in RUNNING_SCRIPTS:  # as Valkey
+            return
         if client.block_keys is None:  # else it is counted when it runs again
             usage.bytes_in[slot] += client.door.inline_bytes(argv) or wire_bytes(argv)
         if is_exec:
@@ -154,6 +157,7 @@ class Router(ClusterDoor):
             if state.is_ok and state.myself.owns(slot) and not state.migrating and not state.handovers:
                 return None
         self.queued_bytes = 0
+        self.script_crosses = False
         keys = self.keys_of(client, command, argv)
         self.request_slot = keys.slot
         if self.engine.scripts.running is None:
@@ -330,7 +334,7 @@ class Router(ClusterDoor):
         if refusal is not None:
             return self.told_in_script(command, refusal)
         if running.may_cross_slots():
-            self.request_slot = -1  # its cost belongs to no single slot
+            self.script_crosses = True
             return None
         if running.slot == SLOT_UNKNOWN:
             words = running.command  # name, script, number of keys, keys

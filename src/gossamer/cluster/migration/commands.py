@@ -161,6 +161,8 @@ def syncslots(client: Caller, argv: list[bytes]) -> None:
         word = b"capa handover"
     if word == b"establish":
         establish(client, argv)
+    elif word == b"capa" and not client.brings_own_data:  # a tool asks
+        client.reply.bulk_array([b"handover"])
     elif word == b"conf" and client.state.is_replaying():
         read_task(client, argv)
     elif word == b"finish":

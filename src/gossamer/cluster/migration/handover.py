@@ -18,7 +18,7 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.base.event_log import LOG_NOTICE
-from gossamer.cluster import epochs, failure, gossip, ownership
+from gossamer.cluster import election, epochs, failure, gossip, ownership
 from gossamer.cluster.core import Core
 from gossamer.cluster.migration import rounds
 from gossamer.cluster.migration.record import (
@@ -127,7 +127,8 @@ def decide(core: Core, record: Handover) -> None:
         state.last_vote_epoch = record.epoch
         enter(core, record, ELECTING)
     elif stage == PREPARED:
-        if ABORTED in primary_stages(record) or core.now_ms - record.since_ms > PREPARED_MS:
+        is_late: bool = core.now_ms - record.since_ms > PREPARED_MS
+        if is_late or ABORTED in primary_stages(record) or missing_replica(core) is not None:
             record.fallback = ABORTED
             enter(core, record, ABORTED)
 
@@ -199,9 +200,20 @@ def have_replicas_caught_up(core: Core, record: Handover) -> bool:
     """A replica with offset 0 has no data yet, and cannot be elected."""
     for replica in core.state.myself.replicas:
         answer = record.answers.get(replica.node_id)
-        if answer is not None and 0 < answer.message.offset < record.offset:
+        if answer is None:
+            if record.stage != RELEASED and election.could_stand(core, replica):
+                return False  # it would serve the slots without their keys
+        elif 0 < answer.message.offset < record.offset:
             return False
     return True
+
+
+def missing_replica(core: Core) -> Node | None:
+    """A failed replica that could still return and be elected. While there is one, this node takes no slots."""
+    for replica in core.state.myself.replicas:
+        if replica.is_failed() and election.could_stand(core, replica):
+            return replica
+    return None
 
 
 def is_last_copy(core: Core, record: Handover) -> bool:

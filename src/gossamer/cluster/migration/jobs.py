@@ -318,10 +318,8 @@ class SlotJobs:
             job.take_by_ms = self.core.now_ms + PAUSE_MS - GRANTED_MS
             self.answer(client, b"REQUEST-HANDOVER" if job.hands_over else b"REQUEST-PAUSE")
             self.enter(job, WAITING_FOR_PAUSED)
-        elif word == b"capa handover":
-            job.hands_over = job.hands_over or job.state == WAITING_FOR_ACK
-            if job.task_id != job.name:
-                self.answer(client, b"TASK:" + job.task_id)
+        elif word == b"capa handover" and job.state == WAITING_FOR_ACK:
+            self.accept_handover(job, client)
         elif word == b"paused" and job.state == WAITING_FOR_PAUSED and job.hands_over:
             if self.begin_handover(job):
                 self.judge_pause()
@@ -337,6 +335,15 @@ class SlotJobs:
         elif word != b"capa":
             self.fail(job, b"Unexpected state machine transition")
         return True
+
+    def accept_handover(self, job: Job, client: Client) -> None:
+        job.hands_over = True
+        replica = handover.missing_replica(self.core)
+        if replica is not None:
+            text = b"Replica %b of the target is down, and could be elected without the keys: restart or forget it"
+            self.fail(job, text % replica.node_id)
+        elif job.task_id != job.name:
+            self.answer(client, b"TASK:" + job.task_id)
 
     def try_request(self, job: Job) -> None:
         """Ask for the slots once the replicas have every write: one may soon have to replace this node."""
