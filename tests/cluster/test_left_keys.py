@@ -67,3 +67,27 @@ def test_keys_stay_if_their_source_wins_the_slot_back_unaware(source_knew: bool)
     world.run_until(world.now + 2 * world.node_timeout_ms)
     assert source.serves(SLOT)
     assert holds(target, SLOT) == (SLOT in target.state.importing) == (not source_knew)
+
+
+@pytest.mark.parametrize("fails_over", [False, True])
+def test_the_only_copy_stays_after_a_restart_or_a_failover(fails_over: bool) -> None:
+    world = World(1, Observer(), shards=3, replicas=1)
+    world.node_timeout_ms = 5000
+    world.start_whole()
+    source, target, _, _, replica = world.processes[:5]
+    world.run_until(world.now + 5000)
+    source.filters_until_ms = world.now + 3000
+    moves = Moves(world)
+    target.write(SLOT, 1)
+    assert moves.order(target, SLOT, b"importing", source) and moves.order(target, SLOT, b"node", target)
+    world.run_until(world.now + 300)
+    target.crash()
+    keeper = replica if fails_over else target
+    if fails_over:
+        manual_failover.take_over(replica.machine.core)
+    else:
+        target.start()
+    source.state.current_epoch = keeper.state.current_epoch
+    epochs.take_without_vote(source.machine.core)
+    world.run_until(world.now + 8000)
+    assert source.state.myself.owns(SLOT) and holds(keeper, SLOT) and SLOT in keeper.state.importing

@@ -13,6 +13,7 @@ from sim.cluster.campaign import REPLAY
 from sim.cluster.exports import STATES
 from sim.cluster.migrations import AtomicRun, MigrationRun
 from sim.cluster.moves import Moves
+from sim.cluster.rules import Rules
 from sim.cluster.run import Run
 from sim.cluster.scenes import SCENES, Scene, Stage
 from sim.cluster.world import Observer, World, WorldDoor
@@ -44,7 +45,7 @@ def test_interrupted_moves_end_with_each_key_at_one_primary() -> None:
 
 @pytest.mark.skipif(build.compiled(), reason="what stands in for the engine is none")
 def test_interrupted_atomic_migrations_need_no_mending() -> None:
-    for seed in range(0, 4 * len(STATES), 3):  # every state, either side, with a failover and without
+    for seed in range(0, 8 * len(STATES), 5):  # every state, side and protocol, with a failover and without
         run = AtomicRun(seed)
         assert run.interrupted
         assert run.violations == [], seed
@@ -84,3 +85,17 @@ def test_others_know_the_epoch_that_a_crashed_importer_has_saved() -> None:
         world.run_until(world.now + 200)
         target.start()
         assert target.state.myself.config_epoch <= source.state.current_epoch, steps
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_nodes_recover_soon_after_a_packet_filter_is_lifted(seed: int) -> None:
+    rules = Rules()
+    world = World(seed, rules, shards=3, replicas=1)
+    world.start_whole()
+    world.run_until(world.now + 4000)
+    for process in world.processes:
+        process.filters_until_ms = world.now + 6 * world.node_timeout_ms + 100 * process.index
+    world.run_until(world.now + 6 * world.node_timeout_ms)
+    assert not any(process.state.is_ok for process in world.processes)
+    world.run_until(world.now + 5 * world.node_timeout_ms)
+    assert rules.unsettled(world) == ""

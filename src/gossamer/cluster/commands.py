@@ -79,7 +79,7 @@ def nodes(client: Caller, argv: list[bytes]) -> None:
 
 
 def info(client: Caller, argv: list[bytes]) -> None:
-    client.reply.verbatim(b"txt", replies.info_text(core_of(client), router_of(client)))
+    client.reply.verbatim(b"txt", router_of(client).info_text())
 
 
 def myid(client: Caller, argv: list[bytes]) -> None:

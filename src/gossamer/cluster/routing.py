@@ -22,6 +22,7 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.base.errors import CommandError
+from gossamer.cluster import info
 from gossamer.cluster.core import Core
 from gossamer.cluster.migration.jobs import SlotJobs
 from gossamer.cluster.migration.record import ABORTED
@@ -106,6 +107,9 @@ class Router(ClusterDoor):
         self.closes_where_lost: bool = False
         self.caller_asks: bool = False  # the client that runs a script or transaction said ASKING
         self.bus_is_encrypted: bool = False  # then clients are told the port with or without TLS
+
+    def info_text(self) -> bytes:
+        return info.info_text(self.core, len(self.slot_jobs.active()))
 
     def run_arriving(self, client: Client, argv: list[bytes]) -> None:
         self.slot_jobs.run(client, argv)

@@ -132,7 +132,9 @@ class Waiting:
         self.rooms.release(client)
         client.drop_unwanted_reply(mark)
         client.last_interaction_us = self.turn.now_us
-        calls.logs.note_served(client, command, self.turn.clock.now_us() - started_us)
+        elapsed_us: i64 = self.turn.clock.now_us() - started_us
+        calls.logs.note_served(client, command, elapsed_us)
+        calls.meter(client, command, argv, elapsed_us, i64(len(client.reply.out)) - mark)
         if client.propagated is not None or (effects.feeds and (wrote or effects.waiting)):
             calls.collect_effects(client, argv, wrote)
         client.send_kept_pushes()
