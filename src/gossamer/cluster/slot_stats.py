@@ -14,7 +14,6 @@ from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.cluster.slot_commands import core_of, router_of, slot_argument
 from gossamer.engine.engine import Caller
-from gossamer.engine.observation.memory_commands import key_bytes
 from gossamer.resp.errors import SYNTAX, wrong_shape
 
 CPU: Final = 1  # the bits of cluster-slot-stats-enabled
@@ -85,7 +84,7 @@ def memory_of(client: Caller, slots: list[int]) -> list[int]:
             measured = 0
             for key in keys:
                 if database.locate(key):
-                    measured += int(key_bytes(key, database.found_value()))
+                    measured += int(database.found_bytes())
             if keys:
                 sizes[slot] += measured * int(database.count_in_slot(slot)) // len(keys)
     return sizes
