@@ -69,6 +69,8 @@ READING = [
     "keys count {primary} k*",
     "backup check {pair} .",
     "rdb diff {dump} {primary}",
+    "compare {dump} {primary}",
+    "compare {cluster} {cluster}",
     "cluster check {cluster} --search-multiple-owners",
     "cluster info {cluster}",
     "cluster where {cluster} k1",

@@ -48,6 +48,7 @@ const charts = CHARTS.map(([title, of, form]) => {
   picture.setAttribute("viewBox", "0 0 300 100");
   picture.setAttribute("preserveAspectRatio", "none");
   picture.setAttribute("role", "img");
+  picture.setAttribute("aria-label", `${title}: no data yet`);
   const paths = ["area", "stroke"].map((name) => {
     const path = document.createElementNS("http://www.w3.org/2000/svg", "path");
     path.setAttribute("class", name);

@@ -299,13 +299,21 @@ def read_names(path: Path) -> dict[str, dict[str, Any]]:
     import tomllib  # imported only when needed, like subprocess: a shell must start quickly
 
     try:
-        entries = tomllib.loads(plain_text(path.read_bytes()).decode())
+        text = plain_text(path.read_bytes()).decode()
+        entries = tomllib.loads(text)
     except FileNotFoundError:
         return {}
     except UnicodeDecodeError as error:
         line = error.object[: error.start].count(b"\n") + 1
         raise TargetError(f"{path}: line {line} is not valid UTF-8; save the file as UTF-8") from None
-    except (OSError, tomllib.TOMLDecodeError) as error:
+    except tomllib.TOMLDecodeError as error:
+        hint = (
+            "; the file has non-breaking spaces or curly quotes"
+            if re.search("[\xa0\u2018-\u201e]", text)
+            else ""
+        )
+        raise TargetError(f"{path}: not valid TOML: {error}{hint}") from None
+    except OSError as error:
         raise TargetError(f"{path}: {error}") from None
     for name, entry in entries.items():
         if not isinstance(entry, dict):
@@ -384,7 +392,7 @@ def secret_of(entry: dict[str, str], key: str, where: str) -> str:
 def read_password(path: str) -> str:
     """The password in a file of one line. Raises TargetError."""
     try:
-        password = password_in(Path(os.path.expanduser(path)).read_bytes())
+        password = password_in(Path(os.path.expanduser(path)).read_bytes(), path)
     except OSError as error:
         raise TargetError(f"cannot read the password file {path}: {error.strerror}") from None
     if not password or "\n" in password:
@@ -392,8 +400,12 @@ def read_password(path: str) -> str:
     return password
 
 
-def password_in(content: bytes) -> str:
-    return plain_text(content).decode("utf-8", "surrogateescape").strip("\r\n")
+def password_in(content: bytes, where: str) -> str:
+    """The text without blank lines and line endings. Spaces are kept: they may be part of the password."""
+    password = b"\n".join(line for line in plain_text(content).splitlines() if line.strip())
+    if password != password.strip():
+        complain(f"warning: {where}: the password begins or ends with a space")
+    return password.decode("utf-8", "surrogateescape")
 
 
 def output_of(command: str, where: str) -> str:
@@ -406,7 +418,7 @@ def output_of(command: str, where: str) -> str:
         )
     except (OSError, subprocess.SubprocessError) as error:
         raise TargetError(f"{where}: the password command failed: {error}") from None
-    return password_in(done.stdout)
+    return password_in(done.stdout, where)
 
 
 def access_from_environment(access: Access) -> Access:

@@ -87,9 +87,7 @@ def fail_over(monitor: Monitor, sample: Sample, address: str) -> str:
     target = replace(system.target, seeds=tuple(system.sentinels) or (place,))
     output = io.StringIO()
     try:
-        run_failover(
-            Session(Options(yes=True, dry_run=is_dry_run()), monitor.connect, output), target, Wish(place)
-        )
+        run_failover(Session(Options(yes=True, dry_run=is_dry_run()), output=output), target, Wish(place))
     except (Stop, Unreachable, Refused) as error:
         raise ActionError(printable(str(error) or f"{address} does not answer")) from None
     return ("Dry run: " if is_dry_run() else "") + output.getvalue().strip()
