@@ -164,14 +164,16 @@ def test_deep_recursion_ends_with_an_error() -> None:
     client = new_client()
     for body in (
         "local function f() return 1 + f() end return f()", "return loadstring(string.rep('(', 1e5) .. '1')()",
-        "return cjson.decode(string.rep('[', 1e6))", "local f f = function() return pcall(f) end return f()",
+        "return cjson.decode(string.rep('[', 1e6))",
+        "local f f = function() return assert(pcall(f)) end return f()",
         "return loadstring('return ' .. string.rep('{', 1e5))()", "return string.gsub('x', 'x', string.gsub)",
         "local function f() return string.gsub('x', 'x', f) end return f()",
         "cjson.decode_max_depth(2147483647) return cjson.decode(string.rep('[', 1e6))",
         "local t = setmetatable({}, {}) getmetatable(t).__index = t return t.x",
         "local t = setmetatable({}, {}) getmetatable(t).__index = function(_, k) return t[k] end return t.x",
     ):  # fmt: skip
-        client.call("EVAL", body, "0")
+        reply = str(client.answer("EVAL", body, "0"))
+        assert reply.startswith(("b'-ERR", 'b"-ERR')) and "internal error" not in reply, (body, reply[:200])
         still_answers(client)
 
 

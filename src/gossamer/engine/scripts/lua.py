@@ -6,7 +6,7 @@ commands do: they go to a LuaHost.
 Invariants: no Python object is reachable from a script (the host's functions live in upvalues of the sandbox, answer
 bytes, and never raise; attribute access is denied to all of Lua); memory of the runtime has a limit, and whatever the
 host puts on Lua's stack fits into a reserve beyond it, because an error of Lua's there would end the process;
-byte code is never loaded. The runtime is LuaJIT, whose interpreter is three times as fast as Lua 5.1's. But
+byte code is never loaded. The runtime is LuaJIT, which is faster, or Lua 5.1 where lupa lacks it. In both cases
 Lua 5.1 decides which scripts are valid and what they mean (`lua_source.py`).
 """
 
@@ -17,7 +17,7 @@ from mypy_extensions import i64
 from gossamer.base.compat import Compat
 from gossamer.base.errors import GossamerError
 from gossamer.base.numbers import INT64_MIN
-from gossamer.engine.scripts.lupa_modules import load_lupa
+from gossamer.engine.scripts.lupa_modules import load_luajit, load_lupa
 from gossamer.resp.errors import quoted
 from gossamer.resp.writer import ReplyWriter
 
@@ -110,6 +110,10 @@ class LuaHost:
         """
         raise NotImplementedError
 
+    def may_use_signals(self) -> bool:
+        """Whether a signal handler may be installed to watch scripts: not in another program's process."""
+        return True
+
     def let_go(self) -> None:
         """Forget the runtime. It refers to this host, and such a cycle is never found to be garbage."""
 
@@ -186,7 +190,8 @@ class LuaWorld:
     """
 
     def __init__(self, host: LuaHost, constants: bytes, for_functions: bool = False) -> None:
-        lupa = load_lupa("luajit21")
+        luajit = load_luajit()
+        lupa = luajit or load_lupa("lua51")
         self.error_type: Any = lupa.LuaError
         self.host: LuaHost = host
         self.runtime: Any = lupa.LuaRuntime(
@@ -198,13 +203,14 @@ class LuaWorld:
             max_memory=MEMORY_MAX_BYTES + RESERVE_BYTES,
         )
         self.used_bytes: Any = self.runtime.get_memory_used
-        replies = self.runtime.execute(source_of("replies"), name=b"@gossamer")
-        patterns = self.runtime.execute(source_of("patterns"), name=b"@gossamer")
-        bounds = self.runtime.execute(source_of("bounds"), *patterns, name=b"@gossamer")
+        if luajit is None:
+            self.run_source("lua51")
+        replies = self.run_source("replies")
+        bounds = self.run_source("bounds", *self.run_source("patterns"), self.run_source("conversions"))
         self.door: Any = None
-        entrance = self.build_door()
-        made = self.runtime.execute(
-            source_of("sandbox"),
+        entrance = self.build_door(luajit)
+        made = self.run_source(
+            "sandbox",
             *replies,
             bounds,
             MEMORY_MAX_BYTES,
@@ -223,7 +229,6 @@ class LuaWorld:
             constants,
             for_functions,
             *entrance,
-            name=b"@gossamer",
         )
         self.run_script: Any = made[0]
         self.run_function: Any = made[1]
@@ -238,22 +243,28 @@ class LuaWorld:
         seal()
         self.watch()
 
-    def build_door(self) -> Any:
+    def run_source(self, name: str, *arguments: object) -> Any:
+        return self.runtime.execute(source_of(name), *arguments, name=b"@gossamer")
+
+    def build_door(self, luajit: Any) -> Any:
         """Open the fast path in C, if it was built and lupa's library fits; return what the sandbox gets."""
         nothing = (False, False, False, False, False)
         try:
             from gossamer.engine.scripts import lua_door
         except ImportError:
             return nothing
-        import lupa.luajit21
-
-        if not lua_door.find_api(lupa.luajit21.__file__):
+        if luajit is None or not lua_door.find_api(luajit.__file__):
             return nothing
         opener = self.runtime.execute(LOAD_DOOR, lua_door.__file__.encode())
         if isinstance(opener, tuple):
             return nothing
         self.door = lua_door.Door(
-            self.runtime, self.host.command, self.host.command_of, self.error_type, MEMORY_MAX_BYTES // 1024
+            self.runtime,
+            self.host.command,
+            self.host.command_of,
+            self.error_type,
+            MEMORY_MAX_BYTES // 1024,
+            self.host.may_use_signals(),
         )
         return self.door.open(opener)
 

@@ -34,6 +34,7 @@ typedef struct {
     lua_State *state;       /* NULL until the door is open */
     void **box;             /* the way back for redis.call; empty when the door is gone */
     int table;              /* the reference to what sandbox.lua hands over */
+    int may_signal;         /* the watch may install its signal handler */
     int most_kb;            /* of memory that Lua may use */
     int running;            /* so many of its scripts, one within another: the GIL is held */
 } Door;
@@ -447,7 +448,7 @@ static PyObject *door_run(Door *door, PyObject *const *arguments, Py_ssize_t cou
     }
     lua_State *L = door->state;
     int top = lua.gettop(L);
-    Running outer = begin_watch(L, door->table);
+    Running outer = begin_watch(L, door->table, door->may_signal);
     latest = door;
     door->running++;
     int status = lua.cpcall(L, run_job, &job);
@@ -521,8 +522,8 @@ static PyObject *door_open(Door *door, PyObject *opener)
 static PyObject *door_new(PyTypeObject *type, PyObject *arguments, PyObject *named)
 {
     PyObject *runtime, *command, *other, *error_type;
-    int most_kb;
-    if (!PyArg_ParseTuple(arguments, "OOOOi", &runtime, &command, &other, &error_type, &most_kb))
+    int most_kb, may_signal;
+    if (!PyArg_ParseTuple(arguments, "OOOOip", &runtime, &command, &other, &error_type, &most_kb, &may_signal))
         return NULL;
     Door *door = (Door *)type->tp_alloc(type, 0);
     if (door != NULL) {
@@ -531,6 +532,7 @@ static PyObject *door_new(PyTypeObject *type, PyObject *arguments, PyObject *nam
         door->other = Py_NewRef(other);
         door->error_type = Py_NewRef(error_type);
         door->most_kb = most_kb;
+        door->may_signal = may_signal;
     }
     return (PyObject *)door;
 }

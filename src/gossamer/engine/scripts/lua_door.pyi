@@ -16,6 +16,7 @@ class Door:
         other: Callable[[tuple[object, ...]], bytes],
         error_type: type[Exception],
         most_kb: int,
+        may_signal: bool,
     ) -> None: ...
     def open(self, opener: Callable[[], Any]) -> Any:
         """Call the opener, which is `gossamer_lua_door` of this file as the runtime loaded it."""

@@ -136,13 +136,13 @@ static void note_fork(void)
 }
 
 /* A script begins; answers what `watch.running` was and is to be again. */
-static Running begin_watch(lua_State *L, int table)
+static Running begin_watch(lua_State *L, int table, int may_signal)
 {
     Running outer = watch.running;
     watch.runs++; /* before the timer is looked at: from here on no signal stops it */
     watch.running.table = table;
     atomic_signal_fence(memory_order_seq_cst);
-    if (!watch.is_ticking)
+    if (!watch.is_ticking && may_signal)
         watch.is_ticking = start_ticking();
     if (!watch.is_ticking && lua.gethookmask(L) == 0)
         lua.sethook(L, look, HOOK_COUNT, INSTRUCTIONS);

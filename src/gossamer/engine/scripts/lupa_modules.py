@@ -22,3 +22,11 @@ def load_lupa(name: str) -> Any:
         return import_module(full_name)
     finally:
         sys.setdlopenflags(flags)
+
+
+def load_luajit() -> Any:
+    """The module of LuaJIT; None where lupa was built without it, as for macOS."""
+    try:
+        return load_lupa("luajit21")
+    except ImportError:
+        return None

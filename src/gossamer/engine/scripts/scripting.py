@@ -173,6 +173,9 @@ class EngineLuaHost(LuaHost):
             self.scripts.doors.log.bug("compiling a script", bug)
             return False, b"internal error"
 
+    def may_use_signals(self) -> bool:
+        return self.scripts.may_use_signals
+
     def let_go(self) -> None:
         self.world = None
 
@@ -236,6 +239,7 @@ class Scripts:
         self.debug: DebugSettings = debug
         self.known: dict[bytes, Script] = {}  # by SHA-1 in lower case, the oldest first
         self.by_body: dict[bytes, Script] = {}  # the same scripts, by their text
+        self.may_use_signals: bool = True
         self.from_eval: i64 = 0  # how many of them EVAL brought
         self.cached_bytes: i64 = 0
         self.evicted: i64 = 0

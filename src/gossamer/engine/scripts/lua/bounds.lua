@@ -6,7 +6,7 @@
 -- library as they are. `bounds.check` is called between pieces of long work; the sandbox sets it.
 
 jit.off(true, true)
-local analyse, matcher, is_plain = ...
+local analyse, matcher, is_plain, conversions = ...
 local byte, find, format, gmatch, gsub, match, rep, sub =
   string.byte, string.find, string.format, string.gmatch, string.gsub, string.match, string.rep, string.sub
 local error, pcall, select, tonumber, tostring, type, unpack = error, pcall, select, tonumber, tostring, type, unpack
@@ -25,7 +25,7 @@ local SHIFTED_MAX = 1e6
 
 local NESTED_MAX = 190 -- calls of a script's function by one in C: each takes a piece of the process's own stack
 
-local bounds = { string = {}, table = {} }
+local bounds = { string = {}, table = {}, conversions = conversions }
 
 -- Every function in C that calls back into a script goes through here.
 local nested = 0
@@ -394,7 +394,9 @@ function bounds.string.format(...)
     wrong(1, "format", "string", count, pattern)
   end
   told_by = check_format(pattern, count, ...)
-  if #pattern < 200 then
+  if find(pattern, "%%[-+ #%d.]*q") then
+    return format(conversions.quoted(...))
+  elseif type(pattern) == "string" and #pattern < 200 then
     if sound_count >= 500 then
       sound_formats, sound_count = {}, 0
     end

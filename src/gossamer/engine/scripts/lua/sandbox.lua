@@ -29,6 +29,9 @@ local concat, floor, unpack = table.concat, math.floor, unpack
 local co_create, co_resume = coroutine.create, coroutine.resume
 local count_memory, used_kb = collectgarbage, gcinfo
 
+local is_luajit, originals = originals == nil, originals or {} -- of lua51.lua
+
+local INSTRUCTIONS = 20000 -- between two looks at the clock
 local READ_ONLY = "Attempt to modify a readonly table"
 local ARGUMENTS = "ERR wrong number or type of arguments"
 local GLUE = "@gossamer"
@@ -93,7 +96,10 @@ setmetatable(world, strict)
 for _, name in ipairs({
   "assert", "error", "gcinfo", "getmetatable", "ipairs", "rawequal", "select", "tonumber", "type", "_VERSION",
 }) do
-  world[name] = _G[name]
+  world[name] = originals[name] or _G[name]
+end
+if is_luajit then
+  world.tonumber = bounds.conversions.tonumber
 end
 world._G = globals
 world.collectgarbage, world.tostring, world.unpack = bounds.collectgarbage, bounds.tostring, bounds.unpack
@@ -160,7 +166,7 @@ function world.xpcall(...)
   if select("#", ...) < 2 then
     error("bad argument #2 to 'xpcall' (value expected)", 2)
   end
-  return xpcall(body, function(problem)
+  return (originals.xpcall or xpcall)(body, function(problem)
     if is_ended then
       return problem
     end
@@ -201,7 +207,7 @@ local function compile(text, name, is_main)
   if problem then
     return nil, problem
   end
-  local made = head and main_function(respelled, name, head, libraries)
+  local made = is_luajit and head and main_function(respelled, name, head, libraries)
   if made then
     return made
   end
@@ -265,6 +271,25 @@ end
 local function expect_lua_function(body, name)
   if type(body) ~= "function" or getinfo(body, "S").what == "C" then
     error(format("bad argument #1 to '%s' (Lua function expected)", name), 3)
+  end
+end
+
+if not is_luajit then -- in Lua 5.1 each coroutine has its own hook, which counts from zero
+  local plain_resume, status = co_resume, coroutine.status
+  local function unwatch(thread, ...)
+    sethook(thread)
+    if is_ended then
+      bounds.check()
+    end
+    return ...
+  end
+  function co_resume(thread, ...)
+    if status(thread) ~= "suspended" then
+      return plain_resume(thread)
+    end
+    bounds.worked(INSTRUCTIONS)
+    sethook(thread, bounds.check, "", INSTRUCTIONS)
+    return unwatch(thread, plain_resume(thread, ...))
   end
 end
 
@@ -648,8 +673,6 @@ local function number_of(f)
 end
 
 -- Watching ----------------------------------------------------------------------------------------------------
-
-local INSTRUCTIONS = 20000 -- between two looks at the clock
 
 local function on_watch()
   keep_reserve()
