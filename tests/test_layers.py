@@ -33,6 +33,7 @@ LAYERS = {
     "ops": 8,
     "web": 9,
     "testing": 9,
+    "embedded": 9,
     "fakeredis": 10,
     "cli": 10,
     "__main__": 11,

@@ -1,8 +1,13 @@
-"""Gossamer: Redis, whole, in typed Python."""
+"""Gossamer: Redis, whole, in typed Python.
+
+PYTEST_DONT_REWRITE: else pytest warns whenever this package was imported before its plugin.
+"""
 
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
+    from gossamer.embedded.clients import open as open
+    from gossamer.embedded.clients import open_async as open_async
     from gossamer.testing.cluster import Cluster as Cluster
     from gossamer.testing.sentinels import SentinelGroup as SentinelGroup
     from gossamer.testing.server import Server as Server
@@ -10,19 +15,25 @@ if TYPE_CHECKING:
 
 __version__: Final = "0.1.0"
 
-# The test kit, loaded when it is used: a server that starts has no need of it.
-_TEST_KIT: Final = {
+# Loaded on first use: a server that starts needs none of them.
+_LAZY: Final = {
     "Cluster": "gossamer.testing.cluster",
     "SentinelGroup": "gossamer.testing.sentinels",
     "Server": "gossamer.testing.server",
     "mock_redis": "gossamer.testing.server",
+    "open": "gossamer.embedded.clients",
+    "open_async": "gossamer.embedded.clients",
 }
 
 
-def __getattr__(name: str) -> Any:
-    module = _TEST_KIT.get(name)
+def _load(name: str) -> Any:
+    module = _LAZY.get(name)
     if module is None:
         raise AttributeError(f"module 'gossamer' has no attribute {name!r}")
     from importlib import import_module
 
     return getattr(import_module(module), name)
+
+
+if not TYPE_CHECKING:  # so that type checkers report a misspelt name
+    __getattr__ = _load

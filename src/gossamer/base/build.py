@@ -33,6 +33,8 @@ COLD_MODULES: Final = (
     "gossamer.engine.observation.command_docs",
     "gossamer.config.checks",
     "gossamer.config.directives",
+    "gossamer.config.keywords",
+    "gossamer.server.embedded_directory",
     "gossamer.config.hints",
     "gossamer.config.ignored",
     "gossamer.server.process.crash_report",

@@ -61,6 +61,10 @@ class ConfigDoor:
     def read_standard_input(self) -> bytes:
         return b""
 
+    def directory_defaults(self, config: Config) -> bytes:
+        """Lines that the data directory of this configuration brings along; all other lines override them."""
+        return b""
+
     def expand(self, pattern: bytes) -> list[bytes]:
         """The paths that match a shell pattern, sorted; a path without wildcards is returned as it is."""
         return [pattern]

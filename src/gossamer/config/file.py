@@ -133,6 +133,7 @@ def start(
         text += (b"\n" if text[-1:].strip() else b"") + plain_text(door.read_standard_input())
     if arguments.options:
         text += b"\n" + arguments.options
+    began_in = door.current_directory()
     config = Config(find_compat(text, compat), door)
     config.config_file = path
     if sentinel_lines is not None:
@@ -141,6 +142,14 @@ def start(
         config.put("protected-mode", False)
     try:
         Loader(config).load(text)
+        defaults = door.directory_defaults(config) if sentinel_lines is None else b""
+        if defaults:  # known only now that `dir` is: read everything again, on top of them
+            door.change_directory(began_in)
+            config = Config(find_compat(text, find_compat(defaults, compat)), door)
+            config.config_file = path
+            lines = [line for line in defaults.split(b"\n") if not line.startswith(b"compat ")]
+            Loader(config).load_text(b"\n".join(lines))
+            Loader(config).load(text)
     except FileError as error:
         error.compat = config.compat
         raise

@@ -7,8 +7,21 @@ from mypy_extensions import mypyc_attr
 
 from gossamer.base.disk import Disk
 from gossamer.base.durable import replace_file
-from gossamer.config.config import ConfigDoor
+from gossamer.config.config import Config, ConfigDoor
+from gossamer.config.file import UnreadableFile
+from gossamer.server.embedded_directory import AOF_DIRECTORY, AOF_PREFIX, DURABLE, SNAPSHOT, EmbeddedDirectory
 from gossamer.server.storage import SystemDisk
+
+
+def embedded_directory(config: Config) -> EmbeddedDirectory | None:
+    """The directory of `gossamer.open()` whose data is meant. A server with other file names only shares it."""
+    settings = config.settings
+    if settings.appenddirname != AOF_DIRECTORY.encode() or settings.appendfilename != AOF_PREFIX.encode():
+        return None
+    if not settings.appendonly and settings.dbfilename != SNAPSHOT.encode():
+        return None
+    directory = EmbeddedDirectory(os.fsdecode(config.door.current_directory()))
+    return directory if directory.exists() else None
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -30,6 +43,13 @@ class FileSystemDoor(ConfigDoor):
 
     def read_standard_input(self) -> bytes:
         return sys.stdin.buffer.read()
+
+    def directory_defaults(self, config: Config) -> bytes:
+        directory = embedded_directory(config)
+        try:
+            return b"" if directory is None else DURABLE + directory.settings()
+        except OSError as error:
+            raise UnreadableFile(f"Can't read the settings of gossamer.open(): {error}") from None
 
     def expand(self, pattern: bytes) -> list[bytes]:
         import glob

@@ -18,7 +18,7 @@ from gossamer.config.file import FileError, UnreadableFile, start
 from gossamer.config.ignored import warn_of_ignored
 from gossamer.engine.access.managing import UsersRefused
 from gossamer.engine.server_commands import may_shut_down_safely
-from gossamer.server.config_door import FileSystemDoor
+from gossamer.server.config_door import FileSystemDoor, embedded_directory
 from gossamer.server.host import Host
 from gossamer.server.log import Log
 from gossamer.server.network.connection import TlsError
@@ -36,6 +36,7 @@ from gossamer.server.process.start_code import release_start_code
 from gossamer.server.process.system import resident_bytes
 from gossamer.server.process.title import ProcessTitle
 from gossamer.server.server import Server
+from gossamer.server.takeover import take_over
 
 HELP: Final = """Usage: gossamer serve [file.conf] [--directive value ...] [-]
 
@@ -131,7 +132,7 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
         server.listen()
     except (ListenError, ConfigError, UsersRefused) as refusal:
         return refuse_start(refusal, config, log)
-    if not server.listening.listeners:
+    if not server.listening.listeners and embedded_directory(config) is None:
         log.warning("Configured to not listen anywhere, exiting.")
         return 1
     release_start_code()
@@ -148,6 +149,7 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
     log.notice("Server initialized")
 
     def load_and_serve() -> None:
+        take_over(server)
         if config.settings.daemonize and not supervisor:
             release_parent()
         server.load(lambda: tell_of_readiness(log, supervisor, server))

@@ -6,6 +6,7 @@ file.
 
 from __future__ import annotations
 
+import io
 import os
 from typing import final
 
@@ -33,7 +34,7 @@ class FileOfNodes:
         try:
             self.descriptor = os.open(self.name, os.O_WRONLY | os.O_CREAT | OPEN_FLAGS, 0o644)
             lock_file(self.descriptor)
-            with open(self.name, "rb") as file:
+            with io.FileIO(self.name) as file:  # a test around the kit may have mocked open()
                 text = file.read()
         except BlockingIOError:
             raise ConfigError(

@@ -7,6 +7,7 @@ Invariant: nodes.conf is durable when save() returns.
 
 from __future__ import annotations
 
+import io
 import os
 import socket
 from typing import Final, final
@@ -356,7 +357,7 @@ class ClusterNode:
     def drop_half_arrived(self) -> None:
         """Delete the keys of slots that were arriving when this server ended: their owner has newer ones."""
         try:
-            with open(self.arriving_file, "rb") as file:
+            with io.FileIO(self.arriving_file) as file:
                 words = file.read().split()
         except FileNotFoundError:
             return

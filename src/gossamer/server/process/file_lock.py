@@ -10,7 +10,7 @@ import time
 import weakref
 from collections.abc import Callable
 
-from gossamer.server.process.system import OPEN_FLAGS
+from gossamer.server.process.system import IS_POSIX, OPEN_FLAGS
 
 POLL_S = 0.01
 WINDOWS_OFFSET = 1 << 30  # Windows lets nobody read locked bytes, so they lie far behind the end
@@ -70,7 +70,7 @@ def flock(descriptor: int, operation: str) -> None:
 
         os.lseek(descriptor, WINDOWS_OFFSET, os.SEEK_SET)
         msvcrt.locking(descriptor, msvcrt.LK_UNLCK if operation == "LOCK_UN" else msvcrt.LK_NBLCK, 1)
-    else:
+    elif IS_POSIX:
         import fcntl
 
         fcntl.flock(descriptor, getattr(fcntl, operation) | fcntl.LOCK_NB)

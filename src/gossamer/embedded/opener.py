@@ -1,0 +1,164 @@
+"""One opener of an embedded directory: stores its settings, keeps its server alive, and starts one if none runs.
+
+Must not know: redis-py. server/embedded_directory.py describes the files and the locks.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+
+from gossamer.base.durable import replace_file
+from gossamer.config.config import ConfigDoor
+from gossamer.config.file import FileError, start
+from gossamer.config.keywords import lines_of
+from gossamer.server.embedded_directory import EmbeddedDirectory
+from gossamer.server.process.file_lock import FileLock
+from gossamer.server.process.system import IS_POSIX
+from gossamer.server.storage import SystemDisk
+
+STARTS_MAX = 10  # of servers that are killed before they listen
+
+
+class Text(ConfigDoor):
+    """Lines that are read as a configuration, only to check them."""
+
+    def __init__(self, text: bytes) -> None:
+        self.text = text
+
+    def read_standard_input(self) -> bytes:
+        return self.text
+
+
+class Opener:
+    def __init__(self, path: str | os.PathLike[str], timeout_s: float) -> None:
+        if not IS_POSIX:
+            raise OSError(
+                "gossamer.open() needs a POSIX system; use gossamer.Server(dir=..., appendonly=True)"
+            )
+        if not os.fspath(path):
+            raise ValueError("the path is empty")
+        self.directory = EmbeddedDirectory(os.path.realpath(path))
+        self.timeout_s = timeout_s
+        self.use: FileLock | None = None
+
+    def prepare(self, directives: Mapping[str, object]) -> None:
+        """Create the directory and store the directives. Raises ValueError if they are wrong or come too late."""
+        directory = self.directory
+        is_stored = self.is_stored(self.merged(directives))  # checked before anything is created
+        if not directory.exists():
+            create_durably(os.path.dirname(directory.socket_path))
+        if is_stored:
+            return
+        with self.turn():
+            text = self.merged(directives)
+            if self.is_stored(text):
+                return
+            directory.wait_for_end()
+            if directory.is_served():
+                raise ValueError(
+                    f"{directory.path} is open with other values of {', '.join(directives)}: "
+                    "close all its clients first, or use CONFIG SET"
+                )
+            replace_file(
+                SystemDisk(), directory.place("settings.conf"), directory.place("settings.tmp"), text
+            )
+
+    def is_stored(self, text: bytes) -> bool:
+        return sorted(text.splitlines()) == sorted(self.directory.settings().splitlines())
+
+    def merged(self, directives: Mapping[str, object]) -> bytes:
+        """The stored settings, with these in place of those of the same names. Raises ValueError."""
+        names = {name.replace("_", "-").encode() for name in directives}
+        kept = [
+            line for line in self.directory.settings().splitlines() if line.partition(b" ")[0] not in names
+        ]
+        given = lines_of(directives).splitlines()
+        text = b"".join(line + b"\n" for line in kept + given)
+        if directives:
+            try:
+                start([b"-"], Text(text))
+            except FileError as error:
+                raise ValueError(error.explained().strip()) from None
+        return text
+
+    @contextmanager
+    def turn(self) -> Iterator[None]:
+        """One opener at a time."""
+        lock = self.acquire("spawn.lock", False)
+        try:
+            yield
+        finally:
+            lock.release()
+
+    def acquire(self, name: str, shared: bool) -> FileLock:
+        lock = FileLock(self.directory.place(name), shared)
+        if not lock.acquire(self.timeout_s):
+            raise self.too_slow()
+        return lock
+
+    def too_slow(self) -> OSError:
+        return OSError(
+            f"the server of {self.directory.path} is not ready after start_timeout={self.timeout_s:g} s"
+        )
+
+    def join(self) -> None:
+        """Count as a user, and return when a server listens. Raises OSError."""
+        if self.use is None:
+            self.use = self.acquire("users.lock", True)
+        if self.directory.is_served():
+            return
+        with self.turn():
+            refusal = ""
+            for _ in range(STARTS_MAX):
+                if self.directory.is_served():
+                    return
+                if refusal:
+                    break
+                refusal = self.start_server()
+        raise OSError(
+            f"the server of {self.directory.path} does not start: {refusal or 'it keeps being killed'}"
+        )
+
+    def start_server(self) -> str:
+        """Wait until a new server listens or has ended; what it has printed."""
+        try:
+            return subprocess.run(
+                [python_program(), "-P", "-m", "gossamer.embedded.daemon", self.directory.path],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                errors="replace",
+                env={**os.environ, "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path))},
+                start_new_session=True,  # Ctrl-C is for the openers
+                timeout=self.timeout_s,
+                check=False,
+            ).stdout.strip()
+        except subprocess.TimeoutExpired:
+            raise self.too_slow() from None
+
+    def leave(self) -> None:
+        """Count no longer. The last opener waits for the server's end, so that the files are at rest."""
+        use, self.use = self.use, None
+        if use is not None:
+            use.release()
+            self.directory.wait_for_end()
+
+
+def create_durably(path: str) -> None:
+    """Create a private directory and its missing parents, so that they survive a power loss."""
+    parent = os.path.dirname(path)
+    if not os.path.isdir(parent):
+        create_durably(parent)
+    os.makedirs(path, 0o700, exist_ok=True)
+    SystemDisk().sync_directory(parent)
+
+
+def python_program() -> str:
+    """This interpreter. Inside uWSGI and similar hosts, sys.executable names the host."""
+    if os.path.basename(sys.executable).lower().startswith(("python", "pypy")):
+        return sys.executable
+    return os.path.join(sys.exec_prefix, "bin", "python3")

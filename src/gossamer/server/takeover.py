@@ -1,0 +1,37 @@
+"""How a server process takes over a directory of `gossamer.open()`, be it `gossamer serve` or an embedded one."""
+
+import os
+
+from gossamer.persistence.aof_rewrite import lock_name
+from gossamer.persistence.persistence import LoadingFailed
+from gossamer.server.config_door import embedded_directory
+from gossamer.server.embedded_directory import AOF_DIRECTORY, AOF_PREFIX
+from gossamer.server.network.listener import ListenError, listen_unix
+from gossamer.server.server import Server
+
+
+def take_over(server: Server) -> None:
+    """Before loading; nothing in any other directory. Openers can connect afterwards. Raises LoadingFailed."""
+    directory = embedded_directory(server.config)
+    if directory is None:
+        return
+    settings = server.config.settings
+    try:
+        problem = "its data is in the append only file, so appendonly must not be turned off"
+        if settings.appendonly:
+            problem = directory.claim(lock_name(AOF_DIRECTORY, AOF_PREFIX))
+    except OSError as error:
+        problem = str(error)
+    if problem:
+        raise LoadingFailed(f"Can't use {directory.path}, a directory of gossamer.open(): {problem}.")
+
+    def listen() -> None:
+        try:  # by a relative path, which is always short enough; its directory keeps other users out
+            sock = listen_unix(os.path.relpath(directory.socket_path), 0o666, settings.tcp_backlog)
+        except ListenError as refusal:
+            raise LoadingFailed(str(refusal)) from None
+        server.listening.add(sock, False)
+        server.listening.unix_path = server.listening.unix_path or directory.socket_path  # removed at the end
+        directory.starting.release()
+
+    server.persistence.when_loaded.append(listen)

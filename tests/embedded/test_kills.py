@@ -1,0 +1,9 @@
+"""A short run of `make embedded`."""
+
+from campaigns.embedded_kills import run
+
+
+def test_no_acknowledged_write_is_lost(tmp_path):
+    outcome = run(tmp_path, rounds=6, writers=4, seed=1)
+    assert outcome["acknowledged"] > 0 and outcome["servers killed"] > 0
+    assert (outcome["lost"], outcome["duplicated"]) == (0, 0)

@@ -1,0 +1,127 @@
+"""`gossamer.open()`: durable data in a directory, shared by all processes that open it."""
+
+import asyncio
+import gc
+import multiprocessing
+import os
+import shutil
+import signal
+import stat
+import subprocess
+import sys
+
+import pytest
+import redis
+
+import gossamer
+from gossamer.server.embedded_directory import EmbeddedDirectory
+from support.servers import wait_until
+
+
+def server_id(client):
+    return client.info("server")["process_id"]
+
+
+def is_served(path):
+    return EmbeddedDirectory(str(path)).is_served()
+
+
+def serve(path, *words):
+    command = [sys.executable, "-m", "gossamer", "serve", "--dir", str(path), "--port", "0", *words]
+    return subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+
+
+def test_openers_share_a_private_server_that_ends_after_the_last(tmp_path):
+    path = tmp_path / ("long and ünusual " * 8) / "data"
+    with gossamer.open(path, decode_responses=True) as first:
+        (tmp_path / "link").symlink_to(path)
+        with gossamer.open(tmp_path / "link", single_connection_client=True) as second:
+            assert isinstance(second, redis.Redis) and second.set("a", 1)
+            shared = server_id(second)
+        assert first.get("a") == "1" and server_id(first) == shared
+        assert first.config_get("port", "appendfsync") == {"port": "0", "appendfsync": "always"}
+        assert stat.S_IMODE(os.stat(os.path.dirname(first.socket_path)).st_mode) == 0o700
+    assert not is_served(path)
+    shutil.copytree(path, tmp_path / "copy")
+
+    async def scenario():
+        async with gossamer.open_async(tmp_path / "copy") as client:
+            assert await asyncio.gather(client.get("a"), client.get("a")) == [b"1", b"1"]
+
+    asyncio.run(scenario())
+    assert not is_served(tmp_path / "copy")
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_client_survives_forks_and_a_crash_and_may_be_dropped(tmp_path):
+    client = gossamer.open(tmp_path)
+    first = server_id(client)
+    worker = multiprocessing.get_context("fork").Process(
+        target=lambda c: (c.incr("n"), c.close()), args=[client]
+    )
+    worker.start()
+    worker.join(60)
+    assert server_id(client) == first
+    os.kill(first, signal.SIGKILL)
+    wait_until(lambda: not is_served(tmp_path), 30, "the crash")
+    client.connection_pool.disconnect()  # the kernel may close the listener before our connection
+    assert client.get("n") == b"1"
+    del client
+    gc.collect()
+    wait_until(lambda: not is_served(tmp_path), 30, "the end of the server")
+
+
+def test_serve_takes_the_directory_over_and_gives_it_back(tmp_path):
+    with gossamer.open(tmp_path, databases=32, db=20, compat="valkey:8.0") as client:
+        client.set("a", 1)
+        for words, reason in (
+            ((), "in use by another server"),
+            (("--appendonly", "no"), "must not be turned off"),
+        ):
+            with serve(tmp_path, *words) as refused:
+                assert reason in refused.communicate(timeout=60)[0] and refused.returncode == 1
+    with serve(tmp_path, "--appendfsync", "everysec") as process:
+        try:
+            wait_until(lambda: is_served(tmp_path), 60, "gossamer serve")
+            with gossamer.open(tmp_path, db=20) as client:
+                assert server_id(client) == process.pid and client.incr("a") == 2
+                assert client.config_get("appendfsync") == {"appendfsync": "everysec"}
+                assert client.info("server")["server_name"] == "valkey"
+        finally:
+            process.terminate()
+            process.communicate()
+    with client:
+        assert client.get("a") == b"2"
+    with gossamer.Server(dir=tmp_path) as server:
+        assert server.client(db=20).get("a") == b"2"
+
+
+def test_a_snapshot_is_imported_and_directives_cannot_conflict(tmp_path):
+    with gossamer.Server(dir=tmp_path, save=(60, 1)) as server:
+        server.execute("SET", "a", 1)
+    with gossamer.open(tmp_path, maxmemory="10mb") as client, gossamer.open(tmp_path, maxmemory="10mb"):
+        assert client.incr("a") == 2
+        with pytest.raises(ValueError, match="other values of maxmemory"):
+            gossamer.open(tmp_path, maxmemory="20mb")
+    with gossamer.open(tmp_path, maxmemory=None) as client:
+        assert client.get("a") == b"2" and client.config_get("maxmemory") == {"maxmemory": "0"}
+
+
+@pytest.mark.parametrize(
+    "option", [{"maxmemroy": 1}, {"maxmemory": "much"}, {"appendonly": False}, {"ssl": True}]
+)
+def test_a_wrong_option_is_named_and_creates_nothing(tmp_path, option):
+    with pytest.raises((TypeError, ValueError), match=next(iter(option))):
+        gossamer.open(tmp_path / "data", **option)
+    assert not os.listdir(tmp_path)
+
+
+def test_damaged_data_is_reported_and_left_alone(tmp_path):
+    with gossamer.Server(dir=tmp_path, appendonly=True) as server:
+        server.execute("SET", "a", 1)
+    (file,) = tmp_path.glob("appendonlydir/*.incr.aof")
+    damaged = b"damage\r\n" + file.read_bytes()
+    file.write_bytes(damaged)
+    with pytest.raises(OSError, match=file.name):
+        gossamer.open(tmp_path)
+    assert file.read_bytes() == damaged
