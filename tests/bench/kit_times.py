@@ -2,28 +2,32 @@
 
 Times of calls are compared batch by batch, in turn, so that a busy machine stretches both sides; the median of the
 ratios counts. Without a socket it is processor time, with one the time that the caller waits.
+The exit status is 1 if a figure is above its bound.
 """
 
 from __future__ import annotations
 
 import argparse
+import asyncio
 import gc
-import importlib.util
 import statistics
 import subprocess
 import sys
 import time
 from collections.abc import Callable
 
+import fakeredis
 import redis
 
 import gossamer
+import gossamer.fakeredis
 from gossamer.base import build
 from gossamer.server.process.system import resident_bytes
 from support.servers import start_peer
 
 CALLS = 200
 BATCHES = 40
+missed: list[str] = []
 
 FIRST_SERVER = """
 import time, redis
@@ -39,15 +43,15 @@ def ratio(
     ours: Callable[[], object],
     theirs: Callable[[], object],
     clock: Callable[[], float],
-    batches: int = BATCHES,
+    calls: int = CALLS,
 ) -> float:
     """How much longer ours takes."""
     found = []
-    for _ in range(batches):
+    for _ in range(BATCHES):
         times = []
         for call in (ours, theirs):
             began = clock()
-            for _ in range(CALLS):
+            for _ in range(calls):
                 call()
             times.append(clock() - began)
         found.append(times[0] / times[1])
@@ -62,8 +66,12 @@ def calls_of(client: redis.Redis) -> Callable[[], object]:
     return call
 
 
-def row(what: str, measured: str, asked: str) -> None:
-    print(f"{what:58} {measured:>12}   {asked}", flush=True)
+def row(what: str, measured: float, bound: float | None, unit: str = "x") -> None:
+    is_missed = bound is not None and measured > bound
+    limit = "" if bound is None else f"{bound:g}{unit}"
+    print(f"{what:58} {f'{measured:.2f}{unit}':>12}   {limit}{'   MISSED' * is_missed}", flush=True)
+    if is_missed:
+        missed.append(what)
 
 
 def measure_starts() -> None:
@@ -71,59 +79,84 @@ def measure_starts() -> None:
         float(subprocess.run([sys.executable, "-c", FIRST_SERVER], capture_output=True, check=True).stdout)
         for _ in range(5)
     ]
-    row("first server after `import redis`, CPU time", f"{min(first) * 1000:.0f} ms", "50 ms")
+    row("first server after `import redis`, CPU time", min(first) * 1000, 50, " ms")
     times = []
     for _ in range(50):
         began = time.process_time()
         server = gossamer.Server().start()
         times.append(time.process_time() - began)
         server.stop()
-    row("next servers", f"{statistics.median(times) * 1000:.1f} ms", "5 ms")
+    row("next servers", statistics.median(times) * 1000, 5, " ms")
     times = []
     for seed in range(10):
         began = time.process_time()
         cluster = gossamer.Cluster(seed=seed).start()
         times.append(time.process_time() - began)
         cluster.stop()
-    row("cluster of 3 + 3 that agrees", f"{statistics.median(times) * 1000:.0f} ms", "100 ms")
+    row("cluster of 3 + 3 that agrees", statistics.median(times) * 1000, 100, " ms")
     gc.collect()
     before = resident_bytes()
     servers = [gossamer.Server().start() for _ in range(50)]
-    row("memory of each further empty server", f"{(resident_bytes() - before) / 50 / 1e6:.2f} MB", "1 MB")
+    row("memory of each further empty server", (resident_bytes() - before) / 50 / 1e6, 1, " MB")
     for server in servers:
         server.stop()
 
 
+def measure_fakes() -> None:
+    def compare(what, bound, make_call, calls=CALLS):
+        gc.collect()
+        ours, theirs = make_call(gossamer.fakeredis), make_call(fakeredis)
+        row(f"{what}, beside fakeredis", ratio(ours, theirs, time.process_time, calls), bound)
+
+    def get(module):
+        client = module.FakeRedis()
+        client.set("key", "value")
+        return lambda: client.get("key")
+
+    def get_async(module):
+        client = module.FakeAsyncRedis()
+
+        async def calls():
+            for _ in range(CALLS):
+                await client.get("key")
+
+        return lambda: runner.run(calls())
+
+    def keep(module):
+        kept = []
+        return lambda: kept.append(module.FakeRedis()) or kept[-1].set("key", "value")
+
+    before = resident_bytes()
+    for _ in range(300):
+        gossamer.fakeredis.FakeRedis().ping()
+    row("memory after 300 dropped clients", (resident_bytes() - before) / 1e6, 5, " MB")
+    compare("GET", 0.7, get)
+    with asyncio.Runner() as runner:
+        compare("GET with asyncio", 1, get_async, 1)
+    compare("new FakeRedis() and SET", 1, lambda module: lambda: module.FakeRedis().set("key", "value"), 20)
+    compare("the same while all clients are kept", None, keep, 5)
+
+
 def measure_calls() -> None:
     with gossamer.Server() as server:
-        inside = calls_of(server.client())
-        if importlib.util.find_spec("fakeredis") is not None:
-            import fakeredis
-
-            fake = calls_of(fakeredis.FakeRedis())
-            row(
-                "a call without a socket, beside fakeredis",
-                f"{ratio(inside, fake, time.process_time):.2f}x",
-                "0.75x",
-            )
+        inside, fake = calls_of(server.client()), calls_of(fakeredis.FakeRedis())
+        row("a call without a socket, beside fakeredis", ratio(inside, fake, time.process_time), 0.75)
         with start_peer("redis:7.0") as peer:
             real = calls_of(redis.Redis(port=peer.port))
             threaded = calls_of(redis.Redis.from_url(server.url))
-            row(
-                "to a thread, beside redis-server", f"{ratio(threaded, real, time.perf_counter):.2f}x", "1.4x"
-            )
+            row("to a thread, beside redis-server", ratio(threaded, real, time.perf_counter), 1.4)
             with gossamer.Server(process=True) as other:
                 apart = ratio(calls_of(other.client()), real, time.perf_counter)
-                row("to a process of its own, beside redis-server", f"{apart:.2f}x", "1.1x")
+                row("to a process of its own, beside redis-server", apart, 1.1)
 
 
 def measure_failovers(count: int) -> None:
     began = time.process_time()
     stories = [fail_over(seed) for seed in range(count)]
     elapsed_s = time.process_time() - began
-    alike = all(fail_over(seed) == stories[seed] for seed in range(min(count, 20)))
-    row(f"{count} failovers of a cluster, CPU time", f"{elapsed_s:.1f} s", f"{count * 0.06:.1f} s")
-    row("the same seed gives the same run", "yes" if alike else "NO", "yes")
+    differing = sum(fail_over(seed) != stories[seed] for seed in range(min(count, 20)))
+    row(f"{count} failovers of a cluster, CPU time", elapsed_s, count * 0.06, " s")
+    row("runs that differ with the same seed", differing, 0, "")
 
 
 def fail_over(seed: int) -> tuple[int, str]:
@@ -138,10 +171,13 @@ def main() -> None:
     parser = argparse.ArgumentParser(description="measure the test kit beside fakeredis and redis-server")
     parser.add_argument("--failovers", type=int, default=1000)
     options = parser.parse_args()
-    print(f"{build.mode()}\n{'':58} {'measured':>12}   asked")
+    print(f"{build.mode()}\n{'':58} {'measured':>12}   bound")
     measure_starts()
+    measure_fakes()
     measure_calls()
     measure_failovers(options.failovers)
+    if missed:
+        sys.exit(f"above the bound: {'; '.join(missed)}")
 
 
 if __name__ == "__main__":

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import gc
 import threading
 import time
 
@@ -10,6 +12,7 @@ import pytest
 import redis
 
 import gossamer.fakeredis as fakeredis
+from gossamer.engine.engine import Engine
 from gossamer.fakeredis import aioredis
 
 
@@ -80,3 +83,97 @@ def test_a_tcp_server_answers_until_it_is_shut_down() -> None:
     server.shutdown()
     server.server_close()
     thread.join()
+
+
+def test_every_name_that_fakeredis_exports_is_there() -> None:
+    original = pytest.importorskip("fakeredis")
+    for theirs, ours in ((original, fakeredis), (original.aioredis, fakeredis.aioredis)):
+        assert [name for name in theirs.__all__ if not hasattr(ours, name)] == []
+
+
+def test_a_dropped_client_frees_its_server() -> None:
+    def engines() -> int:
+        gc.collect()
+        gc.collect()
+        return sum(type(found) is Engine for found in gc.get_objects())
+
+    before = engines()
+    clients = [fakeredis.FakeRedis() for _ in range(10)]
+    assert all(client.ping() for client in clients) and all(
+        client.eval("return 1", 0) for client in clients[:5]
+    )
+    for _ in range(5):
+        assert asyncio.run(fakeredis.FakeAsyncRedis().ping())
+    del clients
+    assert engines() <= before + 2
+
+
+def observed(client: redis.Redis) -> list[object]:
+    info = client.info("all")
+    counts = ("total_commands_processed", "keyspace_misses", "connected_clients", "number_of_cached_scripts")
+    settings = {**client.config_get("*"), "dir": ""}
+    facts = [client.info("keyspace"), client.client_id(), client.acl_list(), client.acl_log(), settings]
+    return [*facts, client.pubsub_channels(), client.set("a", 1), *(info[name] for name in counts)]
+
+
+@pytest.mark.parametrize(
+    "words",
+    ["MOVE a 3", "GET none", "WATCH a", "MULTI", "AUTH ann x", "CONFIG SET maxmemory 1", "ACL SETUSER ann",
+     "SCRIPT LOAD return", "CLIENT PAUSE 100000", "SHUTDOWN NOSAVE"],
+)  # fmt: skip
+def test_a_new_client_finds_no_trace_of_a_dropped_one(words: str) -> None:
+    expected = observed(fakeredis.FakeRedis())
+    dropped = fakeredis.FakeRedis()
+    dropped.set("a", 1, ex=100)
+    with contextlib.suppress(redis.RedisError):
+        dropped.execute_command(*words.split())
+    del dropped
+    gc.collect()
+    assert observed(fakeredis.FakeRedis()) == expected
+
+
+def test_a_pipeline_keeps_the_server_of_its_dropped_client() -> None:
+    client = fakeredis.FakeRedis()
+    client.set("a", 1)
+    pipeline = client.pipeline()
+    del client
+    assert fakeredis.FakeRedis().get("a") is None
+    assert pipeline.get("a").execute() == [b"1"]
+
+
+def test_credentials_count_only_where_the_server_has_some() -> None:
+    assert fakeredis.FakeRedis(username="u", password="p").ping()
+    server = fakeredis.FakeServer(config={b"requirepass": b"right"})
+    assert fakeredis.FakeRedis(server=server, password="right").ping()
+    with pytest.raises(redis.AuthenticationError):
+        fakeredis.FakeRedis(server=server, password="wrong").ping()
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_old_and_unknown_arguments() -> None:
+    assert fakeredis.FakeRedis(charset="latin-1", errors="replace").echo("é€") == b"\xe9?"
+    with pytest.warns(UserWarning, match="singleton"):
+        assert fakeredis.FakeRedis(singleton=False).ping()
+
+
+def test_other_tasks_run_between_asynchronous_calls() -> None:
+    async def increment(client: aioredis.FakeRedis) -> None:
+        await client.set("n", int(await client.get("n") or 0) + 1)
+
+    async def scenario() -> None:
+        client = aioredis.FakeRedis(socket_timeout=None)
+        await asyncio.gather(increment(client), increment(client))
+        assert await client.get("n") == b"1"  # the lost update that a real server shows
+
+    asyncio.run(scenario())
+
+
+def test_a_tcp_server_is_a_socketserver() -> None:
+    with fakeredis.TcpFakeServer(("127.0.0.1", 0), bind_and_activate=False) as server:
+        server.server_bind()
+        server.server_activate()
+        fakeredis.FakeRedis(server=server.fake_server).set("a", 1)
+        with redis.Redis(*server.socket.getsockname()) as client:
+            assert client.get("a") == b"1"
+        with pytest.raises(OSError):
+            fakeredis.TcpFakeServer(server.server_address)

@@ -33,7 +33,30 @@ for module, names in NAMES.items():
         if hasattr(module, name):
             delattr(module, name)
 sys.meta_path.insert(0, Absent())
+
+def refuse_open_files(event, arguments):
+    if event in ("os.rename", "os.remove") and os.path.isdir("/proc/self/fd"):
+        opened = {os.path.realpath(f"/proc/self/fd/{number}") for number in os.listdir("/proc/self/fd")}
+        if opened.intersection(arguments[:2]):
+            raise PermissionError(13, f"Windows renames and removes no open file: {arguments}")
+
+sys.addaudithook(refuse_open_files)
+sys.modules["lupa.luajit21"] = None  # as on macOS
 runpy.run_path(sys.argv[1])
+
+import gossamer
+with tempfile.TemporaryDirectory() as place:
+    with gossamer.Server(dir=place, replicas=1) as server:
+        for words in ("CONFIG SET appendonly yes", "BGREWRITEAOF", "BGSAVE"):
+            server.execute(*words.split())
+            server.execute("INCR", "n")
+            server.clock.shift(1)
+        assert "Windows" not in str(server.log + server.replicas[0].log), server.log
+    with gossamer.Server(dir=place, appendonly=True) as server:
+        assert server.execute("GET", "n") == b"3"
+with gossamer.SentinelGroup() as group:
+    group.primary.kill()
+    group.wait_for_failover()
 """
 
 

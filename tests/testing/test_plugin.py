@@ -10,6 +10,7 @@ import redis
 
 import gossamer
 import gossamer.testing.connections
+import gossamer.testing.mocking
 import gossamer.testing.outside
 import gossamer.testing.server  # a run within this process must not load them anew
 
@@ -220,3 +221,94 @@ def test_workers_have_servers_of_their_own(project: pytest.Pytester) -> None:
     project.makeini("[pytest]\ngossamer_env = REDIS_URL")
     run_alone(project, "-n", "2").assert_outcomes(passed=8)
     assert "REDIS_URL" not in os.environ
+
+
+MISDEEDS = """
+    import os, time, pytest, redis
+    from unittest import mock
+
+    KEPT = []
+    DEEDS = '''
+        s.stop()
+        s.kill()
+        s.pause()
+        s.execute("SHUTDOWN")
+        s.become(maxmemory=1, replicas=1)
+        s.clock.stop(); s.clock.shift(1e6)
+        s.fail("*"); s.fail("*")
+        s.execute("CONFIG", "SET", "requirepass", "x", "port", 0)
+        KEPT.append(s.client().pubsub()); KEPT[-1].subscribe("news")
+        KEPT.append(s.mocked()); KEPT[-1].__enter__()
+        monkeypatch.setattr("os.path.isdir", mock.Mock(return_value=False)); s.execute("SAVE")
+        monkeypatch.setattr("threading.Thread", None)
+        redis_factory().stop()
+        redis_factory(maxmemroy=1)
+    '''.strip().splitlines()
+    MARKS = [{"replicas": 1}, {"maxmemroy": 1}, {"requirepass": "x", "seed": 3}, {"data": "/nowhere"}]
+
+    def make_tests(deed, options):
+        @pytest.mark.gossamer(**options)
+        def test_deed(monkeypatch, redis_server, redis_factory):
+            s = redis_server
+            s.execute("SET", "a", s.url)
+            exec(deed.strip())
+            assert False
+
+        def test_next(redis_server, redis_factory):
+            with redis.Redis.from_url(redis_server.url) as client:
+                assert client.incr("a") == 1 and not redis_server.replicas
+                assert client.blpop("queue", 0.01) is None and abs(client.time()[0] - time.time()) < 600
+            with redis.Redis.from_url(redis_factory().url) as other:
+                assert other.keys() == []
+
+        return test_deed, test_next
+
+    for n, case in enumerate([(deed, {}) for deed in DEEDS] + [("", options) for options in MARKS]):
+        globals()[f"test_deed_{n}"], globals()[f"test_next_{n}"] = make_tests(*case)
+"""
+
+
+def test_no_test_affects_the_next(project: pytest.Pytester) -> None:
+    project.makepyfile(MISDEEDS)
+    result = run_alone(project, "-W", "error", "--tb=line", "-rA")
+    outcomes = [line.split()[0] for line in result.outlines if "::test_next" in line]
+    assert outcomes == ["PASSED"] * 18
+
+
+@pytest.mark.parametrize("forked", [False, True])
+def test_global_clients_keep_working_and_leave_no_keys(project: pytest.Pytester, forked: bool) -> None:
+    if forked:
+        pytest.importorskip("pytest_forked")  # it does not work with pytest 9; `make versions` has it
+    project.makepyfile("""
+        import asyncio, functools, os, pytest, redis.asyncio
+
+        APP = redis.asyncio.Redis.from_url(os.environ["U"][:-1] + "2", client_name="app")
+        loop = functools.cache(asyncio.new_event_loop)
+
+        @pytest.mark.parametrize("number", range(3))
+        def test_without_a_fixture(number):
+            assert loop().run_until_complete(APP.incr("n")) == 1
+
+        def test_with_one(redis_server):
+            test_without_a_fixture(0)
+            assert redis_server.client(db=2).get("n") == b"1"
+            assert b"name=app" in redis_server.execute("CLIENT", "LIST")
+    """)
+    run_alone(project, "-o", "gossamer_env=U", *["--forked"] * forked).assert_outcomes(passed=4)
+
+
+def test_fixtures_work_while_sockets_are_disabled(project: pytest.Pytester) -> None:
+    pytest.importorskip("pytest_socket")
+    project.makepyfile("""
+        def test_all(redis_client, redis_cluster, redis_sentinels):
+            assert all(c.set("a", 1) for c in (redis_client, redis_cluster.client(), redis_sentinels.client()))
+    """)
+    run_alone(project, "--disable-socket").assert_outcomes(passed=1)
+
+
+def test_a_refused_server_is_refused_for_every_test(project: pytest.Pytester) -> None:
+    project.makepyfile("def test_one(redis_client): pass\ndef test_two(redis_client): pass")
+    with gossamer.Server() as decoy:
+        decoy.execute("SET", "precious", 1)
+        run(project, "--gossamer-url", decoy.url).assert_outcomes(errors=2)
+        assert decoy.execute("GET", "precious") == b"1"

@@ -371,3 +371,32 @@ def test_short_replies_come_in_order_with_all_others(server: gossamer.Server) ->
         b"x",
     ]
     assert server.client(decode_responses=True).get("a") == "x"
+
+
+def test_a_fault_without_an_error_only_delays(server: gossamer.Server) -> None:
+    with server.fail("GET", "", delay=0.01) as fault:
+        assert server.client().get("a") is None
+    assert (fault.call_count, fault.fail_count) == (1, 0)
+
+
+def test_faults_end_in_any_order(server: gossamer.Server) -> None:
+    first, _, third = [server.fail("GET", f"ERR number {n}") for n in (1, 2, 3)]
+    first.end()
+    third.end()
+    with pytest.raises(CommandError, match="number 2"):
+        server.execute("GET", "a")
+    server.fail("*")
+    server.end_faults()
+    assert server.execute("GET", "a") is None
+
+
+def test_shifts_add_up_exactly(server: gossamer.Server) -> None:
+    client = server.client()
+    server.clock.stop()
+    for _ in range(2):
+        client.set("a", 1, ex=10)
+        for _ in range(999):
+            server.clock.shift(0.01)
+        assert client.pttl("a") == 10
+        server.clock.shift(0.01)
+        assert client.get("a") is None

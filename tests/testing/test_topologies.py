@@ -158,3 +158,16 @@ def test_replicas_go_back_with_their_primary() -> None:
         assert replica.client().mget("a", "b") == [b"kept", None]
         with pytest.raises(RuntimeError, match="roll the primary back"):
             replica.rollback(snapshot)
+
+
+def test_a_long_shift_skips_heartbeats_but_no_deadline() -> None:
+    with gossamer.Cluster(1, 1, real_time=False) as cluster, cluster.connect() as waiting:
+        client = cluster.client()
+        client.set("due", 1, ex=86400)
+        client.set("later", 1, ex=86401)
+        waiting.sendall(b"BLPOP queue 100\r\n")
+        began_us = cluster.clock.now_us()
+        cluster.clock.shift(86400)
+        assert cluster.clock.now_us() - began_us < 200_000_000
+        assert (client.ttl("due"), client.ttl("later")) == (-2, 1)
+        assert waiting.has_arrivals() and cluster.replicas[0].execute("DBSIZE") == 1

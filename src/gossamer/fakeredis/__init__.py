@@ -8,26 +8,23 @@ no modules (JSON, search, Bloom filters, time series).
 
 from __future__ import annotations
 
-import redis
-import redis.asyncio
-import redis.asyncio.retry
+import redis.client
+import redis.connection
 import redis.retry
 
 from gossamer import __version__ as __version__
-from gossamer.testing.fake_clients import FakeAsyncConnectionBase, FakeClient, FakeSyncConnection
+from gossamer.fakeredis import aioredis as aioredis
+from gossamer.fakeredis.aioredis import FakeAsyncRedis, FakeAsyncRedisConnection
+from gossamer.testing.fake_clients import FakeClient, FakeSyncConnection
 from gossamer.testing.fake_server import FakeServer
 from gossamer.testing.fake_tcp import TcpFakeServer
 
 
-class FakeRedisConnection(FakeSyncConnection, redis.Connection):
+class FakeRedisConnection(FakeSyncConnection, redis.connection.Connection):
     """For a pool of your own: `ConnectionPool(connection_class=FakeRedisConnection, server=...)`."""
 
 
-class FakeAsyncRedisConnection(FakeAsyncConnectionBase, redis.asyncio.Connection):
-    """The same for asyncio."""
-
-
-class FakeRedis(FakeClient, redis.Redis):
+class FakeRedis(FakeClient, redis.client.Redis):
     """A redis.Redis with its own server, or with `server`, or with the one that its address shares."""
 
     connection_class = FakeRedisConnection
@@ -36,13 +33,6 @@ class FakeRedis(FakeClient, redis.Redis):
 
 class FakeStrictRedis(FakeRedis):
     """The same."""
-
-
-class FakeAsyncRedis(FakeClient, redis.asyncio.Redis):  # type: ignore[misc]
-    """The same for asyncio."""
-
-    connection_class = FakeAsyncRedisConnection
-    retry_class = redis.asyncio.retry.Retry
 
 
 FakeConnection = FakeRedisConnection

@@ -1,7 +1,48 @@
-"""`fakeredis.aioredis`: the asynchronous client under its older name."""
+"""`fakeredis.aioredis`: the asynchronous client and its parts."""
 
-from gossamer.fakeredis import FakeAsyncRedis as FakeRedis
-from gossamer.fakeredis import FakeAsyncRedisConnection as FakeConnection
-from gossamer.fakeredis import FakeServer
+import redis.asyncio.client
+import redis.asyncio.connection
+import redis.asyncio.retry
 
-__all__ = ["FakeConnection", "FakeRedis", "FakeServer"]
+from gossamer.testing.fake_clients import FakeAsyncConnectionBase as FakeBaseAsyncConnection
+from gossamer.testing.fake_clients import FakeClient
+from gossamer.testing.fake_server import FakeServer
+from gossamer.testing.sockets import ClientReader as FakeReader
+from gossamer.testing.sockets import ClientSocket as AsyncFakeSocket
+from gossamer.testing.sockets import ClientWriter as FakeWriter
+
+
+class FakeAsyncRedisConnection(FakeBaseAsyncConnection, redis.asyncio.connection.Connection):
+    """For a pool of your own: `ConnectionPool(connection_class=FakeAsyncRedisConnection, server=...)`."""
+
+
+class FakeAsyncRedisMixin(FakeClient):
+    """Makes a subclass of redis.asyncio.Redis fake: `class Fake(FakeAsyncRedisMixin, MyRedis)`."""
+
+    connection_class = FakeAsyncRedisConnection
+    retry_class = redis.asyncio.retry.Retry
+
+
+class FakeAsyncRedis(FakeAsyncRedisMixin, redis.asyncio.client.Redis):  # type: ignore[misc]
+    """A redis.asyncio.Redis with its own server, or with `server`, or with the one that its address shares."""
+
+
+FakeRedis = FakeAsyncRedis
+FakeRedisMixin = FakeAsyncRedisMixin
+FakeConnection = FakeAsyncRedisConnection
+FakeAsyncConnection = FakeAsyncRedisConnection
+
+__all__ = [
+    "AsyncFakeSocket",
+    "FakeAsyncConnection",
+    "FakeAsyncRedis",
+    "FakeAsyncRedisConnection",
+    "FakeAsyncRedisMixin",
+    "FakeBaseAsyncConnection",
+    "FakeConnection",
+    "FakeReader",
+    "FakeRedis",
+    "FakeRedisMixin",
+    "FakeServer",
+    "FakeWriter",
+]

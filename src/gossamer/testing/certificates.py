@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from gossamer.config.keywords import lines_of
 from gossamer.testing.guest import Directory
 
 NAMES = ("localhost", "127.0.0.1", "::1")
@@ -14,10 +15,11 @@ CA_FILE = "ca.pem"
 
 def tls_lines(tls: Any, directory: Directory) -> bytes:
     """`tls`: a trustme.CA, a certificate issued by one, or paths: certificate, key and perhaps the CA."""
-    files = [Path(path) for path in tls] if isinstance(tls, Sequence) else write_files(tls, directory)
+    files = (
+        [Path(path).absolute() for path in tls] if isinstance(tls, Sequence) else write_files(tls, directory)
+    )
     names = ("tls-cert-file", "tls-key-file", "tls-ca-cert-file")
-    lines = [f'{name} "{path}"' for name, path in zip(names, files, strict=False)]
-    return "\n".join([*lines, "tls-auth-clients no"]).encode()
+    return lines_of({**dict(zip(names, files, strict=False)), "tls-auth-clients": False})
 
 
 def write_files(tls: Any, directory: Directory) -> list[Path]:

@@ -10,16 +10,30 @@ Invariant: now_us() never goes back.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from datetime import timedelta
+from types import BuiltinFunctionType
 
 from mypy_extensions import i64
 
 from gossamer.base.clock import Clock
 from gossamer.server.clock import SystemClock
 
-A_MOMENT_US = 1000  # shift(n) goes a little further, so that what is due after n seconds has happened
 FOLLOWED_FROM_US = 10_000  # a smaller difference comes from reading two clocks one after the other
+
+
+def wall_us() -> int | None:
+    """What time.time() says; None if a test has replaced it with a mock that is no clock."""
+    read = time.time
+    if type(read) is BuiltinFunctionType:
+        return round(time.time() * 1_000_000)
+    if isinstance(getattr(read, "side_effect", None), Iterator):  # its values are counted out for the test
+        return None
+    try:
+        seconds = read()
+    except Exception:
+        return None
+    return round(seconds * 1_000_000) if isinstance(seconds, int | float) else None
 
 
 class TestClock(Clock):
@@ -32,6 +46,8 @@ class TestClock(Clock):
         self.system = SystemClock()
         self.start_us = start_us
         self.shifted_us: i64 = 0
+        self.skipped_us: i64 = 0  # by the wall clock alone
+        self.lagged = False  # before stop()
         self.travelled_us: i64 = 0  # by freezegun or time-machine
         self.stands_at_us: i64 | None = start_us
         self.leaps = start_us is not None  # a caller that waits moves the clock at once
@@ -50,14 +66,15 @@ class TestClock(Clock):
         if self.stands_at_us is not None and not self.lags:
             return self.stands_at_us
         now_us = self.system.wake_us()
-        travelled_us = round(time.time() * 1_000_000) - int(now_us + self.system.steps_us)
+        seen_us = wall_us()
+        travelled_us = 0 if seen_us is None else seen_us - int(now_us + self.system.steps_us)
         self.travelled_us = travelled_us if abs(travelled_us) > FOLLOWED_FROM_US else 0
-        self.steps_us = self.system.steps_us + self.travelled_us
+        self.steps_us = self.system.steps_us + self.travelled_us + self.skipped_us
         return now_us + self.shifted_us if self.stands_at_us is None else self.stands_at_us
 
     def unix_us(self) -> i64:
-        if self.travelled_us and self.stands_at_us is None:  # exactly freezegun's time, to the microsecond
-            return round(time.time() * 1_000_000) + self.shifted_us
+        if self.travelled_us and self.stands_at_us is None and (seen_us := wall_us()) is not None:
+            return seen_us + self.shifted_us + self.skipped_us  # exactly freezegun's time
         return self.now_us() + self.steps_us
 
     def goal_us(self) -> i64:
@@ -76,25 +93,34 @@ class TestClock(Clock):
             seconds = seconds.total_seconds()
         if seconds < 0:
             raise ValueError("time goes forward only")
-        self.on_shift(round(seconds * 1_000_000) + A_MOMENT_US)
+        self.on_shift(round(seconds * 1_000_000))
 
     def stop(self) -> None:
         """Stop the clock. shift() still moves it."""
-        self.lags = False
+        self.lagged, self.lags = self.lagged or self.lags, False
         if self.stands_at_us is None:
             self.stands_at_us = self.now_us()
 
     def resume(self) -> None:
         """Let the clock run again from where it stands."""
-        if self.stands_at_us is not None:
+        if self.stands_at_us is not None and not self.lags:
             self.shifted_us = self.stands_at_us - self.system.now_us()
             self.stands_at_us = None
             self.leaps = False
+            if self.lagged:
+                self.lag()
 
     def reset(self) -> None:
         """Show the right time again. Only for servers that start anew: the clock may go back."""
-        self.shifted_us = 0
-        self.stands_at_us = self.start_us if not self.lags else self.goal_us()
+        self.system = SystemClock()
+        self.shifted_us = self.skipped_us = self.travelled_us = self.steps_us = 0
+        self.lags = self.lagged = False
+        self.stands_at_us = self.start_us
+
+    def skip(self, by_us: int) -> None:
+        """Set the wall clock forward: keys expire, but no timer notices."""
+        self.skipped_us += by_us
+        self.steps_us += by_us
 
     def lag(self) -> None:
         """Stand, and let the owner of several servers move the clock, so that their timers run in order."""

@@ -11,7 +11,7 @@ from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.replication.primary_link import CONNECTED
 from gossamer.testing.directives import Value
 from gossamer.testing.server import Node
-from gossamer.testing.topology import Topology, client_class
+from gossamer.testing.topology import Topology
 from gossamer.testing.world import LOCAL
 
 if TYPE_CHECKING:
@@ -25,12 +25,27 @@ DEFAULTS: dict[str, Value] = {
 NODES_FILE = "nodes.conf"
 
 
+def without_address(options: dict[str, Any]) -> dict[str, Any]:
+    """A client's options, but for those that say how to reach some other cluster."""
+    if options.get("connection_pool") is not None:
+        raise TypeError("a cluster's client takes no connection_pool: it makes one for each node")
+    address = ("host", "port", "url", "startup_nodes", "path", "unix_socket_path", "ssl")
+    return {name: value for name, value in options.items() if name not in address}
+
+
 class ClusterNode(Node):
     """A node. The others know it by `node_id`, and connect to its cluster bus at `bus_port`."""
 
     node_id = ""
     shard_id = ""
     bus_port = 0
+
+    def keep_only(self, slots: range) -> None:
+        """Every node has loaded all of `data`: drop the keys of the other shards."""
+        member = self.running()
+        for key in member.execute([b"KEYS", b"*"]):
+            if key_slot(key) not in slots:
+                member.server.engine.keyspace.databases[0].delete(key)
 
     @property
     def is_ok(self) -> bool:
@@ -61,11 +76,13 @@ class Cluster(Topology):
 
         All other options are those of gossamer.Server, and apply to every node.
         """
-        super().__init__(seed, real_time)
+        if shards < 1 or replicas < 0:
+            raise ValueError("a cluster needs at least one shard, and replicas= must not be negative")
+        super().__init__(seed, real_time, options)
         self.shards = shards
         for number in range(shards * (replicas + 1)):
             port = self.world.ports.take()
-            node = ClusterNode(self.world, port, **{**DEFAULTS, "cluster_port": number + 1, **options})
+            node = ClusterNode(self.world, port, **{**DEFAULTS, "cluster_port": number + 1, **self.options})
             node.bus_port = number + 1
             node.node_id = self.world.random.randbytes(20).hex()
             self.nodes.append(node)
@@ -77,9 +94,11 @@ class Cluster(Topology):
 
     def start(self) -> Self:
         for node in self.nodes:
-            node.files = {NODES_FILE: self.nodes_file(node)}
-        for node in self.nodes:
+            node.files = {node.options.text("cluster_config_file", NODES_FILE): self.nodes_file(node)}
+        for number, node in enumerate(self.nodes):
             node.start()
+            if node.options.data is not None:
+                node.keep_only(self.slots_of(number % self.shards))
         self.wait_until_ok()
         return self
 
@@ -97,8 +116,11 @@ class Cluster(Topology):
         line = f"{node.node_id} {LOCAL}:{node.port}@{node.bus_port}{names} {flags} {primary} 0 0 {shard + 1} connected"
         if not is_primary:
             return line
-        first, end = (SLOT_COUNT * part // self.shards for part in (shard, shard + 1))
-        return f"{line} {first}-{end - 1}"
+        slots = self.slots_of(shard)
+        return f"{line} {slots[0]}-{slots[-1]}"
+
+    def slots_of(self, shard: int) -> range:
+        return range(SLOT_COUNT * shard // self.shards, SLOT_COUNT * (shard + 1) // self.shards)
 
     # -- its nodes ----------------------------------------------------------------------------------------
 
@@ -153,23 +175,28 @@ class Cluster(Topology):
         """A redis.RedisCluster without a socket."""
         import redis.cluster
 
-        from gossamer.testing.connections import MemoryConnection
+        from gossamer.testing.connections import SyncInProcess, bound_class
 
         make: Any = redis.cluster.ClusterNode
         startup = [make(LOCAL, node.port) for node in self.nodes if node.is_running]
-        connection_class = client_class(MemoryConnection, self.connect)
-        return redis.RedisCluster(startup_nodes=startup, connection_class=connection_class, **options)
+        base = options.pop("connection_class", redis.connection.Connection)
+        return redis.cluster.RedisCluster(
+            url=f"redis://{LOCAL}:{(startup or self.nodes)[0].port}",  # before 8.0 the class counts only with a URL
+            startup_nodes=startup,
+            connection_class=bound_class(SyncInProcess, base, self.connect),
+            **without_address(options),
+        )
 
     def async_client(self, **options: Any) -> redis.asyncio.RedisCluster:
         """A redis.asyncio.RedisCluster without a socket."""
         import redis.asyncio.cluster
 
-        from gossamer.testing.connections import AsyncMemoryConnection
+        from gossamer.testing.connections import AsyncInProcess, bound_class
 
         make: Any = redis.asyncio.cluster.ClusterNode
-        connection_class = client_class(AsyncMemoryConnection, self.connect)
+        connection_class = bound_class(AsyncInProcess, redis.asyncio.connection.Connection, self.connect)
         startup = [make(LOCAL, node.port) for node in self.nodes if node.is_running]
-        client: Any = redis.asyncio.RedisCluster(startup_nodes=startup, **options)
+        client: Any = redis.asyncio.cluster.RedisCluster(startup_nodes=startup, **without_address(options))
         client.connection_kwargs["connection_class"] = connection_class
         for node in client.nodes_manager.startup_nodes.values():
             node.connection_class = connection_class

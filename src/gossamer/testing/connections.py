@@ -1,159 +1,197 @@
-"""redis-py's connections, joined to a server in this process instead of going through the kernel.
+"""Connections of redis-py and valkey-py that lead to a server in this process, not through the kernel.
 
-Owns the few methods of redis-py that open a connection, and how they are replaced: in one client, or everywhere
-(`mocked`). Encoding, replies, retries and pools are redis-py's own.
+Owns the few methods of these libraries that open a connection, and the pools that make such connections.
+Encoding, replies and retries are the libraries' own.
+
+Invariant: a client never holds a pool with another kind of connection at a moment when it could connect.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from typing import Any
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cache
+from typing import TYPE_CHECKING, Any
 
-import redis
 import redis.asyncio.connection
 import redis.connection
+from redis.asyncio.client import Redis as AsyncRedis  # not `redis.Redis`, which tests often patch
+from redis.client import Redis
 
-from gossamer.testing.sockets import ClientReader, ClientSocket, ClientWriter
+from gossamer.testing.sockets import NOT_SHORT, ClientReader, ClientSocket, ClientWriter
 
 Connect = Callable[[str, int], ClientSocket]  # to an address; raises ConnectionError
+if TYPE_CHECKING:
+    Mixin = Any  # the library's class that follows in the method resolution order
+else:
+    Mixin = object
 
 
 def address_of(connection: Any) -> tuple[str, int]:
-    """The address that redis-py wants to connect to."""
-    return str(getattr(connection, "host", "") or getattr(connection, "path", "")), int(
-        getattr(connection, "port", 0)
-    )
+    """The address that the library wants to connect to."""
+    host = getattr(connection, "host", "") or getattr(connection, "path", "")
+    return str(host), int(getattr(connection, "port", 0) or 0)
 
 
-def open_socket(connection: Any, connect: Connect) -> ClientSocket:
-    """Replaces `_connect()` of a synchronous connection."""
+def open_socket(connection: Any, connect: Connect, any_login: bool, prefix: str = "_RESP") -> ClientSocket:
+    """Replaces `_connect()` of a synchronous connection. `any_login`: see logins.py."""
     sock = connect(*address_of(connection))
     sock.settimeout(connection.socket_timeout)
-    use_plain_parser(connection, "_RESP")
+    if any_login and (connection.password or connection.username or connection.credential_provider):
+        sock.world.expect_foreign_login(sock)
+    module = type(connection._parser).__module__
+    if module.endswith(
+        (".hiredis", ".libvalkey")
+    ):  # they may wait in the kernel, which does not know the socket
+        parsers = sys.modules[module.rpartition(".")[0]]
+        connection.set_parser(getattr(parsers, f"{prefix}{connection.protocol or 2}Parser"))
     return sock
 
 
-def open_streams(connection: Any, connect: Connect) -> None:
+def open_streams(connection: Any, connect: Connect, any_login: bool) -> None:
     """Replaces `_connect()` of an asynchronous connection."""
-    sock = connect(*address_of(connection))
+    sock = open_socket(connection, connect, any_login, "_AsyncRESP")
     reader = ClientReader(sock.world)
     connection._reader, connection._writer = reader, ClientWriter(sock, reader)
-    use_plain_parser(connection, "_AsyncRESP")
 
 
-def use_plain_parser(connection: Any, name: str) -> None:
-    """Use the library's own parser: hiredis waits in the kernel, which does not know our sockets."""
-    library = sys.modules[
-        type(connection._parser).__module__.rpartition(".")[0]
-    ]  # redis._parsers, valkey._parsers
-    connection.set_parser(getattr(library, f"{name}{connection.protocol}Parser"))
+def close_streams(connection: Any) -> None:
+    """Close an asynchronous connection at once, whether or not its event loop still runs."""
+    writer = getattr(connection, "_writer", None)
+    connection._reader = connection._writer = None
+    if writer is not None:
+        with suppress(RuntimeError):  # "Event loop is closed"
+            writer.close()
 
 
-class MemoryConnection(redis.connection.Connection):
-    """A synchronous connection to a server in this process."""
+class InProcess(Mixin):  # type: ignore[misc]
+    """Mixed in before a connection class of a library. TLS and unix sockets make no difference to it."""
 
     reach: Connect
-    _sock: Any  # the library annotates only its first value, None
+    any_login = False
 
-    def __init__(self, *, connect: Connect | None = None, **kwargs: Any) -> None:
-        super().__init__(**kwargs)  # type: ignore[no-untyped-call]
+    def __init__(self, *args: Any, connect: Connect | None = None, **options: Any) -> None:
+        kept = {name: value for name, value in options.items() if name[:3] != "ssl" and name != "path"}
+        super().__init__(*args, **kept)
         if connect is not None:
             self.reach = connect
 
+    def get_resolved_ip(self) -> str | None:
+        """No DNS lookup: the host is only a name."""
+        return None
+
+
+class SyncInProcess(InProcess):
     def _connect(self) -> ClientSocket:
-        return open_socket(self, self.reach)
+        return open_socket(self, self.reach, self.any_login)
+
+    def connect(self) -> None:
+        if self._sock is None:  # the pool calls this before every command
+            super().connect()
 
     def can_read(self, *timeout: Any, **options: Any) -> bool:
         """Without a timeout, the pool only asks whether data is left over: no server has to run for that."""
         sock: ClientSocket | None = self._sock
-        if timeout or options or sock is None:
+        if timeout or options or sock is None or sock.inbox or sock.ended or sock.was_read_in_part:
             return bool(super().can_read(*timeout, **options))
-        return sock.has_arrivals() or (sock.was_read_in_part and self._parser._buffer.unread_bytes() > 0)
+        return False
 
     def read_response(self, disable_decoding: bool = False, **options: Any) -> Any:
-        """A short reply that has arrived completely needs no parser. redis-py's parser reads all others."""
+        """A short reply that has arrived completely needs no parser. The library's parser reads all others."""
         sock: ClientSocket | None = self._sock
         if sock is not None and not self.health_check_interval:
             value = sock.take_short_reply()
-            if value is not None:
-                decode: Any = self.encoder.decode
-                return value if disable_decoding or isinstance(value, int) else decode(value)
-        response = super().read_response(disable_decoding=disable_decoding, **options)
-        if sock is not None and self._sock is sock:
-            sock.was_read_in_part = self._parser._buffer.unread_bytes() > 0
-        return response
+            if value is not NOT_SHORT:
+                return value if disable_decoding else self.encoder.decode(value)
+        try:
+            return super().read_response(disable_decoding=disable_decoding, **options)
+        finally:
+            unread_bytes = getattr(getattr(self._parser, "_buffer", None), "unread_bytes", None)
+            if sock is not None and self._sock is sock and unread_bytes is not None:
+                sock.was_read_in_part = unread_bytes() > 0
 
 
-class AsyncMemoryConnection(redis.asyncio.connection.Connection):
+class AsyncInProcess(InProcess):
+    async def _connect(self) -> None:
+        open_streams(self, self.reach, self.any_login)
+
+    def __del__(self, _warnings: Any = None) -> None:
+        """No ResourceWarning: nothing leaks, and it would hit whichever test runs at that moment."""
+        close_streams(self)
+
+
+class MemoryConnection(SyncInProcess, redis.connection.Connection):
+    """A synchronous connection to a server in this process."""
+
+
+class AsyncMemoryConnection(AsyncInProcess, redis.asyncio.connection.Connection):
     """An asynchronous connection to a server in this process."""
 
-    reach: Connect
 
-    def __init__(self, *, connect: Connect | None = None, **kwargs: Any) -> None:
-        super().__init__(**kwargs)
-        if connect is not None:
-            self.reach = connect
-
-    async def _connect(self) -> None:
-        open_streams(self, self.reach)
+def bound_class(mixin: type, base: type, connect: Connect) -> type:
+    """A connection class that needs no `connect` argument: not every client passes unknown arguments on."""
+    return type(base.__name__, (mixin, base), {"reach": staticmethod(connect)})
 
 
-def new_client(connect: Connect, port: int, options: dict[str, Any]) -> redis.Redis:
+@cache
+def in_process_class(given: Any, ours: type) -> type:
+    """The class that takes the place of `given`. An application's own subclass keeps its other methods."""
+    if not isinstance(given, type) or given.__module__.partition(".")[0] in ("redis", "valkey"):
+        return ours
+    return given if issubclass(given, InProcess) else type(given.__name__, (ours.__bases__[0], given), {})
+
+
+def in_process_pool(pool: Any, ours: type, added: dict[str, Any], kind: Any = None) -> Any:
+    """A new pool with the settings of `pool`, which stays as it is: it may be connected to a real server."""
+    if kind is None:
+        library = sys.modules[ours.__bases__[-1].__module__]
+        blocks = isinstance(pool, library.BlockingConnectionPool)
+        kind = library.BlockingConnectionPool if blocks else library.ConnectionPool
+        added = {**added, "timeout": pool.timeout} if blocks else added
+    settings = {
+        name: value
+        for name, value in pool.connection_kwargs.items()
+        if name != "connection_pool" and "maint" not in name and not name.startswith("orig_")
+    }  # without what refers to the old pool or to its Sentinels
+    if getattr(pool, "cache", None) is not None:
+        settings["cache_config"] = pool.cache.config
+    if pool.max_connections < 1 << 31:  # which stands for no limit
+        settings["max_connections"] = pool.max_connections
+    return kind(connection_class=in_process_class(pool.connection_class, ours), **{**settings, **added})
+
+
+def new_client(connect: Connect, port: int, options: dict[str, Any]) -> Redis:
     """A redis.Redis with redis-py's defaults, whose connections stay in this process."""
-    client = redis.Redis(host="127.0.0.1", port=port, **options)
-    join(client.connection_pool, MemoryConnection, connect)
+    client: Redis = build_client(Redis, MemoryConnection, connect, {"port": port, **options})
     return client
 
 
-def new_async_client(connect: Connect, port: int, options: dict[str, Any]) -> redis.asyncio.Redis:
+def new_async_client(connect: Connect, port: int, options: dict[str, Any]) -> AsyncRedis:
     """The same for asyncio. The client is bound to an event loop only by its first request."""
-    client = redis.asyncio.Redis(host="127.0.0.1", port=port, **options)
-    join(client.connection_pool, AsyncMemoryConnection, connect)
+    client: AsyncRedis = build_client(AsyncRedis, AsyncMemoryConnection, connect, {"port": port, **options})
     return client
 
 
-def join(pool: Any, connection_class: type, connect: Connect) -> None:
-    pool.connection_class = connection_class
-    pool.connection_kwargs["connect"] = connect
+def build_client(kind: type, ours: type, connect: Connect, options: dict[str, Any]) -> Any:
+    pool = options.get("connection_pool")
+    if pool is None:
+        draft = kind(**{"host": "127.0.0.1", **options, "single_connection_client": False})  # connects lazily
+        pool = draft.connection_pool
+        pool.connection_class = ours
+        pool.connection_kwargs["connect"] = connect
+        if not options.get("single_connection_client"):
+            return draft
+        draft.auto_close_connection_pool = False
+    else:
+        pool = in_process_pool(pool, ours, {"connect": connect})
+    client = kind(**{**options, "connection_pool": pool})
+    client.auto_close_connection_pool = True
+    return client
 
 
-def close_async(client: redis.asyncio.Redis) -> None:
+def close_async(client: AsyncRedis) -> None:
     """Close the client's connections at once, without an event loop."""
     pool: Any = client.connection_pool
     for connection in [*pool._available_connections, *pool._in_use_connections]:
-        writer, connection._reader, connection._writer = connection._writer, None, None
-        if writer is not None:
-            writer.close()
-
-
-@contextmanager
-def mocked(connect: Connect) -> Iterator[None]:
-    """Until the `with` ends, all connections of redis-py use `connect`, even with TLS or a unix socket."""
-    sync_classes: list[Any] = [
-        redis.connection.Connection,
-        redis.connection.SSLConnection,
-        redis.connection.UnixDomainSocketConnection,
-    ]
-    async_classes: list[Any] = [
-        redis.asyncio.connection.Connection,
-        redis.asyncio.connection.UnixDomainSocketConnection,
-    ]
-
-    def connect_sync(self: Any) -> ClientSocket:
-        return open_socket(self, connect)
-
-    async def connect_async(self: Any) -> None:
-        open_streams(self, connect)
-
-    kept = [(owner, owner.__dict__["_connect"]) for owner in (*sync_classes, *async_classes)]
-    for owner in sync_classes:
-        owner._connect = connect_sync
-    for owner in async_classes:
-        owner._connect = connect_async
-    try:
-        yield
-    finally:
-        for owner, method in kept:
-            owner._connect = method
+        close_streams(connection)

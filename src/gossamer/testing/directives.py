@@ -1,20 +1,23 @@
-"""The options of the test kit's servers. Writes keyword arguments as lines of a configuration file."""
+"""The options of the test kit's servers. Each one takes effect or is refused."""
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Iterable, Mapping
 from copy import copy
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
-from gossamer.base.quoting import quote
 from gossamer.config.config import compat_named
+from gossamer.config.keywords import lines_of, spelled
+from gossamer.server.embedded_directory import EmbeddedDirectory, has_aof, import_snapshot
 from gossamer.testing.certificates import CA_FILE, tls_lines
 from gossamer.testing.guest import Directory
 
-Word = str | bytes | int | float  # a bool is an int
-Value = Word | Iterable[object]
+Word = str | bytes | int | float | os.PathLike[str]  # a bool is an int
+Value = Word | Iterable[object] | None
 
 # Where a test needs other defaults than redis-server's.
 DEFAULTS: dict[str, Value] = {
@@ -23,35 +26,79 @@ DEFAULTS: dict[str, Value] = {
     "save": "",
     "repl_diskless_sync": False,
 }
+PATHS = ("dir", "unixsocket")  # relative to the working directory of the caller
+NEED_A_PROCESS = ("pidfile", "supervised", "syslog_enabled", "oom_score_adj", "proc_title_template")
+OF_ONE_SERVER = ("unixsocket", "tls_port", "replicaof", "slaveof")  # others must not get the same value
+INTERNAL_USER = "gossamer-internal"
 
 
 class Options:
-    """The options that `gossamer.Server` was given."""
+    """The options that `gossamer.Server` was given. Raises ValueError for those that cannot work."""
 
     def __init__(
         self,
-        compat: str,
-        data: str | Path | None,
-        users: Mapping[str, str] | None,
-        tls: Any,
-        directives: Mapping[str, Value],
+        compat: str = "redis:7.2",
+        data: str | Path | None = None,
+        users: Mapping[str, str] | None = None,
+        tls: Any = None,
+        replicas: int = 0,
+        seed: int | None = None,
+        **directives: Any,
     ) -> None:
+        given = {name.replace("-", "_"): value for name, value in directives.items() if value is not None}
+        given.update({name: os.path.abspath(os.fsdecode(given[name])) for name in PATHS if given.get(name)})
         self.compat = compat_named(compat.encode())
-        self.data = Path(data) if data is not None else None
+        self.data = Path(data).absolute() if data is not None else None
         self.users = dict(users or {})
         self.tls = tls
-        self.directives = {**DEFAULTS, **directives}
+        self.replicas = replicas
+        self.seed = seed
+        self.port = int(given.pop("port", 0))
+        self.dir: str | None = given.pop("dir", None) or None
+        self.directives: dict[str, Value] = {**DEFAULTS, **given}
+        self.refuse(("daemonize", "loadmodule"), "is not available in the test kit")
+        if replicas < 0 or (replicas and tls is not None):
+            raise ValueError("replicas= must not be negative, and cannot be combined with tls=")
+        if replicas:
+            self.allow_replication()
 
-    def with_directives(self, **directives: Value) -> Options:
-        """The same options for another server, which starts without the data."""
+    def text(self, name: str, default: str = "") -> str:
+        return spelled(self.directives.get(name, default)).decode("utf-8", "surrogateescape")
+
+    def has(self, name: str) -> bool:
+        """Whether a directive was given, and not as switched off."""
+        return name in self.directives and self.text(name).lower() not in ("", "no", "0")
+
+    def refuse(self, names: Iterable[str], why: str) -> None:
+        for name in names:
+            if self.has(name):
+                raise ValueError(f"{name}= {why}")
+
+    def login(self) -> tuple[str, str]:
+        """User and password with all rights, for the kit itself. Adds a user if the default one is restricted."""
+        if "default" not in self.users:
+            return "", self.text("requirepass")
+        rules = self.users.setdefault(INTERNAL_USER, f"on ~* &* +@all >{os.urandom(16).hex()}")
+        return INTERNAL_USER, rules.rpartition(">")[2]
+
+    def allow_replication(self) -> None:
+        """Let servers with these options log in to each other."""
+        if not (self.has("masterauth") or self.has("primaryauth")):
+            user, password = self.login()
+            self.directives.update(masteruser=user or None, masterauth=password or None)
+
+    def for_replica(self, primary: tuple[str, int]) -> Options:
+        """The same options for a replica, which starts empty in a temporary directory."""
         other = copy(self)
-        other.directives = {**self.directives, **directives}
-        other.data = None
+        kept = {name: value for name, value in self.directives.items() if name not in OF_ONE_SERVER}
+        other.directives = {**kept, "replicaof": primary}
+        other.data, other.dir, other.replicas = None, None, 0
         return other
 
     def lines(self, directory: Directory) -> bytes:
         """The lines of a configuration file. Other files that it needs are written into the directory."""
-        lines = [lines_of(self.directives), user_lines(self.users)]
+        lines = [lines_of(self.directives)]
+        lines += [f"user {name} {rules}".encode() for name, rules in self.users.items()]
         if self.tls is not None:
             lines.append(tls_lines(self.tls, directory))
         return b"\n".join(lines)
@@ -61,44 +108,34 @@ class Options:
         if self.tls is None:
             return f"redis://127.0.0.1:{port}/0"
         authority = Path(directory, CA_FILE)
-        return f"rediss://127.0.0.1:{port}/0" + (f"?ssl_ca_certs={authority}" if authority.exists() else "")
+        query = f"?ssl_ca_certs={quote(str(authority))}" if authority.exists() else ""
+        return f"rediss://127.0.0.1:{port}/0{query}"
 
-    def bring_data(self, directory: Directory) -> None:
-        """Copy the data files to where the server looks for them."""
-        if self.data is None:
-            return
-        if self.data.is_dir():
-            shutil.copytree(self.data, directory.place(""), dirs_exist_ok=True)
+    def new_directory(self) -> Directory:
+        """The directory for a start, with the files of `data` in it."""
+        directory = Directory(self.dir)
+        if self.dir is not None:
+            os.makedirs(self.dir, exist_ok=True)
+        if self.data is not None:
+            self.bring_data(self.data, directory.place(""))
+        return directory
+
+    def bring_data(self, data: Path, place: str) -> None:
+        """Copy the data files to where the server loads them from."""
+        snapshot = self.text("dbfilename", "dump.rdb")
+        aof = self.text("appenddirname", "appendonlydir"), self.text("appendfilename", "appendonly.aof")
+        names = os.listdir(data) if data.is_dir() else []
+        if any(os.path.exists(os.path.join(place, name)) for name in (*names, snapshot, *aof)):
+            raise ValueError(f"data= would overwrite files in {place}")
+        if data.is_dir():
+            target = os.path.join(place, aof[0]) if f"{aof[1]}.manifest" in names else place
+            ignored = shutil.ignore_patterns(EmbeddedDirectory.NAME)
+            shutil.copytree(data, target, dirs_exist_ok=True, ignore=ignored, copy_function=shutil.copyfile)
         else:
-            shutil.copy(self.data, directory.place(str(self.directives.get("dbfilename", "dump.rdb"))))
-
-
-def lines_of(directives: Mapping[str, Value]) -> bytes:
-    """`maxmemory="10mb"` becomes `maxmemory "10mb"`. A list of tuples becomes one line for each tuple."""
-    lines: list[bytes] = []
-    for name, value in directives.items():
-        for row in rows_of(value):
-            words = [row] if isinstance(row, Word) else list(row)
-            lines.append(
-                b" ".join([name.replace("_", "-").encode(), *(quote(spelled(word)) for word in words)])
-            )
-    return b"\n".join(lines)
-
-
-def rows_of(value: Value) -> list[Any]:
-    """The values that get a line each: `save=[(60, 1), (3600, 1)]` makes two lines."""
-    if isinstance(value, list) and value and not isinstance(value[0], Word):
-        return value
-    return [value]
-
-
-def spelled(value: object) -> bytes:
-    """A value as one word of a line."""
-    if isinstance(value, bool):
-        return b"yes" if value else b"no"
-    return value if isinstance(value, bytes) else str(value).encode("utf-8", "surrogateescape")
-
-
-def user_lines(users: Mapping[str, str]) -> bytes:
-    """Lines for `{"ann": "on >secret ~* +@all"}`: user names, and their rules as in ACL SETUSER."""
-    return b"\n".join(f"user {name} {rules}".encode() for name, rules in users.items())
+            shutil.copyfile(data, os.path.join(place, aof[1] if data.suffix == ".aof" else snapshot))
+        if has_aof(place, *aof) and not os.path.exists(os.path.join(place, snapshot)):
+            self.directives.setdefault("appendonly", True)
+        if self.has("appendonly"):
+            import_snapshot(place, snapshot, *aof)
+        if self.dir is not None:
+            self.data = None  # later starts find it there

@@ -2,31 +2,43 @@
 
 Owns the arguments that only fakeredis knows (`server`, `version`, `server_type`, `connected`), for clients,
 pools and connections. Must not know which library's classes these classes are mixed with.
+
+Invariant: `connection_pool` of a fake client only ever holds a pool of in-process connections. Every constructor
+and factory of the libraries assigns that attribute before it connects, and FakePool sees each assignment.
 """
 
 from __future__ import annotations
 
+import copy
+import inspect
 import itertools
-from typing import Any, Self
+import warnings
+from functools import cache
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Self
 
 from redis.backoff import NoBackoff
 
-from gossamer.testing.connections import open_socket, open_streams
+from gossamer.testing.connections import (
+    AsyncInProcess,
+    InProcess,
+    SyncInProcess,
+    in_process_class,
+    in_process_pool,
+)
 from gossamer.testing.fake_server import FakeServer, Version
 
 OWN_ARGUMENTS = ("server", "version", "server_type", "connected")
-FOREIGN_ARGUMENTS = (
-    "lua_modules",
-    "client_class",
-    "writer",
-    "client_info",
-)  # fakeredis's internals: ignored
+UNUSED_ARGUMENTS = ("lua_modules", "client_class", "writer", "client_info")  # for fakeredis's internals
+OLD_NAMES = {"charset": "encoding", "errors": "encoding_errors", "path": "unix_socket_path"}
 NUMBERS = itertools.count()
 RETRIES = 3  # as many as redis-py makes, but without a pause
 
 
-class FakeConnectionBase:
+class FakeConnectionBase(InProcess):
     """The base of all fake connections: finds the server by the `server` argument, or by the address."""
+
+    any_login = True
 
     def __init__(
         self,
@@ -37,30 +49,41 @@ class FakeConnectionBase:
         connected: bool = True,
         **options: Any,
     ) -> None:
-        for name in [name for name in options if name.startswith("ssl_") or name in FOREIGN_ARGUMENTS]:
-            del options[name]
-        path = options.pop("path", None)
+        for name in UNUSED_ARGUMENTS:
+            options.pop(name, None)
         super().__init__(*args, **options)
         if server is None:
-            address = path or f"{getattr(self, 'host', '')}:{getattr(self, 'port', '')}"
+            address = options.get("path") or f"{getattr(self, 'host', '')}:{getattr(self, 'port', '')}"
             server = FakeServer.at(address, version, server_type)
-            if not connected:
-                server.connected = False
-        self.server = server
-
-    def get_resolved_ip(self) -> str | None:
-        """No DNS lookup: the host is the name of a fake server, not of a machine."""
-        return None
+            server.connected = connected
+        self.server = self._server = server
+        self.reach = options.get("connect") or server.connect
 
 
-class FakeSyncConnection(FakeConnectionBase):
-    def _connect(self) -> Any:
-        return open_socket(self, self.server.connect)
+class FakeSyncConnection(FakeConnectionBase, SyncInProcess):
+    """Mixed in before a synchronous connection class."""
 
 
-class FakeAsyncConnectionBase(FakeConnectionBase):
-    async def _connect(self) -> None:
-        open_streams(self, self.server.connect)
+class FakeAsyncConnectionBase(FakeConnectionBase, AsyncInProcess):
+    """Mixed in before an asynchronous connection class."""
+
+
+class FakePool:
+    """The attribute `connection_pool`. Without `__get__`, reading it is as fast as reading any attribute."""
+
+    def __set__(self, client: FakeClient, pool: Any) -> None:
+        state = vars(client)
+        is_new, added, kind = state.pop("pool_wanted", (False, {}, None))
+        given = pool.connection_class
+        if is_new:
+            pool.connection_class = client.connection_class
+            pool.connection_kwargs.update(added)
+        if kind is not None or not (is_new or (isinstance(given, type) and issubclass(given, InProcess))):
+            pool = in_process_pool(pool, type(client).connection_class, added, kind)
+        state["connection_pool"] = pool
+
+    def __delete__(self, client: FakeClient) -> None:
+        del vars(client)["connection_pool"]
 
 
 class FakeClient:
@@ -69,28 +92,67 @@ class FakeClient:
     connection_class: type
     retry_class: type
     default_server_type = "redis"
+    if not TYPE_CHECKING:
+        connection_pool = FakePool()
 
     def __init__(self, *args: Any, **options: Any) -> None:
+        names, defaults, takes_any = signature_of(type(self))  # type: ignore[arg-type]
+        options.update(zip(names, args, strict=False))
         own = {name: options.pop(name) for name in OWN_ARGUMENTS if name in options}
-        for name in FOREIGN_ARGUMENTS:
-            options.pop(name, None)
-        if not args and not options.keys() & {"host", "unix_socket_path", "connection_pool"}:
-            options["host"] = f"fake-{next(NUMBERS)}"  # a server of its own
-        super().__init__(*args, **options)
-        if options.get("connection_pool") is None:
-            self.take_over(own, "retry" in options)
-
-    def take_over(self, own: dict[str, Any], retries: bool) -> None:
-        """Let the pool make fake connections, which retry without a pause."""
-        pool: Any = self.connection_pool  # type: ignore[attr-defined]
-        pool.connection_class = self.connection_class
-        pool.connection_kwargs.update({"server_type": self.default_server_type, **own})
-        if not retries:
-            pool.connection_kwargs["retry"] = self.retry_class(NoBackoff(), RETRIES)
+        own.setdefault("server_type", self.default_server_type)
+        kind = options.pop("connection_pool_class", None)
+        if "connection_class" in options:
+            self.connection_class = in_process_class(options.pop("connection_class"), self.connection_class)
+        for name in [name for name in options if name not in names]:
+            if name in OLD_NAMES:
+                options[OLD_NAMES[name]] = options.pop(name)
+            elif name in UNUSED_ARGUMENTS:
+                del options[name]
+            elif not takes_any:  # fakeredis accepts anything
+                warnings.warn(f"{type(self).__name__} ignores the unknown argument {name!r}", stacklevel=2)
+                del options[name]
+        is_new = not options.get("connection_pool")
+        if is_new and not options.keys() & {"host", "unix_socket_path"}:
+            options["host"] = f"fake-{next(NUMBERS)}"
+            if own.get("server") is None:
+                own["server"] = FakeServer.private(
+                    options["host"], own.get("version", (7,)), own["server_type"]
+                )
+                own["server"].connected = own.get("connected", True)
+        self.pool_wanted = (is_new, own, kind)
+        super().__init__(**({**defaults, **options} if is_new else options))
 
     @classmethod
-    def from_url(cls, url: str, **options: Any) -> Self:
-        own = {name: options.pop(name) for name in OWN_ARGUMENTS if name in options}
-        client: Self = super().from_url(url, **options)  # type: ignore[misc]
-        client.take_over(own, "retry" in options)
+    def from_url(cls, url: str, *args: Any, **options: Any) -> Self:
+        defaults = {"server_type": cls.default_server_type, "retry": signature_of(cls)[1]["retry"]}  # type: ignore[arg-type]
+        options = {**defaults, **{OLD_NAMES.get(name, name): value for name, value in options.items()}}
+        ours = in_process_class(options.pop("connection_class", None), cls.connection_class)
+        library = import_module(cls.connection_class.__bases__[-1].__module__)
+        kind = options.pop("connection_pool_class", library.ConnectionPool)
+        is_single = options.pop("single_connection_client", args[0] if args else False)
+        closes = options.pop("auto_close_connection_pool", None) is not False
+        pool = kind.from_url(url, **options)
+        pool.connection_class = ours
+        client = cls(connection_pool=pool, single_connection_client=is_single)
+        vars(client)["auto_close_connection_pool"] = closes
         return client
+
+
+@cache
+def signature_of(kind: type[FakeClient]) -> tuple[dict[str, None], dict[str, Any], bool]:
+    """The library's parameters, our defaults for them, and whether a class in between takes further ones."""
+    order: list[Any] = [base for base in kind.__mro__ if "__init__" in vars(base)]
+    following = order[order.index(FakeClient) + 1 :]
+    library = next(base for base in following if base.__module__.partition(".")[0] in ("redis", "valkey"))
+    names = dict.fromkeys(list(inspect.signature(library.__init__).parameters)[1:])
+    retry = type("Retry", (kind.retry_class,), {"__deepcopy__": shallow_copy})(NoBackoff(), RETRIES)
+    defaults = {"retry": retry}
+    if "maint_notifications_config" in names:  # they never come, and their handler keeps a dropped pool alive
+        config = import_module("redis.maint_notifications").MaintNotificationsConfig
+        defaults["maint_notifications_config"] = config(enabled=False)
+    return names, defaults, library is not following[0]
+
+
+def shallow_copy(retry: Any, memo: object) -> Any:
+    """Each client and each connection deep-copies its Retry, which would take longer than a command."""
+    return copy.copy(retry)

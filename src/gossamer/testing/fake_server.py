@@ -1,15 +1,20 @@
 """`FakeServer` as fakeredis has it, with a real server inside.
 
-Owns which version a FakeServer answers as, and which clients share a server: those with the same address.
+Owns which version a FakeServer emulates, and which clients share a server: those with the same address.
 """
 
 from __future__ import annotations
 
+import errno
+import sys
+import threading
 import weakref
 from collections.abc import Mapping
-from typing import Any, ClassVar
+from functools import cache
+from typing import Any, ClassVar, Self
 
 from gossamer.base.compat import compat_for
+from gossamer.testing import spares
 from gossamer.testing.directives import Value
 from gossamer.testing.server import Server
 from gossamer.testing.sockets import ClientSocket
@@ -18,45 +23,96 @@ SERVER_TYPES = ("redis", "valkey", "dragonfly", "kividb")  # the last two are ac
 Version = tuple[int, ...] | int | str | float
 
 
-def compat_name(server_type: str, version: Version) -> str:
-    """The most similar server among those that Gossamer can answer as."""
+def parts_of(version: Version) -> tuple[int, ...]:
+    return version if isinstance(version, tuple) else tuple(int(part) for part in str(version).split("."))
+
+
+@cache
+def compat_name(server_type: str, parts: tuple[int, ...]) -> str:
+    """The most similar server among those that Gossamer emulates. A bare 7 is 7.2."""
     if server_type not in SERVER_TYPES:
         raise ValueError(f"Unsupported server type: {server_type}")
-    text = ".".join(map(str, version)) if isinstance(version, tuple) else str(version)
-    # A bare 7 is the default release, not 7.0.
-    return compat_for(server_type, "7.2" if text == "7" else text).name
+    version = "{}.{}.0".format(*((7, 2) if parts == (7,) else parts), 0)
+    return compat_for("valkey" if server_type == "valkey" else "redis", version).name
 
 
 class FakeServer:
     """Clients of the same FakeServer see the same keys. `connected = False` disconnects all of them."""
 
-    shared: ClassVar[dict[str, FakeServer]] = {}  # by address
+    shared: ClassVar[dict[str, FakeServer]] = {}  # by address, for the life of the process
+    _servers_map = shared  # test suites clear it under this name
+    unnamed: ClassVar[weakref.WeakValueDictionary[str, FakeServer]] = weakref.WeakValueDictionary()
+    started: Server | None = None  # by the first connection
+    reusable: spares.Reusable | None = None
 
     def __init__(
         self,
         version: Version = (8,),
         server_type: str = "redis",
-        config: Mapping[bytes | str, Value] | None = None,
+        config: Mapping[Any, Value] | None = None,
     ) -> None:
-        directives: dict[str, Any] = {
-            (name if isinstance(name, str) else name.decode()).replace("-", "_"): value
-            for name, value in (config or {}).items()
-        }
-        self.version = version
+        self.version = parts_of(version)
         self.server_type = server_type
-        self.server = Server(compat=compat_name(server_type, version), **directives)
-        self.server.start()
+        self.config = dict(config or {})
+        self.compat = compat_name(server_type, self.version)
         self.is_connected = True
-        weakref.finalize(self, self.server.stop)
+        self.lock = threading.RLock()
+        if config:
+            self.start()
+
+    def start(self) -> Server:
+        with self.lock:
+            if self.started is None:
+                if self.config:
+                    directives: dict[str, Any] = {
+                        name if isinstance(name, str) else name.decode(): value
+                        for name, value in self.config.items()
+                    }
+                    self.started = Server(compat=self.compat, **directives).start()
+                else:
+                    self.reusable = spares.take(self.compat)
+                    self.started = self.reusable.server
+                self.started.world.is_sealed = True
+            return self.started
+
+    def __del__(self, is_finalizing: Any = sys.is_finalizing) -> None:
+        server, reusable, self.started, self.reusable = self.started, self.reusable, None, None
+        if server is None or is_finalizing():
+            return
+        if reusable is not None:
+            reusable.give_back()
+        else:
+            server.stop()
+
+    def __copy__(self, memo: object = None) -> Self:
+        """Copied settings still name the same server."""
+        return self
+
+    __deepcopy__ = __copy__
+
+    @property
+    def server(self) -> Server:
+        """The gossamer.Server inside, with its clock and faults."""
+        server = self.start()
+        self.reusable = None
+        return server
+
+    @classmethod
+    def get_server(cls, key: str, version: Version, server_type: str) -> FakeServer:
+        """The server that is shared under this key."""
+        return cls.shared.get(key) or cls.shared.setdefault(key, cls(version, server_type))
 
     @classmethod
     def at(cls, address: str, version: Version, server_type: str) -> FakeServer:
-        """The server that all clients with this address share."""
-        key = f"{address} {compat_name(server_type, version)} {version}"
-        found = cls.shared.get(key)
-        if found is None:
-            found = cls.shared[key] = cls(version, server_type)
-        return found
+        """The server that all clients with this address and major version share."""
+        key = f"{address}:{server_type}:v{parts_of(version)[0]}"
+        return cls.unnamed.get(address.rpartition(":")[0]) or cls.get_server(key, version, server_type)
+
+    @classmethod
+    def private(cls, host: str, version: Version, server_type: str) -> FakeServer:
+        """A server that ends with its last client; until then others find it at `host`."""
+        server = cls.unnamed[host] = cls(version, server_type)
+        return server
 
     @property
     def connected(self) -> bool:
@@ -65,11 +121,11 @@ class FakeServer:
     @connected.setter
     def connected(self, value: bool) -> None:
         self.is_connected = value
-        if not value:
-            self.server.drop_clients()
+        if not value and self.started is not None:
+            self.started.drop_clients()
 
     def connect(self, host: str = "", port: int = 0) -> ClientSocket:
         """A connection in this process. Raises ConnectionRefusedError while `connected` is False."""
         if not self.is_connected:
-            raise ConnectionRefusedError(111, "Connection refused: this FakeServer has connected = False")
-        return self.server.connect()
+            raise ConnectionRefusedError(errno.ECONNREFUSED, "FakeRedis is emulating a connection error")
+        return (self.started or self.start()).connect()

@@ -6,7 +6,7 @@ Owns the counting and, by a seed, the choice of calls that fail. Must not know h
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from gossamer.base.errors import CommandError
@@ -48,7 +48,7 @@ class Fault:
         choose: random.Random,
         delay: Callable[[], None],
     ) -> None:
-        self.error = TEXTS.get(error, error if " " in error or error == CLOSE else f"ERR {error}")
+        self.error = TEXTS.get(error, error if " " in error or error in ("", CLOSE) else f"ERR {error}")
         self.times = times
         self.after = after
         self.chance = chance
@@ -56,28 +56,23 @@ class Fault:
         self.delay = delay
         self.call_count = 0
         self.fail_count = 0
-        self.kept: list[tuple[Command, Handler | None]] = []
+        self.commands = list(commands)  # empty after end()
         for command in commands:
-            self.kept.append((command, command.function))
-            command.function = self.around(command.function)
+            command.function = Faulty(self, command.function)
 
-    def around(self, function: Handler | None) -> Handler:
-        def run(client: Client, argv: list[bytes]) -> None:
-            if client.blocked_command is not None and function is not None:
-                function(client, argv)  # a blocked command goes on: this is no new call
-                return
-            self.call_count += 1
-            self.delay()
-            if self.error and self.is_chosen():
-                self.fail_count += 1
-                if self.error == CLOSE:
-                    client.door.close()
-                else:
-                    raise CommandError(self.error.encode())
-            elif function is not None:
-                function(client, argv)
-
-        return run
+    def strikes(self, client: Client) -> bool:
+        """Count a call; whether it has lost its connection. Raises CommandError if it is to fail."""
+        if not self.commands or client.blocked_command is not None:  # a blocked command goes on: no new call
+            return False
+        self.call_count += 1
+        self.delay()
+        if not (self.error and self.is_chosen()):
+            return False
+        self.fail_count += 1
+        if self.error != CLOSE:
+            raise CommandError(self.error.encode())
+        client.door.close()
+        return True
 
     def is_chosen(self) -> bool:
         if self.call_count <= self.after or (self.times is not None and self.fail_count >= self.times):
@@ -86,12 +81,33 @@ class Fault:
 
     def end(self) -> None:
         """Give the commands their normal behaviour back."""
-        for command, function in reversed(self.kept):
-            command.function = function
-        self.kept = []
+        commands, self.commands = self.commands, []
+        for command in commands:  # faults end in any order: an ended one beneath an active one does nothing
+            while isinstance(command.function, Faulty) and not command.function.fault.commands:
+                command.function = command.function.function
 
     def __enter__(self) -> Fault:
         return self
 
     def __exit__(self, *_: object) -> None:
         self.end()
+
+
+class Faulty:
+    """A command's function with a fault in front of it."""
+
+    def __init__(self, fault: Fault, function: Handler | None) -> None:
+        self.fault = fault
+        self.function = function
+
+    def __call__(self, client: Client, argv: list[bytes]) -> None:
+        if not self.fault.strikes(client) and self.function is not None:
+            self.function(client, argv)
+
+
+def commands_named(table: Mapping[bytes, Command], name: str) -> list[Command]:
+    """The commands and subcommands that a name stands for; `*` stands for all. Raises ValueError."""
+    found = [command for key, command in table.items() if name.lower().encode() in (key, b"*")]
+    if not found:
+        raise ValueError(f"there is no command {name}")
+    return [sub for command in found for sub in command.subcommands.values() or [command]]

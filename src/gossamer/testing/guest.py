@@ -5,7 +5,7 @@ could do. The server raises no limit, forks nothing, changes no working director
 no thread.
 
 Invariants: all files are below the server's directory, which is created with the first file and deleted by
-`remove()`. Nothing waits for the disk, since no machine loses its power in a test.
+`remove()` if it is a temporary one. Files are synced only in a directory that the user has named.
 """
 
 from __future__ import annotations
@@ -17,8 +17,11 @@ import shutil
 import socket
 import tempfile
 import time
+import weakref
 from collections import deque
 from collections.abc import Callable
+from os import getpid
+from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn, Protocol
 
 from mypy_extensions import i64
@@ -32,9 +35,11 @@ from gossamer.base.processes import (
     Job,
     Processes,
 )
+from gossamer.server.clock import monotonic_s
 from gossamer.server.config_door import FileSystemDoor
 from gossamer.server.host import Host
 from gossamer.server.log import Log
+from gossamer.server.process.system import IS_POSIX
 from gossamer.server.storage import SystemDisk
 
 if TYPE_CHECKING:
@@ -43,6 +48,7 @@ if TYPE_CHECKING:
     from gossamer.testing.network import MemoryPoller
 
 FIRST_JOB_ID = 1 << 22  # above every process id of Linux
+NAP_S = 0.02
 LOG_LINES = 1000
 NO_MODULES = b"(Gossamer has no modules: no JSON, search, Bloom filters or time series)"
 
@@ -57,17 +63,24 @@ class Directory:
     def __init__(self, path: str | None = None) -> None:
         """`path`: an existing directory, which is kept. Without it, a temporary one is made when needed."""
         self.is_own = path is None
+        self.process_id = getpid()
         self.path = os.path.abspath(path) if path is not None else new_path()
 
     def place(self, name: str) -> str:
         """The path of a file with that name. Creates the directory if necessary."""
         if self.is_own and not os.path.isdir(self.path):
-            os.mkdir(self.path, 0o700)
+            os.makedirs(self.path, 0o700, exist_ok=True)
+            weakref.finalize(self, remove_tree, self.path, self.process_id)
         return os.path.join(self.path, name)
 
     def remove(self) -> None:
-        if self.is_own and os.path.isdir(self.path):
-            shutil.rmtree(self.path, ignore_errors=True)
+        if self.is_own:
+            remove_tree(self.path, self.process_id)
+
+
+def remove_tree(path: str, owner_id: int) -> None:
+    if getpid() == owner_id and os.path.isdir(path):  # not in a forked child
+        shutil.rmtree(path, ignore_errors=True)
 
 
 def new_path() -> str:
@@ -80,18 +93,37 @@ class GuestDisk(Disk):
     def __init__(self, directory: Directory) -> None:
         self.directory = directory
         self.disk = SystemDisk()
+        self.writing: dict[str, GuestFile] = {}  # the open files by name
 
     def create(self, name: str) -> OutputFile:
-        return GuestFile(self.disk.create(self.directory.place(name)))
+        return GuestFile(self, name, self.disk.create(self.directory.place(name)))
 
     def append(self, name: str) -> OutputFile:
-        return GuestFile(self.disk.append(self.directory.place(name)))
+        return GuestFile(self, name, self.disk.append(self.directory.place(name)))
+
+    def lock(self, name: str) -> bool:
+        return self.disk.lock(self.directory.place(name))
+
+    def unlock(self) -> None:
+        self.disk.unlock()
 
     def open(self, name: str) -> InputFile | None:
-        return self.disk.open(os.path.join(self.directory.path, name))
+        path = os.path.join(self.directory.path, name)
+        if not IS_POSIX and os.path.isfile(path):  # Windows removes no file that is still being read
+            return Bytes(Path(path).read_bytes())
+        return self.disk.open(path)
 
     def rename(self, name: str, new_name: str) -> None:
-        self.disk.rename(self.directory.place(name), self.directory.place(new_name))
+        place = self.directory.place
+        file = None if IS_POSIX else self.writing.get(name)  # Windows renames no open file
+        if file is not None:
+            file.close()
+        try:
+            self.disk.rename(place(name), place(new_name))
+            name = new_name
+        finally:
+            if file is not None:
+                file.name, file.file, self.writing[name] = name, self.disk.append(place(name)), file
 
     def remove(self, name: str) -> None:
         self.disk.remove(os.path.join(self.directory.path, name))
@@ -103,14 +135,37 @@ class GuestDisk(Disk):
         return self.disk.is_directory(os.path.join(self.directory.path, name))
 
     def sync_directory(self, name: str = ".") -> None:
-        """No power is lost in a test."""
+        if IS_POSIX and not self.directory.is_own:
+            self.disk.sync_directory(self.directory.place(name))
+
+
+class Bytes(InputFile):
+    """A file in memory."""
+
+    def __init__(self, data: bytes) -> None:
+        self.data = data
+        self.position = 0
+
+    def size_bytes(self) -> i64:
+        return len(self.data)
+
+    def read(self, size: int) -> bytes:
+        piece = self.data[self.position : self.position + size]
+        self.position += len(piece)
+        return piece
+
+    def close(self) -> None:
+        self.data = b""
 
 
 class GuestFile(OutputFile):
-    """A file that is never synced."""
+    """A file that is synced only if it outlasts the server."""
 
-    def __init__(self, file: OutputFile) -> None:
+    def __init__(self, disk: GuestDisk, name: str, file: OutputFile) -> None:
+        self.disk = disk
+        self.name = name
         self.file = file
+        disk.writing[name] = self
 
     def write(self, data: bytes) -> None:
         self.file.write(data)
@@ -122,22 +177,26 @@ class GuestFile(OutputFile):
         self.file.truncate(size)
 
     def sync(self) -> None:
-        """No power is lost in a test."""
+        if not self.disk.directory.is_own:
+            self.file.sync()
 
     def close(self) -> None:
+        self.disk.writing.pop(self.name, None)
         self.file.close()
 
 
 class GuestProcesses(Processes):
     """Does a child's work at once, without a fork: a fork would not copy the threads of this process."""
 
-    def __init__(self) -> None:
-        self.next_id = FIRST_JOB_ID
+    def __init__(self, server_id: int = 0) -> None:
+        """`server_id`: stands for the process id in the names of temporary files."""
+        self.server_id = server_id
+        self.next_id = FIRST_JOB_ID + server_id
         self.running_id = 0
         self.statuses: dict[int, int] = {}
 
     def own_id(self) -> i64:
-        return self.running_id or os.getpid()
+        return self.running_id or self.server_id or os.getpid()
 
     def fork(self, job: Job) -> i64:
         job_id = self.next_id
@@ -209,7 +268,7 @@ class GuestLog(Log):
     def put(self, line: bytes) -> None:
         self.lines.append(line.decode("utf-8", "replace").rstrip("\n"))
         if self.path:
-            with open(self.directory.place(os.fsdecode(self.path)), "ab") as file:
+            with Path(self.directory.place(os.fsdecode(self.path))).open("ab") as file:
                 file.write(line)
 
 
@@ -226,7 +285,7 @@ class GuestDoor(FileSystemDoor):
 
     def change_directory(self, path: bytes) -> None:
         place = os.path.join(self.directory.path, os.fsdecode(path))
-        if place == self.directory.path:
+        if os.path.abspath(place) == self.directory.path:
             return
         os.listdir(place)  # raises the same error as chdir
         self.directory.remove()
@@ -234,7 +293,7 @@ class GuestDoor(FileSystemDoor):
         self.directory.is_own = False
 
     def read_file(self, path: bytes) -> bytes:
-        return super().read_file(os.path.join(os.fsencode(self.directory.path), path))
+        return Path(self.directory.path, os.fsdecode(path)).read_bytes()
 
     def read_standard_input(self) -> bytes:
         return self.directives
@@ -266,6 +325,13 @@ class GuestHost(Host):
         self.poller = poller
         self.surroundings = surroundings
         self.random = random.Random(seed)
+        self.is_interrupted: Callable[[], bool] = bool
+
+    def sleep(self, seconds: float) -> None:
+        """In short naps, so that a signal or the end of the test can cut it short."""
+        until_s = monotonic_s() + seconds
+        while (left_s := until_s - monotonic_s()) > 0 and not self.is_interrupted():
+            time.sleep(min(left_s, NAP_S))
 
     def grant_descriptors(self, wanted: int) -> int:
         return wanted
@@ -295,7 +361,7 @@ class GuestHost(Host):
         return GuestDisk(self.directory)
 
     def new_processes(self) -> Processes:
-        return GuestProcesses()
+        return GuestProcesses(0 if self.directory.is_own else secrets.randbits(48))  # others may share it
 
     def new_pipe(self, add: Callable[[int, Endpoint], None], remove: Callable[[int], None]) -> ChildPipe:
         return GuestPipe()

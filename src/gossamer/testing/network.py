@@ -15,7 +15,7 @@ import os
 import socket
 from collections import deque
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any, Self
 
 from gossamer.server.network.listener import ListenError
 from gossamer.server.network.poller import READ, WRITE, Poller, new_poller
@@ -24,17 +24,20 @@ FIRST_NUMBER = 8192  # of memory sockets: above all descriptors of the kernel
 FIRST_PORT = 49152  # the first source port of connections
 PORT_MAX = 65535
 Address = tuple[str, int]
+if TYPE_CHECKING:
+    Socket = socket.socket
+else:
+    Socket = object  # `socket.socket` may be patched (gevent, pytest-socket)
 
 
 def nobody() -> None:
     """The default callback: does nothing."""
 
 
-class MemorySocket(socket.socket):
+class MemorySocket(Socket):
     """One end of a connection. It has no descriptor; `number` takes its place."""
 
     def __init__(self, local: Address, remote: Address) -> None:
-        # No super().__init__(): the socket class would ask the kernel for a descriptor.
         self.local = local
         self.remote = remote
         self.number = -1
@@ -73,6 +76,8 @@ class MemorySocket(socket.socket):
         peer = self.peer
         if peer is None:
             raise BrokenPipeError(errno.EPIPE, "Broken pipe")
+        if not len(data):
+            return 0  # the other end would take it for the end of the connection
         if self.network is not None and self.network.is_cut(self.owner, peer.owner):
             self.network.late.append((peer, bytes(data)))
         else:
@@ -131,6 +136,9 @@ class MemorySocket(socket.socket):
     def shutdown(self, how: int) -> None:
         """Nothing to do: close() is enough."""
 
+    def __enter__(self) -> Self:
+        return self
+
     def __exit__(self, *problem: object) -> None:
         self.close()
 
@@ -176,7 +184,7 @@ class Kernel:
         for descriptor, mask in ready:
             owner = self.owners.get(descriptor)
             if owner is not None:
-                owner.kernel_ready.append((descriptor, mask))
+                owner.kernel_ready[descriptor] = mask
 
 
 class MemoryPoller(Poller):
@@ -187,7 +195,9 @@ class MemoryPoller(Poller):
         self.sockets: dict[int, MemorySocket] = {}
         self.ready: dict[int, MemorySocket] = {}  # data has arrived, but may have been read already
         self.writers: dict[int, None] = {}  # sockets that want to write; they always can
-        self.kernel_ready: list[tuple[int, int]] = []  # the kernel's events for this server
+        self.kernel_ready: dict[int, int] = {}  # the kernel's events for this server
+        self.was_polled = False  # in this turn of the loop
+        self.while_busy: Callable[[], None] = nobody  # a slow script polls again
         self.next_number = FIRST_NUMBER
         self.free_numbers: list[int] = []
 
@@ -237,6 +247,7 @@ class MemoryPoller(Poller):
         if descriptor < FIRST_NUMBER:
             kernel = self.find_kernel()
             del kernel.owners[descriptor]
+            self.kernel_ready.pop(descriptor, None)
             kernel.poller.remove(descriptor)
         else:
             self.ready.pop(descriptor, None)
@@ -244,21 +255,28 @@ class MemoryPoller(Poller):
 
     def has_news(self) -> bool:
         """Whether poll() would report an event."""
-        if self.kernel_ready or any(not self.sockets[number].is_connecting for number in self.writers):
+        if self.kernel_ready or (
+            self.writers and any(not self.sockets[n].is_connecting for n in self.writers)
+        ):
             return True
-        for sock in self.ready.values():
+        for number, sock in self.ready.copy().items():  # the garbage collector may close a client meanwhile
             if sock.has_arrivals():
                 return True
-        self.ready.clear()
+            self.ready.pop(number, None)
         return False
 
     def poll(self, timeout_s: float) -> list[tuple[int, int]]:
-        found = self.kernel_ready
-        self.kernel_ready = []
+        if self.was_polled:
+            self.while_busy()
+        self.was_polled = True
+        found: list[tuple[int, int]] = []
+        if self.kernel_ready:
+            found += self.kernel_ready.items()
+            self.kernel_ready = {}
         for number in self.writers:
             if not self.sockets[number].is_connecting:
                 found.append((number, WRITE))
-        for number, sock in self.ready.items():
+        for number, sock in self.ready.copy().items():
             if sock.has_arrivals():
                 found.append((number, READ))
         return found

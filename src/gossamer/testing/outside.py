@@ -6,13 +6,14 @@ skipped if it asks for something that a foreign server cannot do, such as moving
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import AbstractContextManager
 from typing import Any, NoReturn, Self
 
 import pytest
 import redis
 import redis.asyncio
+
+from gossamer.testing.connections import close_async
 
 
 class OutsideClock:
@@ -34,6 +35,7 @@ class OutsideServer:
     def __init__(self, url: str) -> None:
         self.url = url
         self.clock = OutsideClock()
+        self.users: set[Any] = set()
         self.settings: dict[Any, Any] = {}
 
     def start(self) -> Self:
@@ -44,6 +46,11 @@ class OutsideServer:
                 raise pytest.UsageError(
                     f"--gossamer-url: the server at {self.url} holds {keys} keys; it must be empty"
                 )
+            if client.function_list():
+                raise pytest.UsageError(
+                    f"--gossamer-url: the server at {self.url} holds functions; it must be empty"
+                )
+            self.users = set(client.acl_users())
             self.settings = client.config_get("*")
         return self
 
@@ -55,6 +62,8 @@ class OutsideServer:
             client.flushall()
             client.function_flush()
             client.script_flush()
+            for user in set(client.acl_users()) - self.users:
+                client.acl_deluser(user)
             for name, value in client.config_get("*").items():
                 if self.settings.get(name) != value:
                     client.config_set(name, self.settings[name])
@@ -76,10 +85,13 @@ class OutsideServer:
         return redis.asyncio.Redis.from_url(self.url, **options)
 
     def close_async(self, client: redis.asyncio.Redis) -> None:
-        asyncio.run(client.connection_pool.disconnect())
+        close_async(client)
 
     def mocked(self) -> AbstractContextManager[None]:
         pytest.skip("mock_redis needs a server in this process, not --gossamer-url")
+
+    def end_mocks(self) -> None:
+        """Nothing to do: there are none."""
 
     def record(self) -> None:
         """Nothing to do: MONITOR would slow the server down."""

@@ -1,4 +1,4 @@
-"""A server of the test kit in its own process: what `gossamer test-server` runs, and how Python starts it.
+"""A server of the test kit in its own process: what `gossamer test-server` runs.
 
 Owns the line in which the process prints its address, and its end: the server stops when its parent process
 ends, even if that is killed.
@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import json
 import os
+import random
 import signal
 import socket
-import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -22,8 +22,8 @@ from gossamer.testing.guest import Directory
 from gossamer.testing.ports import Ports
 
 LOOKS_FOR_PARENT_MS = 100
+SEED_VARIABLE = "GOSSAMER_TEST_SERVER_SEED"
 LOG_FILE = "server.log"
-COMMAND = (sys.executable, "-m", "gossamer", "test-server", "--json")
 
 
 class TestHost(Host):
@@ -37,6 +37,12 @@ class TestHost(Host):
         self.as_json = as_json
         self.output = output
         self.parent_id = os.getppid()
+        self.is_orphan = False
+        seed = os.environ.get(SEED_VARIABLE)
+        self.random = random.Random(seed) if seed else random.SystemRandom()
+
+    def random_bytes(self, count: int) -> bytes:
+        return self.random.randbytes(count)
 
     def listen(self, addresses: list[str], port: int, backlog: int) -> list[socket.socket]:
         return self.ports.listen(addresses, port, backlog)
@@ -47,6 +53,10 @@ class TestHost(Host):
         def look_for_parent() -> int:
             if os.getppid() == self.parent_id:
                 return LOOKS_FOR_PARENT_MS
+            if not self.is_orphan:  # first in the way that saves
+                self.is_orphan = True
+                signal.raise_signal(signal.SIGTERM)
+                return 10 * LOOKS_FOR_PARENT_MS
             stop()
             return -1
 
@@ -61,7 +71,7 @@ def run_test_server(words: list[str]) -> int:
     kind = "--tls-port" if "--tls-port" in words else "--port"
     port = int(value_of(kind, words) or 0) or ports.take()
     directory = Directory(value_of("--dir", words))
-    log_file = directory.place(LOG_FILE)
+    log_file = directory.place(value_of("--logfile", words) or LOG_FILE)
     told = {
         "url": f"{'redis' if kind == '--port' else 'rediss'}://127.0.0.1:{port}/0",
         "host": "127.0.0.1",
@@ -73,7 +83,7 @@ def run_test_server(words: list[str]) -> int:
     defaults = ["--bind", "127.0.0.1", "--save", "", "--dir", directory.path, "--logfile", log_file]
     try:
         status = run([*defaults, *words, kind, str(port)], host=TestHost(ports, told, as_json, sys.stdout))
-        if status:
+        if status and os.path.exists(log_file):
             print(Path(log_file).read_text(encoding="utf-8", errors="replace"), end="", file=sys.stderr)
         return status
     finally:
@@ -82,51 +92,3 @@ def run_test_server(words: list[str]) -> int:
 
 def value_of(option: str, words: list[str]) -> str | None:
     return words[words.index(option) + 1] if option in words else None
-
-
-class Child:
-    """A `gossamer test-server` process that Python started."""
-
-    def __init__(self, directives: bytes, compat: str, directory: Directory, port: int) -> None:
-        """`directives` are lines of a configuration file; `port` 0 takes a free one. Raises RuntimeError."""
-        settings = Path(directory.place("test-server.conf"))
-        settings.write_bytes(directives)
-        kind = "--port" if b"tls-cert-file" not in directives else "--tls-port"
-        self.process = subprocess.Popen(
-            [
-                *COMMAND,
-                "--include",
-                str(settings),
-                "--compat",
-                compat,
-                "--dir",
-                directory.path,
-                kind,
-                str(port),
-            ],
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-            env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},  # the same packages as here
-        )
-        assert self.process.stdout is not None and self.process.stderr is not None
-        line = self.process.stdout.readline()
-        if not line:
-            self.process.wait()
-            raise RuntimeError(f"the server does not start:\n{self.process.stderr.read()}")
-        self.port: int = json.loads(line)["port"]
-
-    def log(self, directory: Directory) -> list[str]:
-        with open(directory.place(LOG_FILE), encoding="utf-8", errors="replace") as file:
-            return file.read().splitlines()
-
-    def send(self, number: signal.Signals) -> None:
-        self.process.send_signal(number)
-
-    def end(self, number: signal.Signals = signal.SIGKILL) -> None:
-        """Send a signal that ends the process, and wait for its end."""
-        self.process.send_signal(number)
-        self.process.wait()
-        for pipe in (self.process.stdout, self.process.stderr):
-            if pipe is not None:
-                pipe.close()

@@ -1,7 +1,8 @@
 """The pytest plugin: fixtures around one server of the test kit, which is reset for every test.
 
 Owns the server of the session, and what the report of a failed test says about it. This module imports only
-pytest, so that a run without these fixtures loses no time.
+pytest, so that a run without these fixtures loses no time. It is loaded into every run of pytest wherever
+Gossamer is installed, so it uses nothing that pytest 6 lacks.
 
 Every fixture is a plain `def`, so that it works with pytest-asyncio, anyio and unittest. With pytest-xdist
 each worker is a process, and has its own server.
@@ -12,7 +13,9 @@ from __future__ import annotations
 import argparse
 import os
 import warnings
+import weakref
 from collections.abc import Callable, Generator, Iterator
+from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import pytest
@@ -40,10 +43,12 @@ class Session:
     """The servers of one run of pytest, in one process."""
 
     def __init__(self, options: argparse.Namespace) -> None:
-        self.url: str | None = options.gossamer_url
-        self.seed: int | None = options.gossamer_seed
+        self.url: str | None = getattr(options, "gossamer_url", None)
+        self.seed: int | None = getattr(options, "gossamer_seed", None)
         self.server: Server | OutsideServer | None = None
+        self.is_used = False  # a test may have changed the server since its last reset
         self.others: list[Any] = []  # servers that the current test has created
+        self.stopped_clocks: list[Any] = []  # while a debugger waits
         self.variables: dict[str, str | None] = {}  # the environment's values before we changed them
 
     def find(self) -> Server | OutsideServer:
@@ -52,21 +57,29 @@ class Session:
             if self.url:
                 from gossamer.testing.outside import OutsideServer
 
-                self.server = OutsideServer(self.url)
+                self.server = OutsideServer(self.url).start()  # one that is refused must never be reset
             else:
                 from gossamer.testing.server import Server
 
-                self.server = Server(seed=self.seed)
-            self.server.start()
+                self.server = Server(seed=self.seed).start()
         return self.server
+
+    def clean(self) -> None:
+        """Undo whatever the last test did to the shared server."""
+        if self.server is not None and self.is_used:
+            self.server.end_mocks()
+            self.server.become()
+            self.is_used = False
 
     def running(self) -> list[Any]:
         return [server for server in (self.server, *self.others) if server is not None]
 
     def set_variables(self, names: list[str]) -> None:
         """Set these environment variables to the server's URL."""
-        url = self.find().url
-        for name in names:
+        server: Any = self.find()
+        server.keeps_connections = True  # of the application's global clients
+        url = server.url
+        for name in dict.fromkeys(names):
             self.variables[name] = os.environ.get(name)
             os.environ[name] = url
 
@@ -81,7 +94,14 @@ class Session:
                 os.environ[name] = value
 
 
-SESSION = pytest.StashKey[Session]()
+SESSIONS: weakref.WeakKeyDictionary[pytest.Config, Session] = weakref.WeakKeyDictionary()
+
+
+def session_of(config: pytest.Config, options: argparse.Namespace | None = None) -> Session:
+    if config not in SESSIONS:
+        SESSIONS[config] = Session(options or config.option)
+        config.add_cleanup(SESSIONS[config].stop)
+    return SESSIONS[config]
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -102,27 +122,56 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addini(
         "gossamer_env", "environment variables that are to hold the server's URL", type="args", default=[]
     )
+    parser.addini(
+        "gossamer_env_reset",
+        "with gossamer_env, reset the server after tests without a fixture too",
+        type="bool",
+        default=True,
+    )
 
 
-@pytest.hookimpl(wrapper=True)
+@pytest.hookimpl(hookwrapper=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> Generator[None]:
     """Set the variables now, before Django's settings or a Celery app are imported."""
     names = early_config.getini("gossamer_env")
-    early_config.stash[SESSION] = session = Session(early_config.known_args_namespace)
     if names:
-        session.set_variables(names)
-    return (yield)
+        session_of(early_config, early_config.known_args_namespace).set_variables(names)
+    yield
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", MARKER)
-    if SESSION not in config.stash:
-        config.stash[SESSION] = Session(config.option)
+    names = config.getini("gossamer_env")
+    if names and config not in SESSIONS:  # a conftest.py has loaded the plugin
+        session_of(config).set_variables(names)
 
 
-def pytest_unconfigure(config: pytest.Config) -> None:
-    if SESSION in config.stash:
-        config.stash[SESSION].stop()
+# -- between tests ----------------------------------------------------------------------------------------
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None]:
+    """With pytest-forked the server runs in the test's process, which starts it at the same port."""
+    session = session_of(item.config)
+    if session.server is not None and (
+        item.config.getoption("forked", False) or item.get_closest_marker("forked")
+    ):
+        session.server.stop()
+        session.is_used = True
+    yield
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    session = session_of(item.config)
+    session.clean()  # if the last teardown has failed
+    session.is_used = bool(session.variables and item.config.getini("gossamer_env_reset"))
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_runtest_teardown(item: pytest.Item) -> None:
+    """After all fixtures, so that their patches are undone and their last writes are gone too."""
+    session_of(item.config).clean()
 
 
 # -- fixtures ---------------------------------------------------------------------------------------------
@@ -131,10 +180,20 @@ def pytest_unconfigure(config: pytest.Config) -> None:
 @pytest.fixture
 def redis_server(request: pytest.FixtureRequest) -> Iterator[Server | OutsideServer]:
     """An empty server, with a clock, faults, snapshots, `url` and `client()`."""
-    server = request.config.stash[SESSION].find()
+    session = session_of(request.config)
     marker = request.node.get_closest_marker("gossamer")
-    if marker is not None:
-        server.become(**marker.kwargs)
+    options = dict(marker.kwargs) if marker is not None else {}
+    if options.pop("process", False) and not session.url:
+        if session.variables:
+            raise ValueError(
+                "process=True cannot be combined with gossamer_env, which names the shared server"
+            )
+        yield request.getfixturevalue("redis_factory")(process=True, **options)
+        return
+    server = session.find()
+    session.is_used = True
+    if options:
+        server.become(**options)
     server.record()
     yield server
     left_over = server.busy_clients()
@@ -143,10 +202,6 @@ def redis_server(request: pytest.FixtureRequest) -> Iterator[Server | OutsideSer
         warnings.warn(
             LeftOverClients(f"{request.node.nodeid} is over, and these are not:\n{lines}"), stacklevel=1
         )
-    if marker is not None:
-        server.become()
-    else:
-        server.reset()
 
 
 @pytest.fixture
@@ -169,7 +224,7 @@ def redis_factory(request: pytest.FixtureRequest) -> Iterator[Callable[..., Any]
     """Creates more servers: `redis_factory(maxmemory="10mb")`. They stop when the test ends."""
     from gossamer.testing.server import Server
 
-    session = request.config.stash[SESSION]
+    session = session_of(request.config)
 
     def make(kind: type[Any] = Server, **options: Any) -> Any:
         made = kind(**{"seed": session.seed, **options})
@@ -177,8 +232,9 @@ def redis_factory(request: pytest.FixtureRequest) -> Iterator[Callable[..., Any]
         return made.start()
 
     yield make
-    while session.others:
-        session.others.pop().stop()
+    with ExitStack() as stack:  # all stop, even if one raises
+        while session.others:
+            stack.callback(session.others.pop(0).stop)
 
 
 @pytest.fixture
@@ -199,7 +255,7 @@ def redis_sentinels(redis_factory: Callable[..., Any], request: pytest.FixtureRe
 
 def make_topology(kind: type[T], make: Callable[..., Any], request: pytest.FixtureRequest) -> T:
     """Create a topology with the marker's options, and record the last commands of its servers."""
-    if request.config.stash[SESSION].url:
+    if session_of(request.config).url:
         pytest.skip("a topology needs servers in this process, not --gossamer-url")
     marker = request.node.get_closest_marker("gossamer")
     made: Any = make(kind, **(marker.kwargs if marker is not None else {}))
@@ -210,7 +266,7 @@ def make_topology(kind: type[T], make: Callable[..., Any], request: pytest.Fixtu
 
 @pytest.fixture
 def mock_redis(redis_server: Server) -> Iterator[Server]:
-    """Every connection that redis-py opens in the test goes to `redis_server`, whatever its address."""
+    """Every connection of redis-py and valkey-py goes to `redis_server`, whatever its address."""
     with redis_server.mocked():
         yield redis_server
 
@@ -218,26 +274,35 @@ def mock_redis(redis_server: Server) -> Iterator[Server]:
 # -- when a test fails ------------------------------------------------------------------------------------
 
 
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    report = yield
-    if report.failed and report.when == "call" and SESSION in item.config.stash:
-        uses = getattr(item, "fixturenames", ())
-        session = item.config.stash[SESSION]
-        servers = session.others if "redis_server" not in uses else session.running()
-        for server in servers:
-            report.sections.append(
-                ("Redis server", "\n".join(server.describe(COMMANDS_SHOWN, LOG_LINES_SHOWN)))
-            )
-    return report
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any]:
+    outcome = yield
+    report = outcome.get_result() if outcome.excinfo is None else None
+    if report is not None and report.failed and report.when == "call":
+        session = session_of(item.config)
+        for server in (
+            session.running() if "redis_server" in getattr(item, "fixturenames", ()) else session.others
+        ):
+            try:
+                text = "\n".join(server.describe(COMMANDS_SHOWN, LOG_LINES_SHOWN))
+            except (
+                Exception
+            ) as error:  # the test's patches are still in place, and an error here ends the run
+                text = f"cannot be described: {error!r}"
+            report.sections.append(("Redis server", text))
 
 
 def pytest_enter_pdb(config: pytest.Config) -> None:
-    """Stop the clocks, so that no key expires while a debugger waits for input."""
-    for server in config.stash[SESSION].running():
-        server.clock.stop()
+    """Stop the clocks that run, so that no key expires while a debugger waits for input."""
+    session = session_of(config)
+    for server in session.running():
+        world = vars(server).get("world")
+        if world is not None and (world.clock.lags or world.clock.stands_at_us is None):
+            world.clock.stop()
+            session.stopped_clocks.append(world.clock)
 
 
 def pytest_leave_pdb(config: pytest.Config) -> None:
-    for server in config.stash[SESSION].running():
-        server.clock.resume()
+    clocks = session_of(config).stopped_clocks
+    while clocks:
+        clocks.pop().resume()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Self, cast
 
 from gossamer.config.file import start as read_configuration
+from gossamer.config.keywords import lines_of
 from gossamer.replication.primary_link import CONNECTED
 from gossamer.resp.reply_reader import ErrorReply
 from gossamer.sentinel.config import SentinelConfig
@@ -12,11 +13,13 @@ from gossamer.sentinel.instances import SentinelState
 from gossamer.server.sentinel.server import SentinelServer
 from gossamer.testing.guest import Directory, GuestDoor
 from gossamer.testing.server import Node
-from gossamer.testing.topology import Topology, client_class
+from gossamer.testing.topology import Topology
 from gossamer.testing.world import LOCAL, DataMember, Member, World
 
 if TYPE_CHECKING:
     import redis
+    import redis.asyncio
+    import redis.asyncio.sentinel
     import redis.sentinel
 
 SERVICE = "mymaster"
@@ -32,8 +35,7 @@ class SentinelMember(Member):
         super().__init__(world, directory)
         self.log.role = "X"
         lines = SentinelConfig(SentinelState())
-        path = directory.place(FILE).encode()
-        config = read_configuration([path], GuestDoor(directory, b""), sentinel_lines=lines)
+        config = read_configuration([FILE.encode()], GuestDoor(directory, b""), sentinel_lines=lines)
         self.server = SentinelServer(config, lines, self.log, world.clock, self.host)
         self.server.listen()
         self.log.server_started()
@@ -63,9 +65,11 @@ class SentinelGroup(Topology):
         **options: Any,
     ) -> None:
         """`service`: the Sentinels' name for the primary. All other options are those of the servers."""
-        super().__init__(seed, real_time)
+        super().__init__(seed, real_time, options)
         self.service = service
-        self.servers = [Node(self.world, self.world.ports.take(), **options) for _ in range(replicas + 1)]
+        self.servers = [
+            Node(self.world, self.world.ports.take(), **self.options) for _ in range(replicas + 1)
+        ]
         for replica in self.servers[1:]:
             replica.options.directives["replicaof"] = (LOCAL, self.servers[0].port)
         self.sentinels = [SentinelNode(self.world, self.world.ports.take()) for _ in range(sentinels)]
@@ -80,12 +84,22 @@ class SentinelGroup(Topology):
                 f"sentinel monitor {self.service} {LOCAL} {self.servers[0].port} {quorum}",
                 f"sentinel down-after-milliseconds {self.service} 1000",
                 f"sentinel failover-timeout {self.service} 10000",
+                *self.login_lines(),
             )
             sentinel.files = {FILE: "\n".join(lines) + "\n"}
         for node in self.nodes:
             node.start()
         self.wait_until_ok()
         return self
+
+    def login_lines(self) -> list[str]:
+        """How the Sentinels log in to the servers: as the replicas do."""
+        login = {"auth-user": self.options.get("masteruser"), "auth-pass": self.options.get("masterauth")}
+        return [
+            lines_of({"sentinel": (name, self.service, value)}).decode()
+            for name, value in login.items()
+            if value
+        ]
 
     @property
     def primary(self) -> Node:
@@ -135,18 +149,45 @@ class SentinelGroup(Topology):
 
     def client(self, **options: Any) -> redis.Redis:
         """A redis.Redis that asks the Sentinels where the primary is, as `master_for` makes it."""
-        client: redis.Redis = self.manager(**options).master_for(self.service)
+        client: redis.Redis = self.primary_client(self.manager, options)
         return client
+
+    def async_client(self, **options: Any) -> redis.asyncio.Redis:
+        """The same for asyncio."""
+        client: redis.asyncio.Redis = self.primary_client(self.async_manager, options)
+        return client
+
+    def primary_client(self, new_manager: Any, options: dict[str, Any]) -> Any:
+        is_single = options.pop("single_connection_client", False)
+        client = new_manager(**options).master_for(self.service)
+        if is_single:
+            client.auto_close_connection_pool = False
+        return client.client() if is_single else client
 
     def manager(self, **options: Any) -> redis.sentinel.Sentinel:
         """A redis.sentinel.Sentinel that knows all Sentinels. Its connections need no socket."""
-        from redis.sentinel import Sentinel, SentinelManagedConnection
+        import redis.sentinel
 
-        from gossamer.testing.connections import MemoryConnection, join
+        from gossamer.testing.connections import SyncInProcess
 
-        connection_class = client_class(SentinelManagedConnection, self.connect, MemoryConnection)
-        addresses = [(LOCAL, sentinel.port) for sentinel in self.sentinels]
-        manager = Sentinel(addresses, connection_class=connection_class, **options)
-        for client in manager.sentinels:
-            join(client.connection_pool, MemoryConnection, self.connect)
+        manager: redis.sentinel.Sentinel = self.new_manager(
+            redis.sentinel, SyncInProcess, Node.client, options
+        )
+        return manager
+
+    def async_manager(self, **options: Any) -> redis.asyncio.sentinel.Sentinel:
+        """The same for asyncio."""
+        import redis.asyncio.sentinel as library
+
+        from gossamer.testing.connections import AsyncInProcess
+
+        manager: library.Sentinel = self.new_manager(library, AsyncInProcess, Node.async_client, options)
+        return manager
+
+    def new_manager(self, library: Any, mixin: type, new_client: Any, options: dict[str, Any]) -> Any:
+        from gossamer.testing.connections import bound_class
+
+        base = options.pop("connection_class", library.SentinelManagedConnection)
+        manager = library.Sentinel([], connection_class=bound_class(mixin, base, self.connect), **options)
+        manager.sentinels = [new_client(sentinel, **manager.sentinel_kwargs) for sentinel in self.sentinels]
         return manager

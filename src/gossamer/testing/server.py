@@ -7,24 +7,26 @@ port too.
 
 from __future__ import annotations
 
-import signal
+import atexit
+import errno
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
+from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NoReturn, Self, cast
+from typing import TYPE_CHECKING, Any, Self, cast
 
 from gossamer.base.errors import CommandError
+from gossamer.config.config import SetError
 from gossamer.engine.scripts.debugger_door import DebuggerDoor
-from gossamer.ops.common.client import Connection
-from gossamer.ops.common.targets import Address
 from gossamer.replication.primary_link import CONNECTED
-from gossamer.resp.reply_reader import ErrorReply, ReplyReader
+from gossamer.testing import handover
 from gossamer.testing.clock import TestClock
-from gossamer.testing.directives import Options, Value
-from gossamer.testing.faults import Fault
+from gossamer.testing.directives import NEED_A_PROCESS, OF_ONE_SERVER, Options, Value
+from gossamer.testing.faults import Fault, commands_named
+from gossamer.testing.forks import watch_forks
 from gossamer.testing.guest import Directory
 from gossamer.testing.history import History, busy_clients
-from gossamer.testing.neighbours import Neighbours
+from gossamer.testing.neighbours import MOCKS, Neighbours
 from gossamer.testing.sockets import ClientSocket
 from gossamer.testing.startable import Startable
 from gossamer.testing.state import Snapshot, restore, take
@@ -34,10 +36,10 @@ if TYPE_CHECKING:
     import redis
     import redis.asyncio
 
-    from gossamer.testing.own_process import Child
-
 WAIT_S = 120.0  # in the servers' time
 NOT_STARTED = "this server is not started: use `with`, or start()"
+
+watch_forks()
 
 
 class Server(Startable):
@@ -49,7 +51,8 @@ class Server(Startable):
     def __new__(cls, *place: Any, process: bool = False, **options: Any) -> Self:
         """`process=True`: run the server in its own process."""
         if process and cls is Server:
-            return cast(Self, super().__new__(ProcessServer))
+            subclass = import_module("gossamer.testing.process_server").ProcessServer
+            return cast(Self, super().__new__(subclass))
         return super().__new__(cls)
 
     def __init__(
@@ -68,41 +71,53 @@ class Server(Startable):
 
         `users`: the rules of ACL SETUSER by user name. `tls`: a trustme.CA, or a certificate with its key.
         `replicas`: how many replicas follow it. `seed`: for all random choices of the server and of fail().
-        All other options are directives of redis.conf, with `_` for `-`.
+        All other options are directives of redis.conf, with `_` for `-`. The files in `dir` outlast the server.
         """
-        self.wanted_port = int(str(directives.pop("port", 0)))
-        self.options = Options(compat, data, users, tls, directives)
-        self.own_options = self.options
+        self.options = self.own_options = Options(compat, data, users, tls, replicas, seed, **directives)
+        self.check(self.options)
+        self.wanted_port = self.own_port = self.options.port
         self.world = World(TestClock(), seed)
+        self.own_seed = self.world.seed
         self.member: DataMember | None = None
         self.has_ended = False
+        self.keeps_connections = False  # idle ones at the port survive reset()
         self.faults: list[Fault] = []
         self.history: History | None = None
-        self.replica_count = replicas
         self.replicas: list[Node] = []
+
+    def check(self, options: Options) -> None:
+        """Raise ValueError for options that this kind of server cannot honour."""
+        options.refuse(NEED_A_PROCESS, "needs process=True")
 
     # -- life ---------------------------------------------------------------------------------------------
 
     def start(self) -> Self:
-        """Start the server, empty unless `data` was given."""
-        if self.member is None:
-            directory = Directory()
-            self.options.bring_data(directory)
-            self.add_member(directory)
-            if self.replica_count:
-                self.add_replicas()
+        """Start the server, empty unless `data` or `dir` was given."""
+        try:
+            with self.world.lock:
+                self.begin()
+        except BaseException:
+            self.stop()
+            raise
         return self
+
+    def begin(self) -> None:
+        if self.member is None:
+            self.add_member(self.options.new_directory())
+            del self.replicas[self.options.replicas :]
+            if self.options.replicas:
+                self.add_replicas()
+            if self.options.dir is not None:
+                atexit.register(self.stop)
 
     def add_replicas(self) -> None:
         """Start the replicas. They share the clock with this server, and a test can kill each of them."""
         world, options = self.world, self.options
         world.clock.lag()
-        if not self.replicas:
-            ports = [world.ports.take() for _ in range(self.replica_count)]
-            self.replicas = [Node(world, port, seed=0) for port in ports]
+        while len(self.replicas) < options.replicas:
+            self.replicas.append(Node(world, world.ports.take(), seed=0))
         for replica in self.replicas:
-            replica.stop()
-            replica.options = options.with_directives(replicaof=(LOCAL, self.port))
+            replica.options = options.for_replica((LOCAL, self.port))
             replica.start()
         self.wait_for_replicas()
 
@@ -119,6 +134,11 @@ class Server(Startable):
         self.member = self.join_world(directory)
         if self.wanted_port:
             self.listen()
+        primary = self.member.server.config.primary()
+        if primary is not None:
+            self.world.outside_targets = {(primary[0].decode(), primary[1])}
+        if not directory.is_own or any(map(self.options.has, OF_ONE_SERVER)):
+            self.world.serve()  # for save points and sockets, while no client of this process calls
         if self.history is not None:
             self.record()
 
@@ -131,11 +151,22 @@ class Server(Startable):
         return member
 
     def stop(self) -> None:
-        """Stop the server, close all connections and delete the directory."""
-        self.end_faults()
-        self.has_ended = self.member is not None
-        self.world.close()
-        self.member = None
+        """Stop the server. With `dir` it saves as SHUTDOWN does, or raises OSError; else its files are deleted."""
+        try:
+            self.world.close()
+        finally:
+            self.forget()
+
+    def forget(self) -> None:
+        """Clean up after the members have ended."""
+        if self.options.dir is not None:
+            atexit.unregister(self.stop)
+        for server in (self, *self.replicas):
+            server.end_faults()
+            member, server.member = server.member, None
+            if member is not None:
+                server.has_ended = True
+                member.directory.remove()
 
     def kill(self) -> None:
         """End as after `kill -9`: connections are lost, nothing is saved. restart() finds the files."""
@@ -164,36 +195,49 @@ class Server(Startable):
         with self.world.lock:
             member = self.running()
             if not member.is_gone:
-                member.server.shut_down(None, True, True)
+                member.run(lambda: member.server.shut_down(None, True, member.directory.is_own))
                 member.turn()
+                if not member.is_gone:
+                    raise OSError("\n".join(["the server refuses to shut down:", *self.log[-5:]]))
             self.add_member(member.directory)
 
     def reset(self) -> None:
-        """Return to the state after start(): keys, users, functions, settings, faults, clients and clock."""
-        with self.world.lock:
-            self.end_faults()
-            member = self.running()
-            member.end()
-            member.directory.remove()
-            self.world.clock.reset()
-            self.member = None
-            self.start()
+        """Return to the state after start(): keys, users, functions, settings, faults, clients and clock.
 
-    def become(
-        self,
-        *,
-        compat: str = "redis:7.2",
-        data: str | Path | None = None,
-        users: Mapping[str, str] | None = None,
-        tls: Any = None,
-        **directives: Value,
-    ) -> None:
+        The port stays. Files in `dir` are never deleted, so such a server loads its data again.
+        """
+        self.start_anew(self.options)
+
+    def become(self, **options: Any) -> None:
         """reset() with other options, at the same port. Without options, the original ones apply again."""
-        asked = (
-            compat != "redis:7.2" or data is not None or users is not None or tls is not None or directives
-        )
-        self.options = Options(compat, data, users, tls, directives) if asked else self.own_options
-        self.reset()
+        wanted = Options(**options) if options else self.own_options
+        self.check(wanted)
+        self.start_anew(wanted)
+
+    def start_anew(self, options: Options) -> None:
+        world, member, idle = self.world, self.member, []
+        world.rest()
+        with world.lock:
+            self.wanted_port = options.port or self.own_port
+            if member is not None:
+                handover.keep_port(member, self.wanted_port)
+                if self.keeps_connections and options.tls is None:
+                    idle = handover.detach_idle(member)
+            try:
+                try:
+                    world.end_members()
+                finally:
+                    self.forget()
+                self.options = options
+                world.clock.reset()
+                world.seed = self.own_seed if options.seed is None else options.seed
+                world.random.seed(world.seed)
+                self.begin()
+            finally:
+                handover.attach(self.member, idle)
+
+    def is_started(self) -> bool:
+        return self.member is not None
 
     def running(self) -> DataMember:
         if self.member is None:
@@ -221,10 +265,14 @@ class Server(Startable):
         close_async(client)
 
     def mocked(self) -> AbstractContextManager[None]:
-        """Until the `with` ends, every connection of redis-py leads here, whatever its address."""
-        from gossamer.testing.connections import mocked
+        """Until the `with` ends, every connection of redis-py and valkey-py leads here, even an open one."""
+        from gossamer.testing.mocking import mocked
 
         return mocked(self.connect)
+
+    def end_mocks(self) -> None:
+        for mock in [mock for mock in MOCKS if mock.connect == self.connect]:
+            mock.end()
 
     def connect(self, host: str = LOCAL, port: int = 0) -> ClientSocket:
         """A connection in this process, whatever the address.
@@ -234,10 +282,10 @@ class Server(Startable):
         world = self.world
         with world.lock:
             if self.member is None and self.has_ended:
-                raise ConnectionRefusedError(111, "Connection refused")
+                raise ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
             member = self.running()
             if member.is_gone:
-                raise ConnectionRefusedError(111, "Connection refused")
+                raise ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
             sock = ClientSocket(world, (LOCAL, world.network.new_port()), (LOCAL, self.wanted_port))
             member.connect(sock)
             return sock
@@ -254,14 +302,21 @@ class Server(Startable):
     @property
     def url(self) -> str:
         """The server's URL for clients; it listens from the first use on, as for `port`."""
-        return self.options.url(self.port, self.directory)
+        return self.options.url(self.port, self.running().directory.path)
 
     def listen(self) -> None:
         """Listen at a port; at the same one as before, if there was one."""
-        port = self.wanted_port or self.world.ports.take()
-        self.execute("CONFIG", "SET", "port" if self.options.tls is None else "tls-port", port)
-        self.wanted_port = port
-        self.world.serve()
+        with self.world.lock:
+            if not self.wanted_port:
+                self.wanted_port = self.own_port = self.world.ports.take()
+            if self.running().is_gone:
+                return
+            name = b"port" if self.options.tls is None else b"tls-port"
+            try:
+                self.running().server.config.set([(name, b"%d" % self.wanted_port)])
+            except SetError as error:
+                raise CommandError(b" ".join([error.reply, *map(str.encode, self.log[-1:])])) from None
+            self.world.serve()
 
     # -- what a test does to it ---------------------------------------------------------------------------
 
@@ -275,6 +330,11 @@ class Server(Startable):
         return self.world.seed
 
     @property
+    def pid(self) -> int:
+        """The id of the server's own process."""
+        raise AttributeError("only a server with process=True has a pid")
+
+    @property
     def log(self) -> list[str]:
         """The last lines of the server's log."""
         return list(self.running().log.lines)
@@ -285,26 +345,16 @@ class Server(Startable):
         return self.running().directory.place("")
 
     def execute(self, *words: Value) -> Any:
-        """Run a command without a client. The reply is bytes, numbers and lists. Raises CommandError."""
+        """Run a command with all rights. The reply is bytes, numbers and lists. Raises CommandError."""
+        argv = [word if isinstance(word, bytes) else str(word).encode() for word in words]
         with self.world.lock:
-            engine = self.running().server.engine
-            client = engine.new_client()
-            client.address = b"127.0.0.1:0"
+            member = self.running()
+            if member.is_gone:
+                raise ConnectionRefusedError(errno.ECONNREFUSED, "the server has ended: restart() it")
             try:
-                engine.begin_iteration()
-                engine.execute(
-                    client, [word if isinstance(word, bytes) else str(word).encode() for word in words]
-                )
-                engine.end_iteration()
-                reader = ReplyReader()
-                reader.feed(client.reply.out.getvalue())
-                reply = reader.next()
+                return member.run(lambda: member.execute(argv))
             finally:
-                engine.free_client(client)
-            self.world.turn()
-        if isinstance(reply, ErrorReply):
-            raise CommandError(reply.message)
-        return reply
+                self.world.turn()
 
     def fail(
         self,
@@ -322,14 +372,16 @@ class Server(Startable):
         an empty `error`, calls are only counted and delayed.
         """
         with self.world.lock:
-            engine = self.running().server.engine
-            name = command.lower().encode()
-            if name != b"*" and name not in engine.commands.by_name:
-                raise ValueError(f"there is no command {command}")
-            commands = [found for key, found in engine.commands.by_name.items() if name in (key, b"*")]
-            chosen = [sub for found in commands for sub in (found.subcommands.values() or [found])]
+            member = self.running()
+            chosen = commands_named(member.server.engine.commands.by_name, command)
             fault = Fault(
-                chosen, error, times, after, chance, self.world.random, lambda: self.world.delay(delay)
+                chosen,
+                error,
+                times,
+                after,
+                chance,
+                self.world.random,
+                lambda: self.world.delay(member, delay),
             )
             self.faults.append(fault)
             return fault
@@ -347,11 +399,13 @@ class Server(Startable):
     def busy_clients(self) -> list[str]:
         """Clients that are blocked, subscribed or in a transaction, as CLIENT LIST shows them."""
         with self.world.lock:
-            member = self.running()
-            return [] if member.is_gone else busy_clients(member.server.engine)
+            member = self.member
+            return [] if member is None or member.is_gone else busy_clients(member.server.engine)
 
     def describe(self, commands: int = 50, log_lines: int = 20) -> list[str]:
         """What helps to understand a failed test: address, seed, last commands and log."""
+        if not self.is_started():
+            return [f"not running, seed: {self.seed}"]
         address = f"url: {self.url}" if self.wanted_port else "no port"
         lines = [f"{address}, seed: {self.seed}"]
         if self.history is not None:
@@ -361,12 +415,12 @@ class Server(Startable):
     def snapshot(self) -> Snapshot:
         """A copy of everything that the server holds now, for rollback()."""
         with self.world.lock:
-            return take(self.running().server, self.execute)
+            return self.running().run(lambda: take(self.running().server, self.execute))
 
     def rollback(self, snapshot: Snapshot) -> None:
         """Restore a snapshot: keys with their expire times, functions, users and settings."""
         with self.world.lock:
-            restore(self.running().server, self.execute, snapshot)
+            self.running().run(lambda: restore(self.running().server, self.execute, snapshot))
             self.world.turn()
 
 
@@ -381,8 +435,7 @@ class Node(Server):
 
     def add_member(self, directory: Directory) -> None:
         for name, text in self.files.items():
-            with open(directory.place(name), "w", encoding="utf-8") as file:
-                file.write(text)
+            Path(directory.place(name)).write_bytes(text.encode())
         self.files = {}
         self.open_member(directory)
         if self.history is not None:
@@ -397,8 +450,12 @@ class Node(Server):
         with self.world.lock:
             if self.member is not None:
                 self.member.end()
-                self.member.directory.remove()
-                self.member = None
+            self.forget()
+
+    def start_anew(self, options: Options) -> None:
+        self.stop()
+        self.options = options
+        self.start()
 
     def listen(self) -> None:
         """Nothing to do: a node listens from the beginning."""
@@ -426,101 +483,6 @@ class Node(Server):
     def __repr__(self) -> str:
         state = "gone" if not self.is_running else "primary" if self.is_primary else "replica"
         return f"<{type(self).__name__} {LOCAL}:{self.wanted_port} {state}>"
-
-
-class ProcessServer(Server):
-    """`gossamer.Server(process=True)`: for a real `kill -9`, for workers that fork, for measuring."""
-
-    def __init__(self, *, process: bool = True, seed: int | None = None, **options: Any) -> None:
-        super().__init__(**options)
-        self.directory_of_child = Directory()
-        self.child: Child | None = None
-
-    def start(self) -> Self:
-        if self.child is None:
-            self.options.bring_data(self.directory_of_child)
-            self.begin()
-        return self
-
-    def begin(self) -> None:
-        from gossamer.testing.own_process import Child
-
-        options = self.options
-        self.child = Child(
-            options.lines(self.directory_of_child),
-            options.compat.name,
-            self.directory_of_child,
-            self.wanted_port,
-        )
-        self.wanted_port = self.child.port
-
-    def running_child(self) -> Child:
-        if self.child is None:
-            raise RuntimeError(NOT_STARTED)
-        return self.child
-
-    def stop(self) -> None:
-        if self.child is not None:
-            self.child.end()
-            self.child = None
-        self.directory_of_child.remove()
-
-    def kill(self) -> None:
-        self.running_child().end()
-
-    def restart(self) -> None:
-        self.running_child().end(signal.SIGTERM)
-        self.begin()
-
-    def reset(self) -> None:
-        self.stop()
-        self.start()
-
-    def pause(self) -> None:
-        self.running_child().send(signal.SIGSTOP)
-
-    def resume(self) -> None:
-        self.running_child().send(signal.SIGCONT)
-
-    def client(self, **options: Any) -> redis.Redis:
-        import redis
-
-        return redis.Redis.from_url(self.url, **options)
-
-    def async_client(self, **options: Any) -> redis.asyncio.Redis:
-        import redis.asyncio
-
-        return redis.asyncio.Redis.from_url(self.url, **options)
-
-    def execute(self, *words: Value) -> Any:
-        with Connection(Address("127.0.0.1", self.port)) as connection:
-            reply = connection.call(*[word if isinstance(word, bytes) else str(word) for word in words])
-        if isinstance(reply, ErrorReply):
-            raise CommandError(reply.message)
-        return reply
-
-    @property
-    def port(self) -> int:
-        self.running_child()
-        return self.wanted_port
-
-    @property
-    def pid(self) -> int:
-        return self.running_child().process.pid
-
-    @property
-    def log(self) -> list[str]:
-        return self.running_child().log(self.directory_of_child)
-
-    @property
-    def directory(self) -> str:
-        return self.directory_of_child.path
-
-    def running(self) -> NoReturn:
-        """Raises: another process has no clock, faults, snapshots or socketless connections for us."""
-        raise RuntimeError(
-            "a server with process=True is out of reach: leave it out for clock, fail() and snapshot()"
-        )
 
 
 def mock_redis(server: Server) -> AbstractContextManager[None]:

@@ -9,13 +9,16 @@ from __future__ import annotations
 import asyncio
 import errno
 import threading
-from collections.abc import Iterable
+import types
+from collections.abc import Generator, Iterable
 from typing import Any
 
 from gossamer.testing.network import Address, MemorySocket
 from gossamer.testing.world import World
 
 READ_BYTES = 1 << 20
+NOT_SHORT = object()
+NULLS = (b"$-1\r\n", b"_\r\n")
 
 
 class ClientSocket(MemorySocket):
@@ -31,7 +34,7 @@ class ClientSocket(MemorySocket):
     def sendall(self, data: Any, flags: int = 0) -> None:
         world = self.world
         with world.lock:
-            super().send(data)
+            MemorySocket.send(self, data)
             world.turn()
 
     def send(self, data: Any, flags: int = 0) -> int:
@@ -48,22 +51,24 @@ class ClientSocket(MemorySocket):
         self.was_read_in_part = True
         return super().recv(size)
 
-    def take_short_reply(self) -> bytes | int | None:
-        """The next reply, if it is a string or a number, and nothing else has arrived or been partly read."""
+    def take_short_reply(self) -> object:
+        """The next reply, if it is a string, a number or null and nothing else has arrived; else NOT_SHORT."""
         inbox = self.inbox
         if len(inbox) != 1 or self.offset or self.was_read_in_part:
-            return None
+            return NOT_SHORT
         data = inbox[0]
         kind, end = data[:1], data.find(b"\r\n")
         if kind == b"$" and data[1:2] != b"-" and len(data) == end + 4 + int(data[1:end]):
-            value: bytes | int = data[end + 2 : -2]
+            value: object = data[end + 2 : -2]
         elif kind == b"+" and end == len(data) - 2:
             value = data[1:-2]
         elif kind == b":" and end == len(data) - 2:
             value = int(data[1:-2])
+        elif data in NULLS:
+            value = None
         else:
-            return None
-        inbox.clear()
+            return NOT_SHORT
+        inbox.popleft()
         return value
 
     def recv_into(self, buffer: Any, nbytes: int = 0, flags: int = 0) -> int:
@@ -131,10 +136,15 @@ class ClientWriter:
         sock.on_arrival = self.on_arrival
 
     def on_arrival(self) -> None:
-        if threading.get_ident() == self.thread_id:
-            self.hand_over()
-        elif not self.reader.event_loop.is_closed():
-            self.reader.event_loop.call_soon_threadsafe(self.hand_over)
+        loop = self.reader.event_loop
+        try:
+            if threading.get_ident() == self.thread_id or loop.is_closed():
+                self.hand_over()
+            else:
+                loop.call_soon_threadsafe(self.hand_over)
+        except RuntimeError:  # a task was left waiting in a loop that has been closed
+            if not loop.is_closed():
+                raise
 
     def hand_over(self) -> None:
         """Pass what has arrived to the reader."""
@@ -155,8 +165,22 @@ class ClientWriter:
                 self.socket.send(piece)
             self.world.turn()
 
-    async def drain(self) -> None:
-        """Nothing to do: everything has already been delivered."""
+    @types.coroutine
+    def drain(self) -> Generator[None]:
+        """Everything has been delivered already. Other tasks run all the same, as with a server on a network."""
+        yield
+
+    def close_with_server(self, connection: Any) -> None:
+        """Keep a connection of the library until the server closes it: dropped earlier, it would warn."""
+
+        def on_arrival() -> None:
+            self.on_arrival()
+            if self.socket.ended and connection._writer is self:
+                connection._reader = connection._writer = None
+
+        self.socket.on_arrival = on_arrival
+        if self.socket.ended:
+            on_arrival()
 
     def is_closing(self) -> bool:
         return self.socket.is_closed

@@ -9,12 +9,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from mypy_extensions import i64
-
-from gossamer.base.disk import InputFile
 from gossamer.config.kinds import IMMUTABLE
 from gossamer.persistence.loading import SnapshotLoading
 from gossamer.server.server import Server
+from gossamer.testing.guest import Bytes
 
 Execute = Callable[..., Any]  # runs a command without a client; the reply is bytes, numbers and lists
 PLACES = ("bind", "port", "dir")  # these say where a server is, so they stay
@@ -27,25 +25,6 @@ class Snapshot:
         self.dump = dump
         self.users = users
         self.settings = settings
-
-
-class Bytes(InputFile):
-    """A file in memory."""
-
-    def __init__(self, data: bytes) -> None:
-        self.data = data
-        self.position = 0
-
-    def size_bytes(self) -> i64:
-        return len(self.data)
-
-    def read(self, size: int) -> bytes:
-        piece = self.data[self.position : self.position + size]
-        self.position += len(piece)
-        return piece
-
-    def close(self) -> None:
-        self.data = b""
 
 
 def take(inside: Server, execute: Execute) -> Snapshot:

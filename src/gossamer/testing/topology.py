@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Any, Self
 
 from gossamer.testing.clock import TestClock
+from gossamer.testing.directives import OF_ONE_SERVER, Options
 from gossamer.testing.server import Node
 from gossamer.testing.sockets import ClientSocket
 from gossamer.testing.startable import Startable
@@ -22,11 +23,21 @@ LIMIT_S = 120.0  # how long wait_for() waits at most, in the servers' time
 class Topology(Startable):
     """A group of servers that `with` starts and stops."""
 
-    def __init__(self, seed: int | None, real_time: bool) -> None:
+    def __init__(self, seed: int | None, real_time: bool, options: dict[str, Any]) -> None:
+        for name in ("process", "dir", "port", "tls", *OF_ONE_SERVER):
+            if options.pop(name, None):
+                raise ValueError(
+                    f"{type(self).__name__} does not take {name}=: its servers run in this process, "
+                    "each with its own address and temporary directory"
+                )
+        shared = Options(**options)
+        shared.allow_replication()
+        self.options = {**options, **shared.directives, "users": shared.users}  # of every server with data
         self.world = World(TestClock(None if real_time else START_US), seed)
         self.world.outside_ports = set()
         if real_time:
             self.world.clock.lag()
+        del self.options["port"]
         self.nodes: list[Node] = []
 
     # -- life ---------------------------------------------------------------------------------------------
@@ -36,13 +47,9 @@ class Topology(Startable):
 
     def stop(self) -> None:
         """Stop all servers, close their connections and delete their directories."""
-        for node in self.nodes:
-            node.end_faults()
         self.world.close()
         for node in self.nodes:
-            if node.member is not None:
-                node.member.directory.remove()
-                node.member = None
+            node.forget()
 
     # -- one clock, and what happens between servers ------------------------------------------------------
 
@@ -117,14 +124,3 @@ class Topology(Startable):
             for node in self.nodes
         ]
         return [line for node, lines in each for line in (repr(node), *(f"  {line}" for line in lines))]
-
-
-def client_class(base: type, connect: Callable[[str, int], ClientSocket], memory: type | None = None) -> type:
-    """A connection class that needs no `connect` argument: not every client passes unknown arguments on.
-
-    `memory` provides the way to connect if `base` has none.
-    """
-    members: dict[str, Any] = {"reach": staticmethod(connect)}
-    if memory is not None:
-        members["_connect"] = memory.__dict__["_connect"]
-    return type(base.__name__, (base,), members)

@@ -9,29 +9,40 @@ leaps, only the caller's thread runs the servers, so that the same seed gives th
 
 from __future__ import annotations
 
+import _thread
 import random
 import socket
 import threading
-import time
+import weakref
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from gossamer.base.compat import REDIS_72, Compat
+from gossamer.base.errors import CommandError
+from gossamer.config.file import FileError
 from gossamer.config.file import start as read_configuration
+from gossamer.resp.reply_reader import ErrorReply, ReplyReader
 from gossamer.server.clock import monotonic_s
+from gossamer.server.host import Host
 from gossamer.server.network.listener import printable_address
 from gossamer.server.process.system import resident_bytes
 from gossamer.server.sentinel.server import SentinelServer
 from gossamer.server.server import Server
 from gossamer.testing.clock import TestClock
 from gossamer.testing.guest import Directory, GuestDoor, GuestHost, GuestLog, Killed
+from gossamer.testing.logins import ForeignLogins
 from gossamer.testing.network import Kernel, MemoryPoller, MemorySocket, Network
-from gossamer.testing.ports import Ports
+from gossamer.testing.ports import LOCAL as LOCAL
+from gossamer.testing.ports import Ports, socket_pair
+from gossamer.testing.signals import Shield
 
 TURNS_MAX = 10_000  # servers that are still busy after so many turns have a bug
-LOCAL = "127.0.0.1"
 STEP_US = 5000  # all timers due within one step run at its end
+SETTLED_S = 70  # longer than the fixed timeouts of Cluster and Sentinel
+BUSY_S = 0.005  # how long a thread waits before it looks again at a server that cannot run
+WORLDS: weakref.WeakSet[World] = weakref.WeakSet()
 
+T = TypeVar("T")
 M = TypeVar("M", bound="Member")
 
 
@@ -49,18 +60,39 @@ class Member:
         self.is_gone = False
         self.is_paused = False
         self.acts = False  # its loop runs now, and may be waiting for another server
+        self.logins: ForeignLogins | None = None
+        self.shield = Shield(self.runs_script, self.abort_script)
+        self.poller.while_busy = self.while_busy
+        self.host.is_interrupted = lambda: self.shield.deliver() or world.is_closing
 
     def is_free(self) -> bool:
         """Whether its loop may run now."""
         return not (self.is_paused or self.acts)
 
-    def turn(self) -> None:
-        """Run one iteration of its loop."""
-        loop = self.server.loop
+    def run(self, call: Callable[[], T]) -> T:
+        """Work inside the server, undisturbed by signal handlers and by clients that are collected as garbage."""
+        if self.acts:
+            return call()
+        return self.shield.run(lambda: self.act(call))
+
+    def act(self, call: Callable[[], T]) -> T:
         self.acts = True
         try:
+            return call()
+        finally:
+            self.acts = False
+
+    def turn(self) -> None:
+        """Run one iteration of its loop."""
+        self.shield.run(self.turn_loop)
+
+    def turn_loop(self) -> None:
+        loop = self.server.loop
+        self.acts = True
+        self.poller.was_polled = False
+        try:
             loop.turn()
-        except Exception as end:
+        except BaseException as end:
             self.log.warning(f"The server ends: {end}")
             self.kill()
             if not isinstance(end, Killed):
@@ -71,11 +103,53 @@ class Member:
         if loop.stopped:
             self.end()
 
+    def execute(self, argv: list[bytes]) -> Any:
+        """Run a command with all rights. Raises CommandError."""
+        engine = self.server.engine
+        is_alone = not self.runs_script()  # else an iteration is under way, in another thread
+        client = engine.new_client()
+        client.address = b"127.0.0.1:0"
+        if client.gate:
+            client.act_as(engine.acl.open_user(), True)
+        try:
+            if is_alone:
+                engine.begin_iteration()
+            engine.execute(client, argv)
+            if is_alone:
+                engine.end_iteration()
+            reader = ReplyReader()
+            reader.feed(client.reply.out.getvalue())
+            reply = reader.next()
+        finally:
+            engine.free_client(client)
+        if is_alone and self.server.loop.stopped:
+            self.end()
+        if isinstance(reply, ErrorReply):
+            raise CommandError(reply.message)
+        return reply
+
+    def runs_script(self) -> bool:
+        return self.server.engine.scripts.running is not None
+
+    def abort_script(self) -> None:
+        running = self.server.engine.scripts.running
+        if running is not None:
+            running.killed = running.is_slow = True
+
+    def while_busy(self) -> None:
+        """A script has passed busy-reply-threshold: let other threads send their requests, such as SCRIPT KILL."""
+        if self.runs_script() and not self.shield.deliver():
+            self.world.arrived.wait(0.0001)
+            if self.world.kernel is not None:
+                self.world.kernel.share_out(self.world.kernel.poll(0))
+
     def end(self) -> None:
         """Send the last replies, then close every connection."""
         if not self.is_gone:
             self.is_gone = True
-            self.world.members.remove(self)
+            if self in self.world.members:
+                self.world.members.remove(self)
+            self.server.loop.stop()
             self.server.close()
 
     def kill(self) -> None:
@@ -83,7 +157,6 @@ class Member:
         for client in self.server.engine.clients.values():
             client.reply.out.truncate(0)
         self.server.engine.effects.feeds = []
-        self.server.loop.stop()
         self.end()
 
     def connect(self, ours: MemorySocket) -> None:
@@ -92,7 +165,7 @@ class Member:
         ours.peer, theirs.peer = theirs, ours
         self.poller.take(theirs)
         peer, local = (printable_address(socket.AF_INET, end, None) for end in (theirs.remote, theirs.local))
-        self.server.reception.welcome(theirs, peer, local, False)
+        self.run(lambda: self.server.reception.welcome(theirs, peer, local, False))
 
 
 class DataMember(Member):
@@ -103,9 +176,23 @@ class DataMember(Member):
     def __init__(self, world: World, directives: bytes, compat: Compat, directory: Directory) -> None:
         """Raises FileError for wrong directives, LoadingFailed for damaged files."""
         super().__init__(world, directory)
-        config = read_configuration([b"-"], GuestDoor(directory, directives), compat)
+        try:
+            config = read_configuration([b"-"], GuestDoor(directory, directives), compat)
+        except FileError as error:
+            error.args = (error.explained().strip(),)
+            raise
         self.log.configure(config.choice("loglevel"), config.text("logfile"))
-        self.server = server = Server(config, self.log, world.clock, self.host)
+        self.server = Server(config, self.log, world.clock, self.host)
+        self.server.engine.scripts.may_use_signals = False
+        self.server.engine.scripts.real_clock = world.clock.system
+        try:
+            self.run(self.start)
+        except BaseException:
+            self.end()
+            raise
+
+    def start(self) -> None:
+        server = self.server
         server.listen()
         server.memory.note_startup(resident_bytes())
         self.log.server_started()
@@ -117,14 +204,48 @@ class DataMember(Member):
     def end(self) -> None:
         super().end()
         self.server.persistence.aof.detach()  # no process ends here, so the files must be closed
+        self.server.engine.scripts.flush()  # the garbage collector does not see through a Lua runtime
+        self.server.engine.functions.clear()
+
+    def save(self) -> None:
+        """Do with the disk what SHUTDOWN does. Raises OSError."""
+        if not self.is_gone and not self.run(lambda: self.server.persistence.before_shutdown(None, False)):
+            raise OSError("\n".join(["the server could not save its data:", *list(self.log.lines)[-5:]]))
+
+    def expire_due(self) -> None:
+        """Remove the keys whose time is up in this very millisecond; Redis keeps them until its end."""
+        engine = self.server.engine
+        if engine.debug.active_expire:
+            engine.begin_iteration()
+            engine.state.set_time(engine.state.now_ms + 1)
+            for _ in range(2):  # the first may only finish a sweep that had begun
+                self.server.cron.expire_cycle.sweep(1 << 40)
+            engine.end_iteration()
+
+    def settling_us(self) -> int:
+        """After how long all timeouts that run now have had their effect."""
+        engine, config = self.server.engine, self.server.config
+        settings = config.settings
+        seconds = [settings.repl_timeout, settings.timeout, *(point[0] for point in config.save_points())]
+        if settings.cluster_enabled:
+            seconds.append(10 * settings.cluster_node_timeout // 1000)
+        deadlines_ms = [
+            engine.pausing.until_ms,
+            *(client.blocked_until_ms for client in engine.clients.values()),
+        ]
+        seconds.append((max(deadlines_ms) - engine.turn.now_us // 1000) // 1000)
+        return max(SETTLED_S, max(seconds) + 10) * 1_000_000
 
 
 class World:
-    """Any number of servers, usually one."""
+    """Any number of servers, usually one.
+
+    It is large because time, waiting and the serving thread all go through its one lock.
+    """
 
     def __init__(self, clock: TestClock | None = None, seed: int | None = None) -> None:
         self.clock = clock or TestClock()
-        self.clock.on_shift = self.shift
+        self.clock.on_shift = self.pass_time
         self.seed = seed if seed is not None else random.SystemRandom().getrandbits(32)
         self.random = random.Random(self.seed)
         self.members: list[Member] = []
@@ -135,8 +256,12 @@ class World:
         self.arrived = threading.Condition(self.lock)
         self.waiting = 0  # threads that wait for `arrived`
         self.kernel: Kernel | None = None
-        self.thread: threading.Thread | None = None
+        self.thread: threading.Lock | None = None  # held while the thread runs
         self.alarm: tuple[socket.socket, socket.socket] | None = None  # wakes `thread`
+        self.outside_targets: set[tuple[str, int]] = set()  # servers elsewhere that ours may replicate
+        self.is_sealed = False  # MIGRATE reaches no other server
+        self.is_closing = False
+        WORLDS.add(self)
 
     def add(
         self, directives: bytes = b"", compat: Compat = REDIS_72, directory: Directory | None = None
@@ -157,6 +282,13 @@ class World:
             return None
         return next((member for member in self.members if member.poller is listener.poller), None)
 
+    def expect_foreign_login(self, sock: MemorySocket) -> None:
+        with self.lock:
+            for member in self.members:
+                if sock.peer is not None and sock.peer.owner is member.poller:
+                    member.logins = member.logins or ForeignLogins(member.server.engine)
+                    member.logins.expected.add(printable_address(socket.AF_INET, sock.local, None))
+
     # -- turning ------------------------------------------------------------------------------------------
 
     def turn(self) -> None:
@@ -166,7 +298,7 @@ class World:
         while busy:
             busy = False
             for member in self.members:
-                if member.is_free() and member.poller.has_news():
+                if not (member.is_paused or member.acts) and member.poller.has_news():
                     member.turn()
                     busy = True
                     turns += 1
@@ -201,6 +333,20 @@ class World:
             [member.server.loop.timeout_s() for member in self.members if member.is_free()], default=1.0
         )
 
+    def pass_time(self, by_us: int) -> None:
+        """clock.shift(). Once several servers have settled, further heartbeats change nothing and are skipped."""
+        with self.lock:
+            members = [member for member in self.members if isinstance(member, DataMember)]
+            stepped_us = by_us
+            if members and (self.clock.lags or len(self.members) > 1):
+                stepped_us = min(by_us, max(member.settling_us() for member in members))
+            self.shift(stepped_us)
+            self.clock.skip(by_us - stepped_us)
+            for member in members:
+                if member.is_free() and not member.is_gone:
+                    member.run(member.expire_due)
+            self.turn()
+
     def shift(self, by_us: int) -> None:
         """Let time pass: in one step for a single server, for several from one due timer to the next."""
         with self.lock:
@@ -226,13 +372,13 @@ class World:
                     raise TimeoutError(f"{limit_s:g} seconds of the servers' time were not enough for {what}")
                 self.shift(max(STEP_US, int(self.next_due_s() * 1_000_000)))
 
-    def delay(self, seconds: float) -> None:
+    def delay(self, member: Member, seconds: float) -> None:
         """Let all clients and servers wait."""
         if seconds > 0:
             if self.clock.leaps:
                 self.clock.leap(int(seconds * 1_000_000))
             else:
-                time.sleep(seconds)
+                member.host.sleep(seconds)
 
     def look(self) -> None:
         """Run what is due now, because a client waits for it."""
@@ -248,7 +394,7 @@ class World:
             until_us = None if timeout_s is None else int(self.clock.now_us()) + int(timeout_s * 1_000_000)
             while not sock.has_arrivals():
                 wait_s = self.next_due_s()
-                if self.clock.leaps:
+                if self.clock.leaps and not any(member.runs_script() for member in self.members):
                     if until_us is not None and self.clock.now_us() >= until_us:
                         raise TimeoutError("timed out")
                     self.clock.leap(max(1, int(wait_s * 1_000_000)))
@@ -258,8 +404,10 @@ class World:
                         if wait_s <= 0:
                             raise TimeoutError("timed out")
                     self.waiting += 1
-                    self.arrived.wait(wait_s)
-                    self.waiting -= 1
+                    try:
+                        self.arrived.wait(wait_s)
+                    finally:
+                        self.waiting -= 1
                 self.turn_due()
 
     def note_arrival(self) -> None:
@@ -271,6 +419,8 @@ class World:
 
     def reach(self, poller: MemoryPoller, host: str, port: int) -> socket.socket:
         """Connect one server to another."""
+        if (host, port) in self.outside_targets:
+            return Host().reach(host.encode(), port, b"")
         sock = self.network.connect(poller, (host, port))
         poller.take(sock)
         return sock
@@ -279,9 +429,12 @@ class World:
         self, poller: MemoryPoller, addresses: list[str], port: int, backlog: int
     ) -> list[socket.socket]:
         """Let a server listen for the others here, and at a port of the kernel that was reserved for it."""
-        sockets: list[socket.socket] = [self.network.listen((LOCAL, port), poller)]
+        sockets: list[socket.socket] = []
         if self.outside_ports is None or port in self.outside_ports:
             sockets += self.ports.listen(addresses, port, backlog)
+        known = self.network.listeners.get((LOCAL, port))
+        if known is None or known.poller is not poller:  # once, however many addresses `bind` has
+            sockets.append(self.network.listen((LOCAL, port), poller))
         return sockets
 
     # -- the kernel's sockets -----------------------------------------------------------------------------
@@ -295,17 +448,20 @@ class World:
         """Start the thread that serves the kernel's sockets."""
         with self.lock:
             if self.thread is None:
-                self.alarm = socket.socketpair()
+                self.alarm = socket_pair()
                 self.find_kernel().poller.set(self.alarm[0].fileno(), 1, False)
-                self.thread = threading.Thread(target=self.work, name="gossamer", daemon=True)
-                self.thread.start()
+                self.thread = _thread.allocate_lock()  # a threading.Thread does not survive gevent's patching
+                self.thread.acquire()
+                _thread.start_new_thread(self.work, (self.alarm, self.thread))
 
-    def work(self) -> None:
+    def work(self, alarm: object, running: threading.Lock) -> None:
         kernel = self.find_kernel()
         self.lock.acquire()
         try:
-            while self.thread is threading.current_thread():
+            while self.alarm is alarm:
                 self.turn_due()
+                if any(member.poller.kernel_ready for member in self.members):  # of one that is paused
+                    self.arrived.wait(BUSY_S)
                 timeout_s = self.next_due_s()
                 self.lock.release()
                 try:
@@ -315,27 +471,45 @@ class World:
                 kernel.share_out(ready)
         finally:
             self.lock.release()
+            running.release()
 
     def rest(self) -> None:
-        """Stop the thread that serves the kernel's sockets."""
+        """Stop the thread that serves the kernel's sockets, and whatever takes long in other threads."""
+        self.is_closing = True
+        for member in list(self.members):
+            member.abort_script()
         thread, alarm = self.thread, self.alarm
         if thread is None or alarm is None:
             return
         self.thread = self.alarm = None
         alarm[1].send(b"!")
-        thread.join()
+        thread.acquire()
         self.find_kernel().poller.remove(alarm[0].fileno())
         for end in alarm:
             end.close()
 
-    def close(self) -> None:
-        """End every server and the thread."""
-        self.rest()
-        with self.lock:
-            for member in list(self.members):
+    def end_members(self) -> None:
+        """End every server, after rest(). Those in a user's directory save first. Raises OSError."""
+        members = list(self.members)
+        try:
+            for member in members:
+                while member.runs_script():
+                    member.abort_script()
+                    self.arrived.wait(BUSY_S)
+                if isinstance(member, DataMember) and not member.directory.is_own:
+                    member.save()
+        finally:
+            for member in members:
                 member.end()
-                member.directory.remove()
-            self.ports.close()
+            self.is_closing = False
+            self.outside_targets = set()
             if self.kernel is not None:
                 self.kernel.poller.close()
                 self.kernel = None
+
+    def close(self) -> None:
+        """End every server and the thread, and release the ports."""
+        self.rest()
+        with self.lock:
+            self.ports.close()
+            self.end_members()

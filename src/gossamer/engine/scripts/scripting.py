@@ -14,6 +14,7 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
+from gossamer.base.clock import Clock
 from gossamer.base.digests import sha1
 from gossamer.base.errors import CommandError
 from gossamer.base.limits import Limits
@@ -240,6 +241,8 @@ class Scripts:
         self.known: dict[bytes, Script] = {}  # by SHA-1 in lower case, the oldest first
         self.by_body: dict[bytes, Script] = {}  # the same scripts, by their text
         self.may_use_signals: bool = True
+        self.real_clock: Clock | None = None  # times slow scripts where the engine's clock can be stopped
+        self.first_tick_us: i64 = 0  # of the running script, by that clock
         self.from_eval: i64 = 0  # how many of them EVAL brought
         self.cached_bytes: i64 = 0
         self.evicted: i64 = 0
@@ -365,6 +368,7 @@ class Scripts:
         client.set_gate(GATE_TRACKING, caller.gate & GATE_TRACKING != 0)
         client.reply.protocol = 2
         self.running = running
+        self.first_tick_us = 0
         self.turn.enter_unit()
 
     def look_at_state(self, running: ScriptRun) -> None:
@@ -527,6 +531,11 @@ class Scripts:
             now_us: i64 = self.turn.clock.now_us()
             self.doors.hooks.show_life(now_us)
             elapsed_us: i64 = now_us - running.started_us
+            if self.real_clock is not None:
+                real_us: i64 = self.real_clock.now_us()
+                if self.first_tick_us == 0:
+                    self.first_tick_us = real_us
+                elapsed_us = real_us - self.first_tick_us
             if elapsed_us < bounded(self.settings.busy_reply_threshold * 1000):
                 return 0
             running.is_slow = True

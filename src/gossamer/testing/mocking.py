@@ -1,0 +1,134 @@
+"""`mocked()`: leads every connection of redis-py and valkey-py to a server in this process.
+
+Invariant: while a mock is active, these libraries send no byte through the kernel. A connection that was open
+before is closed at its next use, and opened again to the mock; after the mock it returns to its own server.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib import import_module
+from importlib.util import find_spec
+from typing import Any
+
+from gossamer.testing.connections import (
+    Connect,
+    InProcess,
+    address_of,
+    close_streams,
+    open_socket,
+    open_streams,
+)
+from gossamer.testing.neighbours import MOCKS
+from gossamer.testing.sockets import ClientSocket
+
+ESCAPES = "{} opens its own socket, which the mock cannot replace: import the class before the mock begins"
+replaced: list[tuple[type, str, Any]] = []  # class, name and original of each patched method
+
+
+class Mock:
+    def __init__(self, connect: Connect) -> None:
+        self.connect = connect
+        self.opened: dict[Any, object] = {}  # the socket or writer of each connection
+        self.borrowed: set[tuple[str, int]] = set()  # addresses to which connections were open before
+
+    def has(self, connection: Any) -> bool:
+        """Whether the connection is open and may be used. One that leads elsewhere is closed."""
+        if isinstance(connection, InProcess):
+            return True
+        transport = transport_of(connection)
+        if transport is not None and self.opened.get(connection) is not transport:
+            self.borrowed.add(address_of(connection))
+            disconnect(connection)
+            return False
+        return transport is not None
+
+    def end(self) -> None:
+        if self not in MOCKS:
+            return
+        MOCKS.remove(self)
+        while replaced and not MOCKS:
+            setattr(*replaced.pop())
+        for connection in list(self.opened):
+            if address_of(connection) in self.borrowed:
+                disconnect(connection)
+            elif hasattr(connection, "_writer") and connection._writer is not None:
+                connection._writer.close_with_server(connection)
+        self.opened.clear()
+
+
+def transport_of(connection: Any) -> object:
+    return getattr(connection, "_writer", None) or getattr(connection, "_sock", None)
+
+
+def disconnect(connection: Any) -> None:
+    if hasattr(connection, "_writer"):
+        close_streams(connection)
+    else:
+        connection.disconnect()
+
+
+def connect_sync(self: Any) -> ClientSocket:
+    sock = MOCKS[-1].opened[self] = open_socket(self, MOCKS[-1].connect, True)
+    return sock
+
+
+async def connect_async(self: Any) -> None:
+    open_streams(self, MOCKS[-1].connect, True)
+    MOCKS[-1].opened[self] = self._writer
+
+
+def guarded(method: Any) -> Any:
+    """A method that uses the socket, preceded by the check where that leads."""
+
+    def run(self: Any, *args: Any, **options: Any) -> Any:
+        if MOCKS and not MOCKS[-1].has(self):
+            refuse_unknown(self)
+            self.connect()
+        return method(self, *args, **options)
+
+    async def run_async(self: Any, *args: Any, **options: Any) -> Any:
+        if MOCKS and not MOCKS[-1].has(self):
+            refuse_unknown(self)
+            await self.connect()
+        return await method(self, *args, **options)
+
+    return run_async if inspect.iscoroutinefunction(method) else run
+
+
+def refuse_unknown(connection: Any) -> None:
+    if type(connection)._connect not in (connect_sync, connect_async):
+        raise RuntimeError(ESCAPES.format(type(connection).__name__))
+
+
+def patch(owner: type, connect: Any, names: tuple[str, ...] = ()) -> None:
+    """Guard the named methods of a class, and replace `_connect` in it and in all its subclasses."""
+    methods = {name: guarded(vars(owner)[name]) for name in names}
+    if "_connect" in vars(owner):
+        methods["_connect"] = connect
+    for name, method in methods.items():
+        replaced.append((owner, name, vars(owner)[name]))
+        setattr(owner, name, method)
+    subclasses: list[type] = owner.__subclasses__()
+    for subclass in subclasses:
+        if not issubclass(subclass, InProcess):
+            patch(subclass, connect)
+
+
+@contextmanager
+def mocked(connect: Connect) -> Iterator[None]:
+    """Until the `with` ends, all connections use `connect`, even with TLS or a unix socket."""
+    mock = Mock(connect)
+    MOCKS.append(mock)
+    try:
+        for library in ("redis", "valkey"):
+            if len(MOCKS) == 1 and find_spec(library) is not None:
+                base = import_module(f"{library}.connection").AbstractConnection
+                patch(base, connect_sync, ("send_packed_command", "can_read"))
+                base = import_module(f"{library}.asyncio.connection").AbstractConnection
+                patch(base, connect_async, ("send_packed_command",))
+        yield
+    finally:
+        mock.end()
