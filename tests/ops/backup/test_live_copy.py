@@ -5,30 +5,35 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import pytest
 
+from gossamer.ops.backup.copy_shards import ShardCopy
 from gossamer.ops.backup.live_copy import LiveCopy
-from gossamer.ops.backup.restore import MARKER
+from gossamer.ops.backup.restore import MARKER, Options
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import parse_target
+from gossamer.ops.data.dataset import DataError
 from support.clusters import ClusterOfProcesses
+from support.data_path import AT_ONCE, add_empty_primary, data, do, library, move_slot
 from support.data_set import change, content, fill
 from support.servers import ServerProcess, wait_until
 
-AT_ONCE = ["--repl-diskless-sync-delay", "0", "--repl-ping-replica-period", "1"]
+REDIS = "redis-server-7.4"
 
 
 class Running:
     """A copy in a thread."""
 
-    def __init__(self, source: int, target: int) -> None:
+    def __init__(self, source: int, target: int, **options: object) -> None:
         self.lines: list[str] = []
         self.stop, self.switch = threading.Event(), threading.Event()
         self.problem: Exception | None = None
         places = parse_target(f"127.0.0.1:{source}"), parse_target(f"127.0.0.1:{target}")
-        self.copy = LiveCopy(places[0], places[1], Progress(sys.stderr, False), self.lines.append)
+        self.copy = LiveCopy(
+            places[0], places[1], Progress(sys.stderr, False), self.lines.append, options=Options(**options)
+        )
         self.thread = threading.Thread(target=self.run)
         self.thread.start()
 
@@ -38,14 +43,21 @@ class Running:
         except Exception as error:
             self.problem = error
 
+    def switch_over(self) -> None:
+        self.switch.set()
+        self.end()
+        if self.problem:
+            raise self.problem
+        assert "safe to switch" in self.lines[-1]
+
     def end(self) -> None:
         self.thread.join(60.0)
         assert not self.thread.is_alive()
 
 
 @contextmanager
-def copying(source: int, target: int) -> Iterator[Running]:
-    running = Running(source, target)
+def copying(source: int, target: int, **options: object) -> Iterator[Running]:
+    running = Running(source, target, **options)
     try:
         wait_until(
             lambda: running.problem is not None or any("follows" in line for line in running.lines), 30.0
@@ -108,3 +120,131 @@ def test_a_server_becomes_a_cluster_and_a_cluster_a_server() -> None:
             running.end()
             assert running.problem is None
             assert content_of(back) == wanted
+
+
+@pytest.fixture
+def pair():
+    with ServerProcess(REDIS, AT_ONCE) as source, ServerProcess(REDIS) as target:
+        yield source, target
+
+
+def converges(sources, targets):
+    """The copy becomes equal by itself, without the repairs of a switch."""
+
+    def is_equal():
+        with suppress(AssertionError):  # a key was deleted while it was read
+            return {name: value for name, value in data(*targets).items() if name[1] != MARKER} == data(
+                *sources
+            )
+
+    wait_until(is_equal, 30, pause_s=0.1)
+
+
+@pytest.mark.peers
+def test_writes_that_a_cluster_cannot_execute_arrive_as_values():
+    with ServerProcess("redis-server-8.8", AT_ONCE) as source, ClusterOfProcesses([REDIS], 2) as cluster:
+        with copying(source.port, cluster.nodes[0].port) as running:
+            for n in range(300):
+                do(source, f"RPUSH a {n}", "LMOVE a b LEFT LEFT", "RPUSH b x", "HSETEX h EX 900 FIELDS 1 f v")
+            converges([source], cluster.nodes)
+            do(
+                source,
+                "XADD {a} 1 a b",
+                "XGROUP CREATE {a} g 0",
+                "XREADGROUP GROUP g c STREAMS {a} >",
+                library(),
+            )
+            running.switch_over()
+        assert do(cluster.nodes[1], "XPENDING {a} g")[0] == do(cluster.nodes[1], "FCALL lib 0") == 1
+
+
+@pytest.mark.peers
+def test_the_stream_of_a_replica_begins_in_its_database(pair):
+    source, target = pair
+    with ServerProcess(REDIS, [*AT_ONCE, "--replicaof", "127.0.0.1", str(source.port)]):
+        wait_until(lambda: b"state=online" in do(source, "INFO replication"), 30)
+        do(source, "SELECT 3", "SET n 1", "WAIT 1 30000")
+        with copying(source.port, target.port):
+            do(source, "SELECT 3", "SET n 2")
+            converges([source], [target])
+
+
+@pytest.mark.peers
+def test_a_key_that_is_renewed_during_a_slow_first_copy_survives(pair, monkeypatch):
+    source, target = pair
+    load = ShardCopy.load
+
+    def slow_load(shard):
+        do(source, "HSET session a 1", "PEXPIRE session 2500")
+        database = load(shard)
+        assert do(source, "HSET session b 2", "EXPIRE session 900")
+        wait_until(lambda: not do(target, "EXISTS session"))
+        return database
+
+    monkeypatch.setattr(ShardCopy, "load", slow_load)
+    with copying(source.port, target.port):
+        converges([source], [target])
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize("kind", [REDIS, "redis-server-8.8", "valkey-server-9"])
+def test_a_copy_follows_slots_to_a_new_shard(kind):
+    with ClusterOfProcesses([kind], 1, 0, AT_ONCE) as cluster, ServerProcess(REDIS) as target:
+        do(cluster.nodes[0], "SET a 1", *(f"RPUSH {{b}}{n} a b" for n in range(20)))
+        with copying(cluster.nodes[0].port, target.port) as running:
+            new = add_empty_primary(cluster)
+            move_slot(cluster)
+            do(new, "DEL {b}1", "RPUSH {b}2 c")
+            converges(cluster.nodes, [target])
+            running.switch_over()
+        assert data(target) == data(*cluster.nodes)
+
+
+@pytest.mark.peers
+def test_a_copy_heals_after_disconnects_flushes_and_restarts(pair):
+    source, target = pair
+    with copying(source.port, target.port) as running:
+        for event in (
+            lambda: do(target, "CLIENT KILL TYPE normal"),
+            lambda: do(source, "SWAPDB 0 1", "SET m 1", "MOVE m 2"),
+            lambda: (target.crash(), target.start()),
+            lambda: do(source, "SELECT 1", "FLUSHDB"),
+            lambda: (do(source, "SAVE", "SET unsaved 1"), source.crash(), source.start()),
+        ):
+            event()
+            do(source, "INCR counter", "RPUSH list a")
+            converges([source], [target])
+        running.switch_over()
+
+
+@pytest.mark.peers
+def test_a_switch_is_refused_while_the_target_differs_and_the_copy_can_restart(pair):
+    source, target = pair
+    do(source, "MSET a 1 b 2")
+    with copying(source.port, target.port) as running:
+        with copying(source.port, target.port, replaces=True) as second:
+            assert "another copy into it is running" in str(second.problem)
+        do(target, "SET foreign 1")
+        with pytest.raises(DataError, match="not safe to switch: 1 keys only in the target: foreign"):
+            running.switch_over()
+    with source.client() as client:
+        client.call("DEL", "b")  # the pause was lifted
+    with copying(source.port, target.port, replaces=True) as running:
+        do(target, "SET a damaged")
+        running.switch_over()
+    assert data(target) == data(source)
+
+
+@pytest.mark.peers
+def test_a_copy_obeys_its_filters(pair):
+    source, target = pair
+    do(source, "SET k:0 0", "SELECT 1", "MSET k:1 1 other 2")
+    do(target, "SELECT 2", "SET mine 1")
+    with copying(source.port, target.port, keys=(b"k:*",), db=1, into_db=2) as running:
+        do(source, "FLUSHDB", "SELECT 1", "RENAME other k:2", "SET no 1", "INCR k:1")
+        running.switch_over()
+    assert data(target) == {
+        (2, b"mine"): (b"1", False),
+        (2, b"k:1"): (b"2", False),
+        (2, b"k:2"): (b"2", False),
+    }

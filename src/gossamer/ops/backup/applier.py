@@ -34,7 +34,7 @@ SWEEPING: Final = frozenset((b"FLUSHALL", b"FLUSHDB", b"SWAPDB", b"SFLUSH"))
 
 
 class KeyFinder:
-    """Finds the keys of a command, by the source's own command table."""
+    """Finds the keys of a command, by a server's own command table."""
 
     def __init__(self, source: Router) -> None:
         self.source = source
@@ -90,7 +90,10 @@ class Applier:
     """Shared by the threads of all source shards. `lock` guards its state and its two routers."""
 
     def __init__(self, source: Router, target: Router, scope: Scope) -> None:
-        self.finder = KeyFinder(source)
+        try:
+            self.finder = KeyFinder(source)
+        except Refused:
+            self.finder = KeyFinder(target)
         self.target = target
         self.scope = scope
         self.is_mirror = scope.is_whole() and not source.is_cluster()

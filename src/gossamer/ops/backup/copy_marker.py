@@ -8,9 +8,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
-from gossamer.ops.common.client import Refused
+from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import MARKER, DataError
+from gossamer.ops.data.destination import Census
 from gossamer.ops.data.router import SystemRouter
 
 HEARTBEAT_S: Final = 0.5
@@ -45,9 +46,23 @@ class CopyMarker:
 
     @contextmanager
     def held(self, takes_over: bool) -> Iterator[None]:
-        """The marker is removed only if the block succeeds."""
+        """The marker is removed if the block succeeds, or fails without having written a key."""
+        count = Census(self.router).key_count()
         if self.call("SET", self.text, *[b"NX"] * (not takes_over)) is None:
             raise DataError(f"{self.router.target}: another copy into it is running")
+        try:
+            with self.beating():
+                yield
+        except Exception:
+            self.router.patience_s = 0  # the error to report is the first one
+            with suppress(DataError, Refused, Unreachable):
+                if not takes_over and Census(self.router).key_count() == count + 1:
+                    self.call("DEL")
+            raise
+        self.call("DEL")
+
+    @contextmanager
+    def beating(self) -> Iterator[None]:
         stop = threading.Event()
         thread = threading.Thread(target=self.beat, args=(stop,), name="heartbeat")
         thread.start()
@@ -56,7 +71,6 @@ class CopyMarker:
         finally:
             stop.set()
             thread.join()
-        self.call("DEL")
 
     def beat(self, stop: threading.Event) -> None:
         while not stop.wait(HEARTBEAT_S):

@@ -29,7 +29,7 @@ from gossamer.ops.data.live_source import READ_FAILURES, LiveSource
 from gossamer.ops.data.reader import Discarding
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
-from gossamer.ops.data.server_facts import check_count, databases_in, info_of
+from gossamer.ops.data.server_facts import check_count, counts_by_database, info_of
 from gossamer.ops.data.shards import SlotsMoved, check_coverage, data_shards
 from gossamer.ops.stores.encryption import SealedWriter
 from gossamer.ops.stores.stores import Store, StoreError
@@ -206,7 +206,7 @@ class Backup:
         if record.is_parsed:
             check_count(record.node, record.key_count(), self.source.info, after)
         else:
-            record.keys = {str(db_index): count for db_index, count in databases_in(after).items()}
+            record.keys = {str(db_index): count for db_index, count in counts_by_database(after).items()}
         return record
 
     def finish(self) -> Manifest:

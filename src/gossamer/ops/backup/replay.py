@@ -95,8 +95,7 @@ class Replayed:
                 for db_index, argv in unit:
                     self.take(db_index, argv)
         self.wait()
-        errors = self.server.info("errorstats")
-        if errors:
+        if self.server.info("stats").get("unexpected_error_replies", "0") != "0":
             raise self.server.failure(f"could not replay some writes ({ADVICE})")
 
     def take(self, db_index: int, argv: list[bytes]) -> None:

@@ -18,7 +18,7 @@ from gossamer.ops.backup.origins import Choice, NoBackup, parts_of
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.common.targets import Access, Target
+from gossamer.ops.common.targets import Access, Target, without_passwords
 from gossamer.ops.data.dataset import MARKER, TIME_MAX_MS, DataError, Ledger, Part, Say, Scope, now_ms
 from gossamer.ops.data.destination import LOST_MISSING, Census, Destination, carry_libraries, check_databases
 from gossamer.ops.data.live_source import is_forbidden
@@ -281,4 +281,6 @@ def restore(
         if router.system.kind == "replication" and router.owners[0] not in destination.seeds:
             say(f"{destination} is a replica: the keys go to its primary, {router.owners[0]}")
         job = ServerRestore(parts, router, options, progress, say)
+        if parts[0].is_live:  # its nodes may be others in the next run
+            job.plan.update(parts=[without_passwords(word)], taken_ms=[0])
         return job.run() if job.admit() else None

@@ -18,7 +18,7 @@ from gossamer.ops.data.digest import ends_ms
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.router import TRANSIENT, Link, NoDatabase, Router
-from gossamer.ops.data.server_facts import databases_in, info_of, libraries_of, number_in
+from gossamer.ops.data.server_facts import counts_by_database, info_of, libraries_of, number_in
 from gossamer.ops.data.writer import KeyWriter
 from gossamer.rdb.conversion import Losses
 from gossamer.rdb.entries import Entry
@@ -38,10 +38,14 @@ class Census:
         return sum(map(key_count, self.nodes.values()))
 
     def databases(self) -> Counter[int]:
-        return sum((Counter(databases_in(fields)) for fields in self.nodes.values()), Counter())
+        return sum((Counter(counts_by_database(fields)) for fields in self.nodes.values()), Counter())
 
     def processes(self) -> set[str]:
-        return {fields.get("run_id", str(address)) for address, fields in self.nodes.items()}
+        return {
+            fields.get("run_id", str(address))
+            for address, fields in self.nodes.items()
+            if fields.get("role") != "slave"
+        }
 
     def may_evict(self) -> bool:
         return any(

@@ -6,6 +6,7 @@ the times at which stream entries were delivered and consumers were seen, and th
 
 from __future__ import annotations
 
+from itertools import groupby, zip_longest
 from typing import Final, NamedTuple
 
 from gossamer.base.errors import CorruptError
@@ -132,7 +133,22 @@ class Digester(ElementVisitor):
                 items.append(source.take(4 if opcode == MODULE_FLOAT else 8))
             else:
                 items.append(source.string() if opcode == MODULE_STRING else source.unsigned())
-        self.chain(*items)
+        if module_type == b"vectorset":
+            self.vector_set(items)
+        else:
+            self.chain(*items)
+
+    def vector_set(self, items: list[int | bytes]) -> None:
+        """Loading a vector set reorders its elements and the links between them.
+
+        id, dimensions, count, settings, flags | [dimensions, projection] | element ...
+        element: name, [attributes], vector | numbers: its links, and last its norm and range
+        """
+        start = 7 if len(items) > 5 and isinstance(items[5], int) else 5
+        self.chain(*items[:start])
+        runs = [tuple(run) for _, run in groupby(items[start:], type)]
+        for strings, numbers in zip_longest(runs[::2], runs[1::2], fillvalue=()):
+            self.content += hash(repr((strings, numbers[-1:])))
 
 
 def digest_of(entry: Entry) -> Digest:

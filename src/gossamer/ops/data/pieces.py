@@ -97,7 +97,7 @@ class PieceWriter(ElementVisitor):
             return self.send([[b"RENAME" if replaces else b"RENAMENX", self.partial, key]])[0] != 0
         finally:
             with contextlib.suppress(DataError):  # the error that brought us here is the one to report
-                self.router.attempt([Request(db_index, key, [["DEL", self.partial]])])
+                self.router.run([Request(db_index, key, [["DEL", self.partial]])])
 
     def send(self, commands: list[list[bytes]]) -> Sequence[Reply]:
         request = Request(self.entry.db_index, self.entry.key, commands)

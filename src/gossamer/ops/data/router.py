@@ -196,13 +196,16 @@ class Router:
         try:
             connection = link.select(db_index)
             is_sent = True
-            replies = iter(connection.call_each(commands))
+            answers = connection.call_each(commands)
+            if isinstance(last := answers[-1], ErrorReply) and last.message.startswith(b"ERR Protocol error"):
+                raise connection.lost(text_of(last.message))  # the server closes it after this reply
         except Unreachable as error:
             link.close()
             for request in requests:
                 request.replies, request.asked, request.problem = (), None, str(error)
                 request.drops += is_sent
             return
+        replies = iter(answers)
         for request in requests:
             request.replies = []
             for _ in request.commands:

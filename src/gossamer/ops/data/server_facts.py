@@ -7,7 +7,16 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from gossamer.ops.common.client import Refused, Reply, Word, info_fields, key_count, pairs, text_of
+from gossamer.ops.common.client import (
+    Refused,
+    Reply,
+    Word,
+    databases_in,
+    info_fields,
+    key_count,
+    pairs,
+    text_of,
+)
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.data.dataset import DataError
 from gossamer.rdb.functions import restore_functions
@@ -33,29 +42,29 @@ def subfields(text: str) -> dict[str, str]:
     return dict(part.split("=", 1) for part in text.split(",") if "=" in part)
 
 
-def databases_in(fields: dict[str, str], what: str = "keys") -> dict[int, int]:
+def counts_by_database(fields: dict[str, str], what: str = "keys") -> dict[int, int]:
     """One count of INFO's keyspace section, for each database that has keys."""
-    return {
-        int(name[2:]): number_in(subfields(text), what)
-        for name, text in fields.items()
-        if name.startswith("db") and name[2:].isdecimal()
-    }
+    return {index: number_in(subfields(fields.get(f"db{index}", "")), what) for index in databases_in(fields)}
 
 
 def databases_of(server: Server) -> dict[int, int]:
     """The number of keys in each database that has any."""
-    return databases_in(info_of(server, "keyspace"))
+    return counts_by_database(info_of(server, "keyspace"))
 
 
 def expiring_hashes(fields: dict[str, str]) -> int:
-    return sum(sum(databases_in(fields, what).values()) for what in ("subexpiry", "keys_with_volatile_items"))
+    return sum(
+        sum(counts_by_database(fields, what).values()) for what in ("subexpiry", "keys_with_volatile_items")
+    )
 
 
 def check_count(node: str, read: int, before: dict[str, str], after: dict[str, str]) -> None:
     """Raise DataError if fewer keys were read than the node's INFO before and after can explain."""
 
     def lasting(fields: dict[str, str]) -> int:
-        return key_count(fields) - sum(databases_in(fields, "expires").values()) - expiring_hashes(fields)
+        return (
+            key_count(fields) - sum(counts_by_database(fields, "expires").values()) - expiring_hashes(fields)
+        )
 
     def growth(name: str) -> int:
         return number_in(after, name) - number_in(before, name)

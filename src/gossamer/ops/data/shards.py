@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.common.client import Refused, Unreachable, key_count
-from gossamer.ops.common.discovery import Connect, Node, Shard, System, discover, read_cluster
+from gossamer.ops.common.discovery import Connect, Node, Shard, System, discover, divergence_in, read_cluster
 from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.server_facts import info_of, number_in, subfields
@@ -49,7 +49,7 @@ def candidates(shard: Shard) -> list[Node]:
 def is_current(node: Node, primary: Node, access: Access, connect: Connect) -> bool:
     """Whether a node has every write that its primary has now; waits a moment for that.
 
-    If the primary is down, a replica is the best source there is.
+    If the primary is down, a replica that has not diverged is the best source there is.
     """
     if node is primary:
         return True
@@ -57,11 +57,13 @@ def is_current(node: Node, primary: Node, access: Access, connect: Connect) -> b
         with connect(primary.address, access) as connection:
             wanted = info_of(connection)
     except (Unreachable, Refused):
-        return True
+        wanted = {}
     deadline_s = time.monotonic() + CATCH_UP_S
     with connect(node.address, access) as connection:
         while time.monotonic() < deadline_s:
             found = info_of(connection)
+            if divergence_in(found) or not wanted:
+                return not divergence_in(found)
             lead = number_in(found, "master_repl_offset") - number_in(wanted, "master_repl_offset")
             if found.get("master_link_status") == "down":
                 return False

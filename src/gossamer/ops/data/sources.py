@@ -201,7 +201,7 @@ def is_server(word: str) -> bool:
         return True
     if os.path.exists(word):
         return stat.S_ISSOCK(os.stat(word).st_mode)
-    return ADDRESS.fullmatch(word.rpartition("@")[2]) is not None
+    return ADDRESS.fullmatch(re.sub(r"/\d{1,2}$", "", word.rpartition("@")[2])) is not None
 
 
 def sources_of_word(word: str, access: Access | None, connect: Connect) -> Iterator[Source]:
@@ -267,7 +267,10 @@ def objects(url: str) -> Iterator[Source]:
             raise NothingThere(f"{url}: nothing matches")
     for each, size in paths.items():
         if size < 0:
-            size = store.head(each)["size"]
+            try:
+                size = store.head(each)["size"]
+            except FileNotFoundError:
+                raise NothingThere(f"{url}: no such object") from None
 
         def opener(path: str = each) -> Readable:
             return ObjectReader(store, path)

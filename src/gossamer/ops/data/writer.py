@@ -181,11 +181,7 @@ class KeyWriter:
                 self.router.run([request], is_repeatable=False)
             except Interrupted:
                 continue
-            error = request.error()
-            if error is None or b"Protocol error" not in error.message:
-                return True
-            self.router.close()
-            break
+            return True
         return False
 
     def settle(self, encoded: Encoded, request: Request) -> bool:

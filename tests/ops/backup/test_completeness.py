@@ -1,0 +1,138 @@
+"""Backups and archives hold every key, whatever is denied or being moved."""
+
+import io
+
+import pytest
+
+from gossamer.ops.backup.create import store_snapshot
+from gossamer.ops.backup.records import ShardRecord
+from gossamer.ops.data.dataset import DataError
+from gossamer.ops.stores.stores import open_place
+from gossamer.rdb.crc64 import crc64
+from ops.backup.test_follow import archived_until, following, now_ms
+from support.clusters import ClusterOfProcesses
+from support.data_path import (
+    AT_ONCE,
+    add_empty_primary,
+    data,
+    do,
+    fails,
+    library,
+    move_slot,
+    open_slot,
+    succeeds,
+)
+from support.servers import ServerProcess, packaged_program, wait_until
+
+pytestmark = pytest.mark.peers
+REDIS = "redis-server-7.4"
+
+
+def restored(*words, kind=REDIS):
+    with ServerProcess(kind) as target:
+        succeeds("restore", words[0], target, *words[1:])
+        return data(target)
+
+
+def test_a_managed_cluster_with_replicas_is_read_by_scan(tmp_path):
+    with ClusterOfProcesses([REDIS], 1, 1, AT_ONCE) as cluster:
+        do(cluster.nodes[0], *(f"SET key:{n} {n} EX 900" for n in range(100)))
+        for node in cluster.nodes:
+            do(node, "ACL SETUSER reader on >secret ~* +@read +@connection +info +cluster|nodes")
+        login = ["--user", "reader", "--pass", "secret"]
+        assert "(replica)" in succeeds("backup", cluster.nodes[0], tmp_path, *login)
+        assert restored(tmp_path) == data(cluster.nodes[0])
+        assert succeeds("rdb", "-c", "justkeys", cluster.nodes[0], *login).count("key:") == 100
+
+
+@pytest.mark.parametrize(
+    "denied", ["dump", "scan", "select", "function", "function|list", "time", "pexpiretime"]
+)
+def test_a_denied_command_gives_a_whole_backup_or_none(denied, tmp_path):
+    with ServerProcess(REDIS) as source:
+        do(source, library(), "SET a 1 EX 900", "SELECT 2", "SET b 2")
+        wanted = data(source)
+        do(source, f"ACL SETUSER default -psync -{denied}")
+        if denied in ("dump", "scan", "select", "function"):
+            assert denied in fails("backup", source, tmp_path).lower()
+            assert not list(tmp_path.glob("*/manifest.json"))
+            fails("backup", "check", source, tmp_path, status=3)
+        else:
+            succeeds("backup", source, tmp_path)
+            assert restored(tmp_path) == wanted == restored(source)
+
+
+def test_a_half_moved_first_slot_is_saved_and_restored_into(tmp_path):
+    with ClusterOfProcesses([REDIS], 1, 0, AT_ONCE) as cluster:
+        old, new = cluster.nodes[0], add_empty_primary(cluster)
+        do(old, *(f"SET {{b}}{n} {n}" for n in range(100)))
+        wanted = data(old)
+        open_slot(cluster, [f"{{b}}{n}" for n in range(60)])
+        do(new, "ASKING", "SET {b}99 outdated")
+        for options in ([], ["--scan"]):
+            succeeds("backup", old, tmp_path, *options)
+            assert restored(tmp_path) == wanted
+        do(new, "FLUSHALL")
+        succeeds("restore", tmp_path, old, "--replace")
+        assert (do(old, "DBSIZE"), do(new, "DBSIZE")) == (40, 60)
+        succeeds("compare", tmp_path, old)
+
+
+@pytest.mark.parametrize("kind", ["valkey-server-9", "redis-server-8.8"])
+def test_an_archive_replays_an_atomic_slot_migration(kind, tmp_path):
+    with ClusterOfProcesses([kind], 2, 0, AT_ONCE) as cluster:
+        do(cluster.nodes[0], library(), *(f"RPUSH {{b}}{n} a b" for n in range(20)))
+        with following(cluster.nodes[0].port, tmp_path):
+            move_slot(cluster)
+            do(cluster.nodes[1], "DEL {b}1", "RPUSH {b}2 c")
+            wait_until(lambda: not do(cluster.nodes[0], "DBSIZE"))
+            archived_until(tmp_path, now_ms())
+        assert restored(tmp_path, "--to", "latest") == data(*cluster.nodes)
+
+
+def test_an_archive_is_mentioned_replayed_and_verified(tmp_path):
+    with ServerProcess(REDIS, AT_ONCE) as source, ServerProcess(REDIS) as target:
+        do(
+            source,
+            "HSET h a 1 b 2",
+            "HSET gone a 1",
+            "HPEXPIRE h 1500 FIELDS 1 a",
+            "HPEXPIRE gone 1500 FIELDS 1 a",
+        )
+        with following(source.port, tmp_path):
+            do(source, "SELECT 3", "HSET later a 1", "HEXPIRE later 900 FIELDS 1 a")
+            archived_until(tmp_path, now_ms())
+        wait_until(lambda: do(source, "HGET gone a") is None)
+        assert "--to latest" in succeeds("restore", tmp_path, target)
+        assert restored(tmp_path, "--to", "latest") == data(source)
+    assert "segments replayed" in succeeds("backup", "verify", tmp_path)
+    for segment in tmp_path.glob("*/stream/0/*.zst"):
+        segment.write_bytes(segment.read_bytes()[: segment.stat().st_size // 2])
+    assert "stream/0/" in fails("backup", "verify", tmp_path, status=3)
+
+
+@pytest.mark.parametrize("is_in_snapshot", [True, False])
+def test_an_archive_with_module_data_needs_a_server_with_the_module(is_in_snapshot, tmp_path):
+    kind = "redis-server-8.8"
+    with ServerProcess(kind, AT_ONCE) as source, ServerProcess(kind) as target:
+        do(source, "VADD v VALUES 2 1 2 a" if is_in_snapshot else "PING")
+        with following(source.port, tmp_path):
+            do(source, "VADD v VALUES 2 2 1 b")
+            archived_until(tmp_path, now_ms())
+        words = ["restore", tmp_path, target, "--to", "latest"]
+        assert "--replay-server" in fails(*words) and not do(target, "DBSIZE")
+        succeeds(*words, "--replay-server", packaged_program(kind))
+        assert do(target, "VCARD v") == do(source, "VCARD v")
+
+
+@pytest.mark.parametrize("header", [b"REDIS0042", b"VALKEY099"])
+def test_a_newer_rdb_version_is_stored_if_its_checksum_is_right(header, tmp_path):
+    body = header + b"\x63anything" * 50_000 + b"\xff"
+    snapshot = body + crc64(body).to_bytes(8, "little")
+    store, record = open_place(str(tmp_path)), ShardRecord("shard", "node", "primary", [], 0)
+    for damaged in (snapshot[:-1], snapshot.replace(b"any", b"Any", 1), body + bytes(8)):
+        with pytest.raises(DataError, match="checksum"):
+            store_snapshot(io.BytesIO(damaged), store, "name", None, record)
+    assert not store.files()
+    store_snapshot(io.BytesIO(snapshot), store, "name", None, record)
+    assert not record.is_parsed and record.snapshot_bytes == len(snapshot) and "name/shard" in store.files()

@@ -1,0 +1,263 @@
+"""A restore that exits 0 has put everything into the target; otherwise it names what is missing."""
+
+import random
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from gossamer.ops.data.dataset import MARKER
+from gossamer.ops.data.writer import KeyWriter
+from gossamer.rdb.writer import Writer
+from support.clusters import ClusterOfProcesses
+from support.data_path import AT_ONCE, at, data, do, fails, library, move_slot, succeeds, tool
+from support.data_set import fill
+from support.servers import PACKAGE_ROOT, ServerProcess, wait_until
+
+pytestmark = pytest.mark.peers
+MODULES = Path(__file__).resolve().parents[2] / "data" / "modules"
+REDIS = "redis-server-7.4"
+LATER_MS = 4_000_000_000_000
+
+
+@pytest.fixture
+def source():
+    with ServerProcess(REDIS, AT_ONCE) as server:
+        yield server
+
+
+@pytest.fixture
+def target():
+    with ServerProcess(REDIS, AT_ONCE) as server:
+        yield server
+
+
+def after_first_batch(monkeypatch, event):
+    flush, events = KeyWriter.flush, [event]
+
+    def flush_then_event(writer):
+        flush(writer)
+        if events:
+            events.pop()()
+
+    monkeypatch.setattr(KeyWriter, "flush", flush_then_event)
+
+
+@pytest.mark.parametrize("origin", ["redis-server-8.8", "valkey-server-9"])
+@pytest.mark.parametrize(
+    "kind", ["gossamer", "redis-server-7.2", REDIS, "redis-server-8.8", "valkey-server", "valkey-server-9"]
+)
+def test_values_are_converted_and_only_a_real_loss_is_reported(origin, kind):
+    with ServerProcess(origin, AT_ONCE) as source, ServerProcess(kind) as target:
+        with source.client() as client:
+            fill(client)
+        do(source, "HSET session a 1 b 2", f"HPEXPIREAT session {LATER_MS} FIELDS 1 a", library())
+        status, output = tool("restore", source, target)
+        assert do(target, "HMGET session a b") == [b"1", b"2"] and do(target, "FCALL lib 0") == 1
+        assert data(target).keys() == data(source).keys()
+        if kind in ("redis-server-7.2", "valkey-server"):
+            assert status == 1 and "no longer expire: session" in output
+            assert "1 keys with a different value: session\nNOT" in fails(
+                "compare", source, target, "--rechecks", 0, status=3
+            )
+        else:
+            assert status == 0, output
+            assert do(target, "HPEXPIRETIME session FIELDS 2 a b") == [LATER_MS, -1]
+            succeeds("compare", source, target)
+
+
+@pytest.mark.parametrize("limit", ["proto-max-bulk-len", "client-query-buffer-limit"])
+def test_values_above_a_limit_of_the_target_go_in_pieces(source, target, limit):
+    blobs = [random.Random(n).randbytes(50_000) for n in range(30)]
+    for n, blob in enumerate(blobs, 1):
+        do(
+            source,
+            ["RPUSH", "l", blob],
+            ["SADD", "s", blob],
+            ["ZADD", "z", n / 7, blob],
+            ["HSET", "}h", n, blob],
+        )
+        do(source, ["XADD", "x", n, "f", blob])
+    do(
+        source,
+        "XGROUP CREATE x g 0",
+        "XREADGROUP GROUP g c COUNT 9 STREAMS x >",
+        "XDEL x 5",
+        "XTRIM x MINID 3",
+    )
+    do(source, "EXPIRE l 9000", f"HPEXPIREAT }}h {LATER_MS} FIELDS 1 3")
+    do(target, f"CONFIG SET {limit} 1mb")
+    succeeds("restore", source, target)
+    assert data(target) == data(source) and do(target, "HPEXPIRETIME }h FIELDS 1 3") == [LATER_MS]
+    do(source, ["RPUSH", "l", b"".join(blobs)])
+    before = data(target)
+    assert "buffer-limit): l" in fails("restore", source, target, "--replace", "--keys", "l")
+    assert data(target) == before
+
+
+def test_large_values_are_held_in_memory_once(target, tmp_path):
+    size = 100 << 20
+    with (tmp_path / "large.rdb").open("wb") as file:
+        writer = Writer(file.write, compress=False)
+        writer.begin()
+        writer.key(b"large", bytes(size), -1, -1, -1)
+        writer.end()
+    code = "import sys, tracemalloc as t; from gossamer.cli.main import main; import gossamer.ops.backup.restore_jobs"
+    code += "; t.start(); main(sys.argv[1:]); print(t.get_traced_memory()[1])"
+    words = [sys.executable, "-c", code, "restore", tmp_path / "large.rdb", at(target)]
+    peak = int(subprocess.check_output(words, cwd=PACKAGE_ROOT).split()[-1])
+    assert do(target, "STRLEN large") == size and peak < 1.5 * size
+
+
+def test_eviction_fails_the_restore_and_a_second_run_completes_it(source, target, tmp_path):
+    do(source, *(["SET", f"key:{n}", "x" * 1000] for n in range(5000)))
+    succeeds("backup", source, tmp_path)
+    do(target, "CONFIG SET maxmemory 3mb maxmemory-policy allkeys-lru")
+    output = fails("restore", tmp_path, target)
+    assert "evicted" in output and "not in the target: key:" in output
+    do(target, "CONFIG SET maxmemory 0")
+    succeeds("restore", tmp_path, target, "--if-empty")
+    assert do(target, "DBSIZE") == 5000
+
+
+def test_a_key_that_vanishes_is_named(source, target, monkeypatch):
+    do(source, "MSET a 1 b 2")
+    after_first_batch(monkeypatch, lambda: do(target, "DEL b"))
+    assert "not in the target: b" in fails("restore", source, target)
+
+
+@pytest.mark.parametrize("event", ["disconnect", "restart", "failover"])
+def test_a_restore_survives(event, source, target, monkeypatch):
+    do(source, *(f"SET key:{n} {n}" for n in range(1200)))
+    with ServerProcess(REDIS, [*AT_ONCE, "--replicaof", "127.0.0.1", str(target.port)]) as replica:
+        wait_until(lambda: b"link_status:up" in do(replica, "INFO replication"), 30)
+        events = {
+            "disconnect": lambda: do(target, "CLIENT KILL TYPE normal"),
+            "restart": lambda: (target.crash(), target.start()),
+            "failover": lambda: (target.crash(), do(replica, "REPLICAOF NO ONE", "FLUSHALL")),
+        }
+        after_first_batch(monkeypatch, events[event])
+        succeeds("restore", source, target)
+        assert data(replica if event == "failover" else target) == data(source)
+
+
+def test_a_cluster_with_databases_gets_its_keys_while_a_slot_moves(source, monkeypatch):
+    do(source, library(), "SELECT 2", *(f"SET {{b}}{n} {n}" for n in range(700)), "SET a 1")
+    with ClusterOfProcesses(["valkey-server-9"], 2, 0, ["--cluster-databases", "4"]) as cluster:
+        after_first_batch(monkeypatch, lambda: move_slot(cluster))
+        succeeds("restore", source, cluster.nodes[0])
+        assert data(*cluster.nodes) == data(source)
+        do(cluster.nodes[0], "FUNCTION FLUSH")
+        assert "missing or different: lib" in fails("compare", source, cluster.nodes[1], status=3)
+        do(source, "SET first 1", "SELECT 9", "SET last 1")
+        assert "cannot use database 9" in fails("restore", source, cluster.nodes[0], "--replace")
+        assert len(data(*cluster.nodes)) == 701
+
+
+def test_the_database_in_an_address_is_obeyed(source, target):
+    do(source, "SET k old", library(result=1))
+    do(target, "SET k production", library(result=2))
+    assert "lib" in succeeds("restore", source, f"redis://{at(target)}/5", "--replace")
+    assert data(target) == {(0, b"k"): (b"production", False), (5, b"k"): (b"old", False)}
+    assert do(target, "FCALL lib 0") == 2
+    succeeds("compare", source, f"redis://{at(target)}/5")
+    do(source, "SELECT 1", "MSET k one only 1")
+    assert "databases 0, 1" in fails("restore", source, f"redis://{at(target)}/6")
+    assert "more than once" in fails("restore", source, target, "--into-db", 7)
+    succeeds("restore", f"redis://{at(source)}/1", f"redis://{at(target)}/6")
+    assert do(target, "SELECT 6", "GET k") == b"one"
+    assert succeeds("rdb", "-c", "justkeys", f"redis://{at(source)}/0") == "k\n"
+
+
+def test_guards_hold_for_selective_and_dry_runs(source, target, tmp_path):
+    do(source, "MSET a 1 b 2")
+    do(target, "SET a mine")
+    assert "nothing to do" in succeeds("restore", source, target, "--if-empty", "--db", 0)
+    assert "holds 1 keys" in fails("restore", source, target, "--dry-run")
+    assert "overwrites it): a" in fails("restore", source, target, "--dry-run", "--db", 0)
+    assert "2 keys would be written" in succeeds("restore", source, target, "--dry-run", "--replace")
+    assert "nothing to do" in succeeds("restore", tmp_path / "none", target, "--if-backup-exists")
+    succeeds("restore", source, tmp_path / "a.rdb")
+    (tmp_path / "a.rdb").write_bytes((tmp_path / "a.rdb").read_bytes()[:-2] + b"xx")
+    assert "damaged" in fails("restore", tmp_path / "a.rdb", target, "--replace")
+    do(source, "CONFIG SET requirepass secret")
+    assert "NOAUTH" in fails("restore", source, target, "--if-backup-exists")
+    assert data(target) == {(0, b"a"): (b"mine", False)}
+
+
+def test_an_interrupted_selective_restore_resumes(source, target, monkeypatch):
+    def interrupt():
+        raise KeyboardInterrupt
+
+    do(source, *(f"SET key:{n} {n}" for n in range(700)))
+    after_first_batch(monkeypatch, interrupt)
+    fails("restore", source, target, "--db", 0, status=130)
+    assert do(target, ["EXISTS", MARKER]) == 1
+    succeeds("restore", source, target, "--db", 0, "--if-empty")
+    assert data(target) == data(source)
+
+
+def test_libraries_are_carried_without_keys_or_said_to_be_left_out(source, target):
+    do(source, library())
+    assert "left out because of --keys: lib" in succeeds("restore", source, target, "--keys", "*")
+    for options in ([], ["--db", 0]):
+        do(target, "FUNCTION FLUSH")
+        succeeds("restore", source, target, *options)
+        assert do(target, "FCALL lib 0") == 1
+    assert "register_function" in succeeds("rdb", "-c", "protocol", source)
+
+
+def test_a_search_index_is_carried_or_the_job_fails(target, tmp_path):
+    indexed, made = MODULES / "stack74-hash-index.rdb", tmp_path / "made.rdb"
+    convert = ["rdb", "convert", "--to", "redis-7.4", indexed, made]
+    for words in (convert, ["rdb", "-c", "protocol", indexed, "-f", made], ["restore", indexed, target]):
+        assert "search indexes): ft_index0" in fails(*words)
+        assert not list(tmp_path.iterdir())
+    assert "ft_index0" in fails("compare", indexed, target, status=3)
+    succeeds("restore", MODULES / "stack74-plain.rdb", target, "--replace")
+    for words in ([*convert, "--keep-modules"], ["rdb", "merge", indexed, made], ["restore", indexed, made]):
+        succeeds(*words)
+        assert b"hidx" in made.read_bytes()
+        succeeds("compare", indexed, made)
+        made.unlink()
+
+
+def test_module_values_and_arrays_reach_a_server_that_has_them(target, tmp_path):
+    with ServerProcess("redis-server-8.8", AT_ONCE) as source, ServerProcess("redis-server-8.8") as same:
+        do(
+            source,
+            "ARSET array 5 a b",
+            "SET plain 1",
+            *(f"VADD vectors VALUES 2 {n} 3 e{n}" for n in range(40)),
+        )
+        succeeds("backup", source, tmp_path)
+        assert "1 values" in succeeds("backup", "verify", tmp_path)
+        succeeds("restore", tmp_path, same)
+        assert do(same, "VCARD vectors") == 40 and do(same, "ARGET array 6") == b"b"
+        succeeds("compare", source, same)
+        do(same, "VREM vectors e1", "VADD vectors VALUES 2 -9 3 e1")
+        assert "vectors" in fails("compare", source, same, "--rechecks", 0, status=3)
+    output = fails("restore", tmp_path, target)
+    assert ": vectors" in output and ": array" in output and do(target, "KEYS *") == [b"plain"]
+
+
+def test_import_deletes_nothing_until_the_cluster_has_everything(source):
+    do(
+        source,
+        library(),
+        "HSET h a 1",
+        f"HPEXPIREAT h {LATER_MS} FIELDS 1 a",
+        "MSET a 1 b 2",
+        "SELECT 1",
+        "SET c 3",
+    )
+    wanted = data(source)
+    with ClusterOfProcesses(["valkey-server-9"], 2, 0, ["--cluster-databases", "2"]) as cluster:
+        words = ["cluster", "import", cluster.nodes[0], "--from", source]
+        do(cluster.nodes[0], "SET b other")
+        assert "overwrites it): b" in fails(*words)
+        assert data(source) == wanted
+        succeeds(*words, "--replace")
+        assert data(*cluster.nodes) == wanted and not data(source)
+        assert [do(node, "FCALL lib 0") for node in cluster.nodes] == [1, 1]

@@ -1,0 +1,82 @@
+"""`gossamer compare` finds every kind of difference, and none where only encodings or timing differ."""
+
+import json
+
+import pytest
+
+from gossamer.ops.data.compare import Comparison
+from support.data_path import AT_ONCE, do, fails, library, succeeds
+from support.servers import ServerProcess, wait_until
+
+DATA = (
+    "SET text a", "SET timed a PXAT 4000000000000", "RPUSH list a b", "SADD set 1 2", "ZADD zset -1 a 0.1 b",
+    "HSET hash a 1 b 2", "XADD stream 1 a b", "XGROUP CREATE stream g 0", "XREADGROUP GROUP g c STREAMS stream >",
+    "PFADD hll a", library(),
+)  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def servers():
+    unpacked = [word for kind in ("hash", "zset") for word in (f"--{kind}-max-listpack-entries", "0")]
+    with ServerProcess("gossamer", AT_ONCE) as one, ServerProcess("gossamer", [*AT_ONCE, *unpacked]) as other:
+        yield one, other
+
+
+@pytest.fixture
+def pair(servers):
+    for server in servers:
+        do(server, "FLUSHALL", *DATA)
+    return servers
+
+
+@pytest.mark.parametrize(
+    ("change", "line"),
+    [
+        ("DEL text", "only in the source: text"),
+        ("COPY text text DB 4", "only in the target: (db 4) text"),
+        ("SET list a", "type: list"),
+        ("APPEND text b", "value: text"),
+        ("RPOPLPUSH list list", "value: list"),
+        (["SADD", "set", ""], "value: set"),
+        ("ZADD zset -2 a", "value: zset"),
+        ("HSET hash a 2 b 1", "value: hash"),
+        ("HEXPIRE hash 900 FIELDS 1 a", "value: hash"),
+        ("XACK stream g 1", "value: stream"),
+        ("PFADD hll b", "value: hll"),
+        ("PERSIST timed", "expiry time: timed"),
+        ("PEXPIREAT timed 4000000900000", "expiry time: timed"),
+        (library(result=2), "different: lib"),
+    ],
+)
+def test_a_difference_is_named(pair, change, line, tmp_path):
+    succeeds("restore", pair[0], tmp_path / "source.rdb")
+    do(pair[1], change)
+    for source in (pair[0], tmp_path / "source.rdb"):
+        assert line in fails("compare", source, pair[1], "--rechecks", 1, status=3)
+
+
+def test_a_key_that_catches_up_is_no_difference(pair, monkeypatch):
+    do(pair[0], "SET text newer", "PFCOUNT hll")
+    scan = Comparison.scan
+    monkeypatch.setattr(Comparison, "scan", lambda self: (scan(self), do(pair[1], "SET text newer")))
+    found = json.loads(succeeds("compare", *pair, "--json"))
+    assert (found["equal"], found["source_keys"], found["equal_when_rechecked"]) == (True, 8, 1)
+
+
+def test_a_restored_backup_is_equal_although_its_expiry_times_are_shifted(pair, tmp_path):
+    succeeds("backup", pair[0], tmp_path)
+    (path,) = tmp_path.glob("*/manifest.json")
+    manifest = json.loads(path.read_text())
+    manifest["shards"][0]["taken_ms"] -= 3_600_000
+    path.write_text(json.dumps(manifest))
+    succeeds("restore", tmp_path, pair[1], "--replace")
+    assert "60 min" in succeeds("compare", tmp_path, pair[1])
+    assert "timed" in fails("compare", tmp_path, pair[1], "--ttl", "keep", "--rechecks", 0, status=3)
+
+
+def test_a_replica_is_read_itself(pair):
+    options = ["--replicaof", "127.0.0.1", str(pair[0].port), "--replica-read-only", "no"]
+    with ServerProcess("gossamer", options) as replica:
+        wait_until(lambda: b"link_status:up" in do(replica, "INFO replication"), 30)
+        do(replica, "DEL text")
+        assert "text" in fails("compare", pair[0], replica, "--rechecks", 1, status=3)
