@@ -263,14 +263,19 @@ def persistence(node: NodeSample) -> list[Alert]:
 def diverged(node: NodeSample) -> list[Alert]:
     """Alerts for a replica that could not apply what its primary sent."""
     alerts = []
+    text = "The replica could not apply a write"
     if reason := divergence_in(node.fields):
         why = f"{reason}. Its data differs from the primary's, so it will not be promoted."
-        alerts.append(Alert(CRITICAL, "diverged", node.address, "The replica could not apply a write", why))
-    elif (count := node.number("unexpected_error_replies")) and "gossamer_version" not in node.fields:
-        why = (
-            f"unexpected_error_replies is {count:.0f}. Unless it has resynchronized since, its data differs."
+        alerts.append(Alert(CRITICAL, "diverged", node.address, text, why))
+    elif count := node.number("unexpected_error_replies"):
+        has_healed = "gossamer_version" in node.fields  # Redis and Valkey continue without the write
+        state = (
+            "It has resynchronized since"
+            if has_healed
+            else "Unless it has resynchronized since, its data differs"
         )
-        alerts.append(Alert(WARNING, "diverged", node.address, "The replica could not apply a write", why))
+        why = f"unexpected_error_replies is {count:.0f}. {state}."
+        alerts.append(Alert(NOTICE if has_healed else WARNING, "diverged", node.address, text, why))
     if error := node.fields.get("master_sync_last_error"):
         alerts.append(
             Alert(

@@ -1,0 +1,141 @@
+"""Every declared subcommand, run for real: under --dry-run, against a read-only target, and as its ACL user."""
+
+import re
+import shlex
+import signal
+import subprocess
+import sys
+import tempfile
+
+import pytest
+
+from gossamer.cli.subcommand import Writes
+from gossamer.cli.tools import all_subcommands
+from support.servers import PACKAGE_ROOT, wait_until
+from support.tool_runs import READING, WRITING, Stage, succeed
+
+pytest.importorskip("zstandard", reason="zstandard is not installed")
+
+SUBCOMMANDS = all_subcommands()
+CALLED = {"cli": "--allow set", "cluster call": "--allow flushall"}  # what the user asks them to send
+FINDS_PROBLEMS = {"doctor": 3, "check-rdb": 1}
+
+
+def subcommand_of(line):
+    return SUBCOMMANDS.get(" ".join(line.split()[:2])) or SUBCOMMANDS[line.split()[0]]
+
+
+@pytest.fixture
+def stage(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))  # journals are changes too
+    monkeypatch.setenv("GOSSAMER_TARGETS", str(tmp_path / "targets.toml"))
+    monkeypatch.setenv("PYTHONPATH", str(PACKAGE_ROOT))
+    with Stage(tmp_path) as made:
+        yield made
+
+
+def run(stage, line, *options, meanwhile=None):
+    """The exit status and the output of a line, with more options."""
+    words = shlex.split(re.sub("[<>]", "", line))
+    at = len(subcommand_of(line).name.split())
+    command = [sys.executable, "-m", "gossamer", *words[:at], *options, *words[at:]]
+    with (
+        tempfile.TemporaryFile("w+") as output,
+        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, stderr=output) as process,
+    ):
+        try:
+            process.stdin.write(b"SET piped 1\r\n" if "--pipe" in words else b"")
+            process.stdin.close()
+            if meanwhile:
+                meanwhile(stage, process)
+            wait_until(lambda: stage.restart_if_asked() or process.poll() is not None, 120, line)
+        finally:
+            process.kill()
+        output.seek(0)
+        text = output.read()
+    assert "Traceback" not in text, text
+    return process.returncode, text
+
+
+def end_archiving(stage, process):
+    wait_until(
+        lambda: process.poll() is not None or list(stage.directory.rglob("manifest.json")), 60, "a backup"
+    )
+    process.terminate()
+
+
+def switch_over(stage, process):
+    def wait_for(key):
+        wait_until(lambda: process.poll() is not None or stage.empty.call("EXISTS", key), 60, key)
+
+    wait_for("k1")
+    stage.primary.call("EVAL", "redis.call('RPUSH', 'later', 1) redis.call('DEL', 'k2')", 0)
+    wait_for("later")
+    process.send_signal(signal.SIGUSR1)
+
+
+def run_as_its_user(stage, line):
+    subcommand = subcommand_of(line)
+    login = []
+    if subcommand.needs:
+        options = " ".join(re.findall(r" (--[a-z-]+)", line))
+        rule = succeed(f"acl {subcommand.name} {options} {CALLED.get(subcommand.name, '')}").split()
+        login = ["--user", rule[2], "--pass", rule[4][1:]]
+        if subcommand.name == "cluster import":
+            login += ["--from-user", rule[2], "--from-pass", rule[4][1:]]
+        for server in stage.servers:
+            assert not server.answers() or server.call(*rule) == b"OK"
+    meanwhile = switch_over if "--follow" in line else end_archiving if " follow " in line else None
+    status, output = run(stage, line, *login, meanwhile=meanwhile)
+    denied = [entry[7] for server in stage.servers if server.answers() for entry in server.call("ACL", "LOG")]
+    assert (denied, status) == ([], FINDS_PROBLEMS.get(subcommand.name, 0)), output
+
+
+def test_every_subcommand_that_writes_or_connects_has_a_line():
+    def names(lines):
+        return {subcommand_of(line).name for line in lines}
+
+    def declared(has):
+        return {name for name, each in SUBCOMMANDS.items() if has(each)}
+
+    assert declared(lambda each: each.needs) <= names(WRITING + READING)
+    assert declared(lambda each: each.writes) - names(WRITING) == {"backup check"}  # it removes its probe
+    without_target = declared(lambda each: Writes.SERVERS in each.writes) - names(
+        line for line in WRITING if "<" in line
+    )
+    # These take no target, but for `stat`, whose failover is tested in ops/monitor.
+    assert without_target == {"cluster join", "cluster up", "cluster down", "stat"}
+
+
+@pytest.mark.parametrize("template", WRITING)
+def test_a_writing_subcommand_obeys_both_guards_and_works_as_its_user(stage, template):
+    line = template.format_map(stage)
+    target = re.search(r"<.*\D(\d+)>", line)
+    if target:
+        stage.file("targets.toml", f'[prod]\nseeds = ["127.0.0.1:{target[1]}"]\nread-only = true\n'.encode())
+    before = stage.state()
+
+    status, output = run(stage, line, "--dry-run")
+    assert stage.state() == before
+    assert status == 0 and output, output
+
+    if target:
+        status, output = run(stage, line.replace(target[0], "@prod"))
+        assert stage.state() == before
+        assert status != 0 and "read-only" in output, output
+
+    run_as_its_user(stage, line)
+    assert stage.state() != before, "this line changes nothing, so it proves nothing about the guards"
+
+
+@pytest.mark.parametrize("template", READING)
+def test_a_reading_subcommand_works_as_its_user_and_changes_nothing(stage, template):
+    line = template.format_map(stage)
+    before = stage.state()
+    if subcommand_of(line).name == "backup check":
+        modified = stage.directory.stat().st_mtime_ns
+        assert run(stage, line, "--dry-run")[0] == 0
+        assert stage.directory.stat().st_mtime_ns == modified
+    run_as_its_user(stage, line)
+    assert stage.state() == before

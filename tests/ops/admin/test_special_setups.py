@@ -1,0 +1,123 @@
+"""The administration tools with several databases, archivers, host names, old servers and diverged replicas."""
+
+import json
+
+import pytest
+
+from gossamer.ops.common.targets import parse_target
+from gossamer.ops.monitor.monitor import Monitor
+from gossamer.ops.monitor.node_actions import fail_over
+from support.certificates import make_certificates
+from support.clusters import tls_options
+from support.manager import run_tool
+from support.sentinels import SentinelGroup
+from support.servers import free_port, wait_until
+from support.tool_runs import Server, Stage, succeed
+
+
+@pytest.fixture
+def stage(tmp_path):
+    with Stage(tmp_path, "gossamer") as made:
+        yield made
+
+
+def findings(server):
+    return {
+        each["kind"]: each for each in json.loads(run_tool(["doctor", str(server), "--json"])[1])["findings"]
+    }
+
+
+def test_keys_reports_other_databases_and_changes_only_the_chosen_one(stage):
+    server = stage.primary
+    assert "1 more in database 3" in succeed(f"keys delete {server} k1 --yes")
+    assert server.call("EXISTS", "k1") == 0 and b"db3:" in server.call("INFO")
+    succeed(f"keys delete redis://{server}/3 k* --yes")
+    assert run_tool(["keys", "delete", str(server), "", "--yes"])[0] == 2
+    assert server.call("EXISTS", "k2") == 1 and b"db3:" not in server.call("INFO")
+
+
+@pytest.mark.parametrize("kind", ["gossamer", pytest.param("redis-server-6.2", marks=pytest.mark.peers)])
+def test_expire_keeps_shorter_ttls_and_config_set_takes_several_directives(kind):
+    with Server(kind) as server:
+        for key, ttl in {"a": ["EX", 1000], "b": ["EX", 9000], "c": []}.items():
+            server.call("SET", key, 1, *ttl)
+        for option, ttls in (("", [1000, 5000, 5000]), ("--extend", [5000] * 3)):
+            succeed(f"keys expire {server} * --in 5000s --yes {option}")
+            assert [round(server.call("TTL", key), -3) for key in "abc"] == ttls
+        succeed(f"config set {server} hz 11 timeout 99 --yes")
+        assert succeed(f"config get {server} hz timeout") == "hz 11\ntimeout 99\n"
+
+
+@pytest.mark.peers
+def test_a_certificate_and_its_key_are_replaced_together(tmp_path):
+    with Server("redis-server", tls_options(make_certificates(tmp_path), free_port())) as server:
+        succeed(
+            f"config set {server} tls-cert-file {tmp_path}/client.crt tls-key-file {tmp_path}/client.key --yes"
+        )
+        assert server.call("CONFIG", "GET", "tls-key-file")[1].endswith(b"client.key")
+
+
+def test_an_archiver_is_no_replica(stage):
+    with stage.primary.client() as archiver:
+        archiver.call("PSYNC", "?", -1)
+        assert "[OK] 1 servers" in succeed(f"config set {stage.primary} hz 11 --yes")
+        found = findings(stage.primary)
+        assert "down" not in found and found["persistence-off"]["severity"] == "warning"
+        assert b",port=0," in stage.primary.call("INFO")
+
+
+def test_without_config_the_doctor_says_what_it_cannot_tell(stage):
+    found = findings(stage.start("--rename-command", "CONFIG", ""))
+    assert "cannot tell" in found["no-password"]["why"] and "no-config" in found
+
+
+def test_the_doctor_sees_a_slot_that_is_open_on_another_node(stage):
+    seed = stage.cluster
+    stage.members.call(1, "CLUSTER", "SETSLOT", 7, "IMPORTING", stage.members.node_id(0))
+    assert findings(seed)["open-slots"]["where"] == str(stage.servers[1])
+
+
+def test_a_cluster_replica_is_found_by_its_announced_name(stage):
+    primary, replica = stage.replicated, stage.servers[1]
+    replica.call("CONFIG", "SET", "cluster-announce-hostname", "b.nodes.test")
+    wait_until(lambda: b"b.nodes.test" in primary.call("CLUSTER", "NODES"), 30, "gossip")
+    succeed(f"failover {primary} --to b.nodes.test:{replica.port} --yes")
+    assert replica.call("ROLE")[0] == b"master"
+
+
+@pytest.mark.parametrize("kind", ["gossamer", pytest.param("redis-server", marks=pytest.mark.peers)])
+def test_a_replica_that_could_not_apply_a_write_is_reported_and_not_promoted(stage, kind):
+    stage.kind = kind
+    primary = stage.primary
+    broken = stage.start("--replicaof", "127.0.0.1", str(primary.port), "--rename-command", "LPUSH", "")
+    stage.fill(primary, replicas=1)
+    stage.fill(stage.pair, replicas=2)
+    primary.call("CONFIG", "SET", "repl-diskless-sync-delay", 600)  # or a resynchronization would heal it
+    primary.call("LPUSH", "list", 1)
+    wait_until(lambda: b"unexpected_error_replies:1" in broken.call("INFO"), 30, "the error")
+    wait_until(lambda: b"connected_slaves:2" in primary.call("INFO"), 30, "its next attempt")
+    assert findings(primary)["diverged"]["where"] == str(broken)
+    if kind == "gossamer":
+        assert "has diverged" in run_tool(["failover", str(primary), "--to", str(broken), "--yes"])[1]
+    succeed(f"failover {primary} --yes")
+    assert (stage.servers[2].call("ROLE")[0], stage.servers[2].call("LLEN", "list")) == (b"master", 1)
+
+
+@pytest.mark.peers
+def test_under_sentinel_the_monitor_pauses_writes_and_promotes_the_chosen_replica():
+    with SentinelGroup(["gossamer"], quorum=1, down_after_ms=10000) as group:
+        old, favorite, chosen = group.servers
+        favorite.client().call("CONFIG", "SET", "replica-priority", 1)
+        sentinel = group.sentinels[0]
+        wait_until(
+            lambda: len(sentinel.call("SENTINEL", "REPLICAS", "mymaster").plain()) == 2, 30, "replicas"
+        )
+        monitor = Monitor([parse_target(f"sentinel://127.0.0.1:{sentinel.port}")])
+        fail_over(monitor, monitor.poll(), f"127.0.0.1:{chosen.port}")
+        monitor.close()
+        assert sentinel.primary_port() == chosen.port
+        assert b"cmdstat_client|pause" in old.client().call("INFO", "commandstats").raw
+        priorities = [
+            each.client().call("CONFIG", "GET", "replica-priority").plain()[1] for each in (favorite, chosen)
+        ]
+        assert priorities == [b"1", b"100"]
