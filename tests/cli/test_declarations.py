@@ -7,9 +7,11 @@ import pytest
 
 from gossamer.cli import cluster, cluster_syntax, shell
 from gossamer.cli.options import UsageError
+from gossamer.cli.subcommand import Writes
 from gossamer.cli.tools import all_subcommands
 from gossamer.cli.values import duration_s
 from support.manager import run_tool
+from support.servers import ServerProcess
 
 SUBCOMMANDS = all_subcommands()
 LINES = (Path(__file__).parents[1] / "data/released/options.txt").read_text().splitlines()
@@ -98,3 +100,29 @@ def test_acl_grants_what_an_option_needs_only_with_that_option():
     assert run_tool(["acl", "stat", "keys"])[1].startswith("ACL SETUSER gossamer-stat-keys ")
     assert {"+select", "+migrate", "+cluster"} <= set(run_tool(["acl", "cluster"])[1].split())
     assert run_tool(["acl", "stat", "--nosuch"])[0] == run_tool(["acl", "nosuch"])[0] == 2
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [
+        "gossamer",
+        *(
+            pytest.param(kind, marks=pytest.mark.peers)
+            for kind in ("redis-server", "redis-server-8.8", "valkey-server-9")
+        ),
+    ],
+)
+def test_servers_accept_every_printed_user_and_none_is_an_administrator(kind):
+    with ServerProcess(kind) as server, server.client() as client:
+        for name in [name for name, each in SUBCOMMANDS.items() if each.needs]:
+            options = [option.name for option in SUBCOMMANDS[name].options if option.needs]
+            rule = run_tool(["acl", name, *options])[1].split()
+            assert client.call(*rule).plain() == b"OK", name
+            denied = ["ACL SETUSER a", "SHUTDOWN", "CLIENT KILL ID 1"]
+            if Writes.SERVERS not in SUBCOMMANDS[name].writes:
+                denied += ["DEL k", "CONFIG SET hz 1", "CLIENT PAUSE 1"]
+            for line in denied:
+                assert b"no permissions" in client.call("ACL", "DRYRUN", rule[2], *line.split()).raw, (
+                    name,
+                    line,
+                )

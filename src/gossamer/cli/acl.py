@@ -18,11 +18,16 @@ ON_SENTINELS: Final = (
     "info sentinel|masters sentinel|slaves sentinel|sentinels sentinel|get-master-addr-by-name "
     "sentinel|ckquorum"
 )
+# Redis 7.0 refuses a rule that names CLIENT NO-TOUCH. It is granted as CLIENT without these instead.
+CLIENT_ADMINISTRATION: Final = [
+    f"client|{name}" for name in "kill list no-evict pause unblock unpause".split()
+]
 
 
 def main(argv: list[str]) -> int:
     """Options of the named subcommand, as in `acl restore --follow`, become part of its name."""
     own = {"--help", "--", *(option.name for option in SUBCOMMANDS[0].options)}
+    argv = [word[1:] if re.fullmatch("-[^-h]", word) else word for word in argv]
     return run(
         SUBCOMMANDS[0], [word if word.partition("=")[0] in own else word.removeprefix("--") for word in argv]
     )
@@ -33,7 +38,7 @@ def select(names: Sequence[str]) -> tuple[list[Subcommand], list[str]]:
     known = {name: each for name, each in all_subcommands().items() if each.needs}
     for length in (2, 1):
         if (name := " ".join(names[:length])) in known:
-            return [known[name]], [f"--{option}" for option in names[length:]]
+            return [known[name]], [("--" if option[1:] else "-") + option for option in names[length:]]
     group = [each for name, each in known.items() if [name.split()[0]] == names]
     if not group:
         raise UsageError(
@@ -66,7 +71,9 @@ def covers(needs: Sequence[str], command: str) -> bool:
 
 
 def rules_of(needs: Sequence[str]) -> str:
-    """Redis 6 refuses a subcommand after its whole command, so those are left out."""
+    """The rules, without subcommands whose whole command is granted."""
+    if "client|no-touch" in needs:
+        needs = [*needs, "client", *(f"-{each}" for each in CLIENT_ADMINISTRATION if not covers(needs, each))]
     kept = [each for each in dict.fromkeys(needs) if "|" not in each or each.partition("|")[0] not in needs]
     return " ".join(each if each[0] in "&-" else f"+{each}" for each in kept)
 

@@ -12,7 +12,7 @@ from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import duration_s
 
 SNAPSHOT_COMMANDS: Final = f"{DISCOVERY} psync replconf"
-SCAN_COMMANDS: Final = "scan dump pttl pexpiretime select asking readonly function|list"
+SCAN_COMMANDS: Final = "scan dump pttl pexpiretime select asking readonly function|list client|no-touch"
 RETENTION_STATUS: Final = "0 success; 1 error; 2 usage error; 3 retention skipped: the key count collapsed"
 CHECK_STATUS: Final = "0 success; 1 error; 2 usage error; 3 a check failed"
 

@@ -107,7 +107,8 @@ def run_backup(session: Session, directory: Path) -> int:
         path = directory / "nodes.json"
         session.say(f"Saving cluster configuration to: {path}")
         try:
-            path.write_text(nodes_document(view), encoding="utf-8")
+            with WholeFile(path) as file:
+                file.write(nodes_document(view).encode())
         except OSError as error:
             raise Stop(f"Could not save nodes to: {path}: {error.strerror}") from None
         if not findings.is_healthy():
