@@ -24,6 +24,7 @@ from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.console import drop_output
 from gossamer.ops.common.targets import (
     SCHEMES,
+    TLS_SCHEMES,
     Address,
     Target,
     TargetError,
@@ -116,10 +117,12 @@ class Words:
             raise UsageError(f"-h, -p, -s and -u cannot be used with {arguments.name}")
         target = target_of(arguments, arguments.name or url or DEFAULT_TARGET, uses_database=True)
         seed, access = self.preferred(self.overridden(target.seeds[0])), target.access
-        if access.tls and not (arguments.tls or arguments.name or url):  # as in redis-cli
-            unused = next(option.name for option in TLS_OPTIONS if option.name in self.flags)
-            arguments.warn(f"{unused} has no effect without --tls")
+        unused = [option.name for option in TLS_OPTIONS if option.name in self.flags]
+        if unused and not (arguments.tls or arguments.name or url.startswith(TLS_SCHEMES)):  # as in redis-cli
+            arguments.warn(f"{unused[0]} has no effect without --tls")
             access = replace(access, tls=None)
+        if arguments.user and not access.password and not self.mode:
+            arguments.warn("--user has no effect without a password")
         is_exposed = access.password and ("-a" in self.flags or "@" in url)
         if is_exposed and self.flags.isdisjoint(("--no-auth-warning", "--askpass")):
             complain(WARNING)
@@ -349,7 +352,7 @@ CLI: Final = Subcommand(
     needs="info ping select command|info",
     usage="[@NAME] [COMMAND [ARGUMENT...]]",
     details="Without a command it reads lines, at a terminal with completion, help and history. `--cluster ...` runs "
-    f"`gossamer cluster ...`. With -h and -p, the TLS options need --tls. Not supported: {', '.join(UNSUPPORTED)}.",
+    f"`gossamer cluster ...`. The TLS options need --tls or rediss://. Not supported: {', '.join(UNSUPPORTED)}.",
     exit_status="0 success; 1 no connection, usage error, or an error reply with -e",
     usage_status=1,
 )
