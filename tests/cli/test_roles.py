@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from gossamer.cli.main import main
+from rdb.old_files import old_file
 from support.servers import PACKAGE_ROOT, free_port, wait_until
 from support.wire import WireClient
 
@@ -83,8 +84,8 @@ def test_links_are_made_again_but_nothing_else_is_replaced(
 
 def test_a_link_named_rdb_is_the_program_of_rdbtools(links: Path) -> None:
     (links / "rdb").symlink_to(links.parent / "gossamer")
-    dump = Path(__file__).parent.parent / "data" / "rdb" / "legacy" / "multiple_databases.rdb"
-    assert said(links / "rdb", "-c", "justkeys", "-n", "2", str(dump)) == "key_in_second_database\n"
+    dump = old_file(links, "databases")
+    assert said(links / "rdb", "-c", "justkeys", "-n", "2", str(dump)) == "third\n"
 
 
 @pytest.mark.parametrize("name", ["redis-trib.rb", "redis-trib"])

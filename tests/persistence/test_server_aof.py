@@ -1,6 +1,7 @@
 """Whole servers with an append only file: killed, filled up, switched on under load, told to end."""
 
 import os
+import re
 import resource
 import signal
 import subprocess
@@ -171,31 +172,38 @@ def test_a_server_told_to_end_twice_ends(tmp_path: Path) -> None:
 
 
 def test_no_reply_leaves_before_the_sync_of_its_batch(tmp_path: Path) -> None:
-    """Under strace, if there is one: no write to a client's socket stands between a write to the file and its sync."""
+    """Under strace, if there is one: each reply follows the write to the file and its sync."""
     if subprocess.run(["which", "strace"], capture_output=True, check=False).returncode != 0:
         pytest.skip("strace is not installed")
     server = start(tmp_path, *ALWAYS)
     trace = tmp_path / "trace"
     tracer = subprocess.Popen(
-        ["strace", "-f", "-p", str(server.pid), "-e", "trace=write,sendto,fsync,fdatasync", "-o", str(trace)],
+        [
+            "strace",
+            "-f",
+            "-s99",
+            "-p",
+            str(server.pid),
+            "-e",
+            "trace=write,sendto,fsync,fdatasync",
+            "-o",
+            str(trace),
+        ],
         stderr=subprocess.PIPE,
     )
     try:
         assert tracer.stderr is not None
-        tracer.stderr.readline()
+        greeting = tracer.stderr.readline()
+        if b"not permitted" in greeting:
+            pytest.skip("strace may not attach to a process here")
         with server.client() as client:
             for number in range(20):
                 client.call("SET", f"key:{number}", "x")
+            client.call("PING")  # the last reply is in the trace once this is answered
         tracer.terminate()
         tracer.wait(5)
-        waiting = False
-        for line in trace.read_text().splitlines():
-            if "SET" in line and "write(" in line:
-                waiting = True
-            elif "fsync(" in line or "fdatasync(" in line:
-                waiting = False
-            elif "+OK" in line:
-                assert not waiting, line
+        events = re.findall(r"key:|sync\(|\+OK", trace.read_text())
+        assert events == ["key:", "sync(", "+OK"] * 20, greeting
     finally:
         tracer.kill()
         server.stop()

@@ -23,13 +23,21 @@ from gossamer.datatypes.zsets import ZSet
 from gossamer.rdb.input import Input
 from gossamer.rdb.reader import KeyAttributes, Reader, Visitor
 from gossamer.rdb.writer import Writer
+from rdb.old_files import FILES
 
 DATA = Path(__file__).resolve().parent.parent / "data" / "rdb"
 DUMPS = ["redis-6.2", "redis-7.0", "redis-8.0", "valkey-8.0", "valkey-9.1"]
-LEGACY = sorted(path.name for path in (DATA / "legacy").glob("*.rdb"))
+# Files that old servers wrote are not ours to distribute; they are tested too where they lie beside the checkout.
+ORIGINALS = DATA.parents[3] / "shared" / "data" / "rdb" / "legacy"
+LEGACY = [name for name in FILES if name != "wrong stream length"] + sorted(
+    path.name for path in ORIGINALS.glob("*.rdb")
+)
 
 
 def read_data(name: str) -> bytes:
+    folder, _, old = name.partition("/")
+    if folder == "legacy":
+        return FILES.get(old) or (ORIGINALS / old).read_bytes()
     return (DATA / name).read_bytes()
 
 

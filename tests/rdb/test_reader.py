@@ -11,7 +11,7 @@ from gossamer.base.limits import Limits
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.input import Input
 from gossamer.rdb.reader import Reader
-from rdb.content import DUMPS, LEGACY, Collector, collect, comparable, expected_content, name_of, read_data
+from rdb.content import DUMPS, Collector, collect, comparable, expected_content, name_of, read_data
 
 
 def limits_of(compat: Compat) -> Limits:
@@ -67,71 +67,8 @@ def test_loaded_values_have_the_encodings_of_their_server(name: str, compat: Com
 
 @pytest.mark.parametrize("chunk", [1, 7, 4096])
 def test_a_stream_in_pieces_gives_what_the_whole_gives(chunk: int) -> None:
-    data = read_data("redis-7.0.rdb" if chunk > 7 else "legacy/redis_50_with_streams.rdb")
+    data = read_data("redis-7.0.rdb" if chunk > 7 else "legacy/packed")
     assert collect(data, chunk=chunk).content() == collect(data).content()
-
-
-LEGACY_KEYS: dict[str, Any] = {
-    "dictionary.rdb": {b"force_dictionary": 1000},
-    "empty_database.rdb": {},
-    "intset_32.rdb": {b"intset_32": [b"2147418108", b"2147418109", b"2147418110"]},
-    "integer_keys.rdb": {
-        b"183358245": b"Positive 32 bit integer",
-        b"125": b"Positive 8 bit integer",
-        b"-29477": b"Negative 16 bit integer",
-        b"-123": b"Negative 8 bit integer",
-        b"43947": b"Positive 16 bit integer",
-        b"-183358245": b"Negative 32 bit integer",
-    },
-    "keys_with_expiry.rdb": {b"expires_ms_precision": b"2022-12-25 10:11:12.573 UTC"},
-    "multiple_databases.rdb": {b"key_in_zeroth_database": b"zero", b"key_in_second_database": b"second"},
-    "regular_set.rdb": {b"regular_set": [b"alpha", b"beta", b"delta", b"gamma", b"kappa", b"phi"]},
-    "sorted_set_as_ziplist.rdb": {b"sorted_set_as_ziplist": 3},
-    "ziplist_that_compresses_easily.rdb": {
-        b"ziplist_compresses_easily": [b"a" * 6 * count for count in range(1, 7)]
-    },
-    "ziplist_with_integers.rdb": {b"ziplist_with_integers": 24},
-    "zipmap_that_doesnt_compress.rdb": {b"zimap_doesnt_compress": [b"MKD1G6", b"2", b"YNNXK", b"F7TI"]},
-    "parser_filters.rdb": 43,
-    "redis_50_with_streams.rdb": 14,
-    "rdb_version_8_with_64b_length_and_scores.rdb": 2,
-}
-
-
-@pytest.mark.parametrize("name", LEGACY)
-def test_file_of_an_old_server_is_read(name: str) -> None:
-    collector = collect(read_data(f"legacy/{name}"))
-    keys = {key: value for database in collector.databases.values() for key, value in database.items()}
-    expected = LEGACY_KEYS[name]
-    assert collector.ended
-    if isinstance(expected, int):
-        assert len(keys) == expected
-        return
-    assert set(keys) == set(expected)
-    for key, wanted in expected.items():
-        value: Any = keys[key]
-        if isinstance(wanted, int):
-            assert value.length() == wanted
-        elif isinstance(wanted, bytes):
-            assert value == wanted
-        elif value.type_name() == b"set":
-            assert sorted(value.members()) == wanted
-        elif value.type_name() == b"hash":
-            assert value.items() == wanted
-        else:
-            assert value.elements() == wanted
-
-
-def test_expiry_of_an_old_file_is_in_milliseconds() -> None:
-    collector = collect(read_data("legacy/keys_with_expiry.rdb"))
-    assert collector.expires == {(0, b"expires_ms_precision"): 1671963072573}
-
-
-def test_integers_of_a_ziplist_have_every_width() -> None:
-    value: Any = collect(read_data("legacy/ziplist_with_integers.rdb")).databases[0][b"ziplist_with_integers"]
-    numbers = [int(element) for element in value.elements()]
-    assert numbers[:13] == list(range(13))
-    assert numbers[13:] == [-2, 13, 25, -61, 63, 16380, -16000, 65535, -65523, 4194304, 0x7FFFFFFFFFFFFFFF]
 
 
 def test_opcodes_around_keys_are_told() -> None:

@@ -13,9 +13,10 @@ def attach(replica, primary):
         catch_up(source)
 
 
-def catch_up(primary_client):
+def catch_up(primary_client, replicas=1):
+    primary_client.timeout_s = 30
     primary_client.call("PUBLISH", "catch-up", "")
-    assert primary_client.call("WAIT", 1, 9000).value == 1
+    assert primary_client.call("WAIT", replicas, 25000).value >= replicas
 
 
 def without_times(value):
@@ -36,9 +37,14 @@ def stream_of(info):
         + without_times(group[b"pending"])
         for group in map(pairs, info[b"groups"])
     ]
-    return [
-        info[name] for name in (b"entries", b"last-generated-id", b"max-deleted-entry-id", b"entries-added")
-    ], groups
+    return (
+        [
+            info[name]
+            for name in (b"entries", b"last-generated-id", b"max-deleted-entry-id", b"entries-added")
+        ],
+        groups,
+        [info.get(name, 100) for name in (b"idmp-duration", b"idmp-maxsize")],
+    )
 
 
 def value_of(client, key):

@@ -1,6 +1,6 @@
 """The commands that build a stream anew: the form in which an append only file without RDB base holds it.
 
-As in Redis an entry that was deleted leaves no trace but in the counters, and what is pending of it is forgotten.
+XCLAIM needs its entry, so a deleted entry that is still pending is added as a placeholder and removed at the end.
 """
 
 from typing import Final
@@ -17,24 +17,17 @@ _UNTIL_NEXT_ENTRY: Final = b"0-1"  # an id for the entry that makes an empty str
 
 def commands_of_stream(key: bytes, stream: Stream) -> list[list[bytes]]:
     """Every command, in order: the entries, the counters, each group with its consumers."""
-    commands: list[list[bytes]] = []
-    for entry in stream.entries():
-        argv = [b"XADD", key, format_id(entry.stream_id)]
-        argv.extend(entry.flat)
-        commands.append(argv)
-    if stream.entry_count == 0:
+    deleted = deleted_but_pending(stream)
+    entries = {entry.stream_id: entry.flat for entry in stream.entries()}
+    commands = [
+        [b"XADD", key, format_id(each), *entries.get(each, [b"x", b"y"])]
+        for each in sorted([*entries, *deleted])
+    ]
+    added = max(unsigned64(stream.entries_added), len(commands))
+    if not commands:
         commands.append([b"XADD", key, b"MAXLEN", b"0", _UNTIL_NEXT_ENTRY, b"x", b"y"])
-    commands.append(
-        [
-            b"XSETID",
-            key,
-            format_id(stream.last_id),
-            b"ENTRIESADDED",
-            format_number(unsigned64(stream.entries_added)),
-            b"MAXDELETEDID",
-            format_id(stream.max_deleted_id),
-        ]
-    )
+    counters = [b"ENTRIESADDED", format_number(added), b"MAXDELETEDID", format_id(stream.max_deleted_id)]
+    commands.append([b"XSETID", key, format_id(stream.last_id), *counters])
     for name, group in stream.groups.items():
         read = b"%d" % group.entries_read
         commands.append([b"XGROUP", b"CREATE", key, name, format_id(group.last_id), b"ENTRIESREAD", read])
@@ -45,9 +38,25 @@ def commands_of_stream(key: bytes, stream: Stream) -> list[list[bytes]]:
             assert released is not None
             options = [b"RETRYCOUNT", b"%d" % released.delivery_count, b"FORCE"]
             commands.append([b"XNACK", key, name, b"FAIL", b"IDS", b"1", format_id(stream_id), *options])
+    if deleted:
+        commands += [[b"XDEL", key, format_id(each)] for each in deleted if each <= stream.max_deleted_id]
+        commands.append([b"XTRIM", key, b"MAXLEN", b"%d" % stream.entry_count])
     if stream.producers is not None:
         add_producers(commands, key, stream, stream.producers)
     return commands
+
+
+def deleted_but_pending(stream: Stream) -> list[bytes]:
+    """The ids of such entries, as far as XDEL or XTRIM can remove them again without changing the counters."""
+    first_id = stream.first_entry_id()
+    found: set[bytes] = set()
+    for group in stream.groups.values():
+        for row in group.pending.rows():
+            each = row[:ID_BYTES]
+            is_removable = each <= stream.max_deleted_id or each < first_id or stream.entry_count == 0
+            if is_removable and each <= stream.last_id and not stream.contains(each):
+                found.add(each)
+    return sorted(found)
 
 
 def add_producers(commands: list[list[bytes]], key: bytes, stream: Stream, producers: Producers) -> None:

@@ -14,7 +14,7 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.files.check_rdb import CheckError, check_rdb, run
 from gossamer.ops.files.rdb_findings import FORMS, RdbFindings, scan_rdb
 from gossamer.rdb.format import TYPE_ARRAY
-from rdb.content import DATA, DUMPS, LEGACY, Collector, collect, write_all
+from rdb.content import DUMPS, LEGACY, Collector, collect, read_data, write_all
 
 NOW_MS = 1_700_000_000_000
 QUIET = Progress(io.StringIO(), False)
@@ -69,7 +69,7 @@ def test_a_sound_file_is_counted(tmp_path: Path):
 
 @pytest.mark.parametrize("name", [f"{name}.rdb" for name in DUMPS] + [f"legacy/{name}" for name in LEGACY])
 def test_the_files_of_every_server_are_sound_and_counted_whole(name: str):
-    data = (DATA / name).read_bytes()
+    data = read_data(name)
     findings = findings_of(data)
     assert findings.damage is None and findings.complete
     collected = collect(data)
@@ -170,7 +170,7 @@ def test_a_file_without_a_check_sum_is_sound_and_said_to_have_none(tmp_path: Pat
     path.write_bytes(write_all(small_file()[1], checksum=False))
     sound, said = said_of(path)
     assert sound and "check sum    none: the writer kept no check sum" in said
-    path.write_bytes((DATA / "legacy" / LEGACY[0]).read_bytes())
+    path.write_bytes(read_data("legacy/plain"))
     assert said_of(path)[0]
 
 

@@ -12,6 +12,7 @@ from gossamer.ops.files import rdb_summary
 from gossamer.rdb.summary import character_classes, prefix_above, prefix_of
 from ops.files.test_rdb_text import hostile, run  # noqa: F401
 from rdb.content import DATA
+from rdb.old_files import old_file
 from rdb.test_sizes import measured
 
 FILE = DATA / "redis-7.0.rdb"
@@ -95,9 +96,9 @@ def test_the_page_is_one_file_whose_data_cannot_end_its_place(hostile, tmp_path,
     assert data["tree"]["keys"] == data["keys"]
 
 
-def test_an_empty_snapshot_is_no_error(capfd):
-    assert "0 keys" in run(capfd, DATA / "legacy" / "empty_database.rdb")
-    assert json.loads(run(capfd, "-c", "json", DATA / "legacy" / "empty_database.rdb")) == []
+def test_an_empty_snapshot_is_no_error(capfd, tmp_path):
+    assert "0 keys" in run(capfd, old_file(tmp_path, "empty"))
+    assert json.loads(run(capfd, "-c", "json", old_file(tmp_path, "empty"))) == []
 
 
 def test_what_cannot_be_found_is_a_one(capfd):

@@ -12,6 +12,7 @@ import pytest
 from gossamer.cli.main import main
 from gossamer.ops.files.rdb_text import ESCAPES, pieces_of, spelled
 from rdb.content import DATA, DUMPS
+from rdb.old_files import old_file
 from rdb.test_reader import frame, text
 
 HEADER = "database,type,key,size_in_bytes,encoding,num_elements,len_largest_element,expiry\n"
@@ -34,10 +35,6 @@ def run(capfd: pytest.CaptureFixture[str], *words: object) -> str:
     return out
 
 
-def legacy(name: str) -> Path:
-    return DATA / "legacy" / f"{name}.rdb"
-
-
 @pytest.fixture
 def hostile(tmp_path: Path) -> Path:
     path = tmp_path / "hostile.rdb"
@@ -45,9 +42,9 @@ def hostile(tmp_path: Path) -> Path:
     return path
 
 
-def test_memory_is_csv_with_the_header_that_scripts_expect(capfd):
-    out = run(capfd, "-c", "memory", legacy("keys_with_expiry"))
-    assert out == HEADER + "0,string,expires_ms_precision,104,string,27,27,2022-12-25T10:11:12.573000\n"
+def test_memory_is_csv_with_the_header_that_scripts_expect(capfd, tmp_path):
+    out = run(capfd, "-c", "memory", old_file(tmp_path, "milliseconds"))
+    assert out == HEADER + "0,string,session,64,string,1,1,2100-01-01T00:00:00.250000\n"
 
 
 def test_the_largest_keys_come_first(capfd):
@@ -62,14 +59,16 @@ def rows(out: str) -> list[dict[str, str]]:
     return list(csv.DictReader(io.StringIO(out)))
 
 
-def test_keys_are_chosen_by_database_type_size_and_pattern(capfd):
-    path = legacy("parser_filters")
+def test_keys_are_chosen_by_database_type_size_and_pattern(capfd, tmp_path):
+    path = old_file(tmp_path, "packed")
     names = {
-        row["key"] for row in rows(run(capfd, "-c", "memory", "-t", "list", "-k", "l1", "-o", ".*2", path))
+        row["key"] for row in rows(run(capfd, "-c", "memory", "-t", "list", "-k", "list", "-o", ".*2", path))
     }
-    assert names == {"l1", "l10", "l11"}
-    assert run(capfd, "-c", "justkeys", "-n", "2", legacy("multiple_databases")) == "key_in_second_database\n"
-    assert all(int(row["size_in_bytes"]) >= 400 for row in rows(run(capfd, "-c", "memory", "-b", 400, path)))
+    assert names == {"list1"}
+    assert run(capfd, "-c", "justkeys", "-n", "2", old_file(tmp_path, "databases")) == "third\n"
+    assert [
+        row["key"] for row in rows(run(capfd, "-c", "memory", "-b", 400, old_file(tmp_path, "packed")))
+    ] == ["list2"]
 
 
 @pytest.mark.parametrize("name", DUMPS)
@@ -79,33 +78,20 @@ def test_json_has_every_key_of_every_database(name, capfd):
     assert sum(map(len, databases)) == len(keys)
 
 
-def test_json_shows_each_type_in_its_own_form(capfd):
-    (keys,) = json.loads(run(capfd, "-c", "json", legacy("redis_50_with_streams")))
-    assert keys["string"] == "Hello World"
-    assert keys["list_zipped"] == ["1", "2", "3", "a", "b", "c", "100000", "6000000000"]
-    assert keys["zset_zipped"] == {"a": "1", "b": "2", "c": "3"}
-    assert sorted(keys["set_zipped_1"]) == ["1", "2", "3", "4"]
-    assert keys["hash"]["eee"] == "5000000000"
+def test_diff_and_key_values_have_a_line_for_what_rdbtools_has_one(capfd, tmp_path):
+    path = old_file(tmp_path, "databases")
+    assert run(capfd, "-c", "diff", path) == ("db=0 first -> a\r\ndb=2 third -> b\r\n")
+    assert run(capfd, "-c", "justkeyvals", path) == ("\r\nfirst a,\r\nthird b")
 
 
-def test_diff_and_key_values_have_a_line_for_what_rdbtools_has_one(capfd):
-    path = legacy("multiple_databases")
-    assert run(capfd, "-c", "diff", path) == (
-        "db=0 key_in_zeroth_database -> zero\r\ndb=2 key_in_second_database -> second\r\n"
-    )
-    assert run(capfd, "-c", "justkeyvals", path) == (
-        "\r\nkey_in_zeroth_database zero,\r\nkey_in_second_database second"
-    )
-
-
-def test_protocol_is_what_a_server_takes_with_the_expiry_that_is_asked_for(capfd):
-    path = legacy("keys_with_expiry")
+def test_protocol_is_what_a_server_takes_with_the_expiry_that_is_asked_for(capfd, tmp_path):
+    path = old_file(tmp_path, "milliseconds")
     plain = run(capfd, "-c", "protocol", "-x", path)
     assert (
         plain.startswith("*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n*3\r\n$3\r\nSET\r\n") and "EXPIREAT" not in plain
     )
     later = run(capfd, "-c", "protocol", "-a", "100", path)
-    assert later.endswith("EXPIREAT\r\n$20\r\nexpires_ms_precision\r\n$10\r\n1671963172\r\n")
+    assert later.endswith("EXPIREAT\r\n$7\r\nsession\r\n$10\r\n4102444900\r\n")
 
 
 def test_no_name_of_a_key_leaves_its_cell_or_becomes_a_formula(hostile, capfd):

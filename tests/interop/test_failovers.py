@@ -1,0 +1,73 @@
+"""Sentinels and clusters of mixed makes promote replicas that have the data, and only those."""
+
+import contextlib
+
+import pytest
+
+from interop.writes import fill
+from support.replicas import catch_up, data_of
+from support.sentinels import NAME, SentinelGroup
+from support.servers import CURRENT_PEERS, ServerProcess, wait_until
+
+pytestmark = pytest.mark.peers
+VECTOR = ("VADD", "vectors", "VALUES", 2, 1, 2, "a")
+
+
+def call(server, *words):
+    with server.client() as client:
+        return client.call(*words)
+
+
+@pytest.mark.parametrize("compat", CURRENT_PEERS)
+def test_mixed_sentinels_fail_over_to_gossamer_and_back(compat):
+    kind = CURRENT_PEERS[compat]
+    with SentinelGroup([kind, "gossamer", kind], [kind, "gossamer"], down_after_ms=1500) as group:
+        fill(group.servers[0], compat != "redis:7.2", compat == "redis:8.8")
+        wanted = data_of(group.servers[0])
+        group.wait_ready()
+        for old, new in (group.servers, group.servers[::-1]):
+            with old.client() as client:
+                catch_up(client)
+            old.crash()
+            assert group.wait_switch(old.port, timeout_s=90) == new.port
+            assert data_of(new) == wanted
+            old.arguments += ["--replicaof", "127.0.0.1", str(new.port)]
+            old.start()
+            group.wait_following(new.port)
+
+
+def test_no_sentinel_promotes_a_diverged_replica():
+    kinds = ["gossamer", "redis-server-8.8", "valkey-server-9"]
+    with SentinelGroup(kinds, ["redis-server-8.8", "gossamer"], down_after_ms=5000) as group:
+        primary, replica = group.servers
+        group.wait_ready()
+        with primary.client() as client:
+            client.call("SET", "k", "v")
+            catch_up(client)
+            client.call(*VECTOR)
+            assert client.call("WAIT", 1, 500).value == 0
+        wait_until(lambda: b"vectorset" in call(replica, "INFO").raw, 30, "the refused snapshot")
+        for each in group.sentinels:
+            wait_until(
+                lambda each=each: each.states("SENTINEL", "REPLICAS", NAME)[0]["slave-priority"] == "0", 30
+            )
+            assert each.call("SENTINEL", "FAILOVER", NAME).raw.startswith(b"-NOGOOD")
+        assert call(replica, "GET", "k").value == b"v"
+        call(primary, "RENAME", "k", "vectors")
+        wait_until(lambda: call(replica, "GET", "vectors").value == b"v", 90, "the recovery")
+
+
+def test_a_diverged_cluster_replica_does_not_stand_for_election():
+    arguments = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0"]
+    with contextlib.ExitStack() as stack:
+        primary, replica = [
+            stack.enter_context(ServerProcess(kind, arguments)) for kind in ("redis-server-8.8", "gossamer")
+        ]
+        call(primary, "CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        call(replica, "CLUSTER", "MEET", "127.0.0.1", primary.port)
+        primary_id = call(primary, "CLUSTER", "MYID").value
+        wait_until(lambda: not call(replica, "CLUSTER", "REPLICATE", primary_id).is_error, 30)
+        wait_until(lambda: b"master_link_status:up" in call(replica, "INFO").raw, 30)
+        wait_until(lambda: not call(primary, *VECTOR).is_error, 30)
+        wait_until(lambda: b"replica_diverged:1" in call(replica, "INFO").raw, 30)
+        assert b"diverged" in call(replica, "CLUSTER", "FAILOVER", "FORCE").raw
