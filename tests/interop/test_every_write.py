@@ -38,13 +38,15 @@ def uncovered(client, accepted):
 def assert_equal(client, primary, replicas):
     catch_up(client, len(replicas))
     wanted = data_of(primary)
+    if primary.kind == "redis-server-7.2":
+        # It does not replicate the entries-read of XREADGROUP, so its own replica is the reference there.
+        wanted |= {key: value for key, value in data_of(replicas[-1]).items() if "XREADGROUP" in str(key)}
     for replica in replicas:
         found = data_of(replica)
-        assert {
-            key: (found.get(key), wanted.get(key))
-            for key in wanted | found
-            if found.get(key) != wanted.get(key)
-        } == {}
+        different = [key for key in wanted | found if found.get(key) != wanted.get(key)]
+        assert not different, (
+            f"{replica.kind}: {found.get(different[0])} is not {wanted.get(different[0])}: {different}"
+        )
         assert [
             line for line in replica.log.read_text(errors="replace").splitlines() if "CRITICAL" in line
         ] == []
@@ -72,7 +74,11 @@ def test_every_write_replicates_in_both_directions(compat):
     with contextlib.ExitStack() as stack:
         start = stack.enter_context
         peer, target = start(start_peer(compat)), start(start_peer(compat, "--requirepass", "secret"))
-        replicas = [start(start_gossamer(compat)), start(ServerProcess("gossamer"))]
+        replicas = [
+            start(start_gossamer(compat)),
+            start(ServerProcess("gossamer")),
+            start(start_peer(compat)),
+        ]
         accepted = replicate(peer, replicas, cases(ON_KEYS), target)
         assert list(uncovered(start(peer.client()), accepted)) == []
 

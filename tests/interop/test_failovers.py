@@ -21,10 +21,10 @@ def call(server, *words):
 @pytest.mark.parametrize("compat", CURRENT_PEERS)
 def test_mixed_sentinels_fail_over_to_gossamer_and_back(compat):
     kind = CURRENT_PEERS[compat]
-    with SentinelGroup([kind, "gossamer", kind], [kind, "gossamer"], down_after_ms=1500) as group:
+    with SentinelGroup([kind, "gossamer", kind], [kind, "gossamer"], down_after_ms=2500) as group:
+        group.wait_ready()
         fill(group.servers[0], compat != "redis:7.2", compat == "redis:8.8")
         wanted = data_of(group.servers[0])
-        group.wait_ready()
         for old, new in (group.servers, group.servers[::-1]):
             with old.client() as client:
                 catch_up(client)

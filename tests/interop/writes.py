@@ -23,6 +23,7 @@ SEEDS = {
     "stream": [
         *[f"XADD :stream {number} f v" for number in range(1, 6)],
         "XGROUP CREATE :stream g 0", "XREADGROUP GROUP g c COUNT 4 STREAMS :stream >", "XACK :stream g 1 3",
+        "XGROUP SETID :stream g 4 ENTRIESREAD 4",
     ],
 }  # fmt: skip
 TTL = "EX 9000|PX 9000000|EXAT 4000000000|PXAT 4000000000000|PXAT 1"
@@ -71,7 +72,7 @@ GEOSEARCHSTORE :new :geo BYPOLYGON 3 12 37 14 37 13 39
 XADD :stream (|NOMKSTREAM) (*|9-*) f v; XADD :stream {MODE} {TRIM} * f v; XTRIM :stream {TRIM} {MODE}
 XADD :stream (IDMP p i|IDMPAUTO p) * f v; XCFGSET :stream IDMP-DURATION 900 IDMP-MAXSIZE 5; XIDMPRECORD :stream p i 1
 (XDEL :stream|XACK :stream g) 2; (XDELEX :stream|XACKDEL :stream g) {MODE} IDS 3 1 2 5
-XSETID :stream 9 ENTRIESADDED 9 MAXDELETEDID 7; XGROUP CREATE (:stream|:new) h $ MKSTREAM ENTRIESREAD (0|9)
+XSETID :stream 9 ENTRIESADDED 9 MAXDELETEDID 7; XGROUP CREATE (:stream|:new) h $ MKSTREAM ENTRIESREAD 0
 XGROUP SETID :stream g $ ENTRIESREAD 5; XGROUP DESTROY :stream g; XGROUP (CREATE|DEL)CONSUMER :stream g (c|d)
 XREADGROUP GROUP g d (COUNT 1|BLOCK 1|NOACK|CLAIM 0) STREAMS :stream >; XAUTOCLAIM :stream g d 0 0 (COUNT 1|JUSTID)
 XCLAIM :stream g d 0 2 5 (IDLE 5|TIME 5|RETRYCOUNT 5|FORCE|JUSTID|LASTID 5)

@@ -146,3 +146,26 @@ def test_check_sums_can_be_switched_in_a_running_server(tmp_path: Path) -> None:
     damaged[data.index(b"no:0")] ^= 1
     increment.write_bytes(damaged)
     assert check_aof(str(tmp_path), Options()) == 1
+
+
+def test_a_background_save_can_be_cancelled(tmp_path: Path) -> None:
+    with (
+        start(tmp_path, "--compat", "valkey:9.1", "--rdb-key-save-delay", "60000000") as server,
+        server.client() as client,
+    ):
+        client.pipeline([("SET", "k", "v"), ("BGSAVE",)])
+        assert client.call("BGSAVE", "CANCEL").value == b"Background saving cancelled"
+        assert client.call("BGSAVE", "CANCEL").is_error
+        assert b"rdb_last_bgsave_status:ok" in facts(client) and not list(tmp_path.glob("*.rdb"))
+
+
+def test_a_safe_shutdown_is_refused_while_the_node_owns_slots(tmp_path: Path) -> None:
+    arguments = ("--compat", "valkey:9.1", "--cluster-enabled", "yes", "--shutdown-on-sigterm", "safe")
+    with start(tmp_path, *arguments) as server, server.client() as client:
+        client.call("CLUSTER", "ADDSLOTS", 1)
+        server.process.terminate()
+        wait_until(lambda: "Not shutting down" in server.log_tail())
+        assert client.call("SHUTDOWN", "SAFE").is_error
+        client.call("CLUSTER", "DELSLOTS", 1)
+        client.send("SHUTDOWN", "SAFE")
+        assert server.process.wait(30) == 0

@@ -83,7 +83,7 @@ def close_partings(partings: list[int], shared: int) -> i64:
 def reply_head(session: Session, stream: Stream, further_fields: i64) -> None:
     """The fields with which both forms of XINFO STREAM begin."""
     reply = session.reply
-    shows_producers: bool = session.limits.compat.stream_idempotence
+    shows_producers: bool = session.limits.compat.stream_idempotence or stream.producers is not None
     reply.map(further_fields + (13 if shows_producers else 7))
     stream.settle()
     reply.bulk(b"length")

@@ -1,0 +1,63 @@
+"""Arrays against a dictionary, and what the comparison with Redis leaves out."""
+
+import random
+import sys
+
+import pytest
+
+from gossamer.base.compat import REDIS_88
+from gossamer.base.limits import Limits
+from gossamer.datatypes.arrays import Array, ArrayWalk
+from gossamer.engine.debug.digest import value_digest
+from support.engines import new_client
+from support.replicas import pairs
+
+
+@pytest.mark.parametrize("sparse_max", [0, 10, 256])
+def test_an_array_holds_what_a_dictionary_holds(sparse_max):
+    limits = Limits()
+    limits.array_slice_size, limits.array_sparse_kmax = 256, sparse_max
+    array, model, rng = Array(limits), {}, random.Random(1)
+    for step in range(1500):
+        first, last = (rng.choice([0, 240, 2**63]) + rng.randrange(40) for _ in range(2))
+        if rng.random() < (0.8 if step // 300 % 2 == 0 else 0.1):
+            assert array.put(first, b"%d" % step) == (first not in model)
+            model[first] = b"%d" % step
+        else:
+            assert array.remove(first) == (model.pop(first, None) is not None)
+        walk, found = ArrayWalk(array, first, last), []
+        while walk.next():
+            found.append((walk.index, walk.value))
+        within = [item for item in model.items() if min(first, last) <= item[0] <= max(first, last)]
+        assert found == sorted(within, reverse=first > last)
+        assert array.end() == max(model, default=-1) + 1
+    assert array.remove_range(0, 2**64) == len(model)
+    assert array.memory_bytes() == Array(limits).memory_bytes()
+
+
+def test_the_directives_shape_the_slices():
+    client = new_client(REDIS_88)
+    client.call("CONFIG", "SET", "array-slice-size", 256, "array-sparse-kmin", 1, "array-sparse-kmax", 2)
+    client.call("ARSET", "k", 255, *"abcd")
+    info = pairs(client.answer("ARINFO", "k", "FULL"))
+    assert (info[b"slice-size"], info[b"dense-slices"], info[b"sparse-slices"]) == (256, 1, 1)
+    client.call("ARDEL", "k", 256, 257)
+    assert pairs(client.answer("ARINFO", "k", "FULL"))[b"dense-slices"] == 0
+
+
+def test_digest_and_payload_are_those_of_redis():
+    client = new_client(REDIS_88)
+    client.call("ARSET", "k", 1, "a", "b")
+    assert value_digest(client.client.db.peek(b"k"), 0) == b"f041add212556bed01149bd4a77768cd2de3a2b1"
+    assert client.answer("DUMP", "k")[:-8].hex(" ") == "1c 02 00 01 03 01 61 02 03 01 62 0e 00"
+    assert client.answer("SCAN", 0, "TYPE", "array")[1] == [b"k"]
+
+
+def test_regular_expressions_do_not_backtrack_and_name_their_library(monkeypatch):
+    client = new_client()
+    client.call("ARSET", "k", 0, "a" * 5000 + "!", "aa")
+    assert client.answer("ARGREP", "k", "-", "+", "RE", "^(a+)+$") == [1]
+    for pattern, error in (("(", b"Missing ')'"), ("[a", b"Missing ']'"), (r"(a)\1", b"backreferences")):
+        assert error in client.call("ARGREP", "k", "-", "+", "RE", pattern).raw
+    monkeypatch.setitem(sys.modules, "re2", None)
+    assert b"google-re2" in client.call("ARGREP", "k", "-", "+", "RE", "a").raw
