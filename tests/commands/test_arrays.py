@@ -11,6 +11,7 @@ from gossamer.datatypes.arrays import Array, ArrayWalk
 from gossamer.engine.debug.digest import value_digest
 from support.engines import new_client
 from support.replicas import pairs
+from support.servers import start_gossamer
 
 
 @pytest.mark.parametrize("sparse_max", [0, 10, 256])
@@ -36,13 +37,14 @@ def test_an_array_holds_what_a_dictionary_holds(sparse_max):
 
 
 def test_the_directives_shape_the_slices():
-    client = new_client(REDIS_88)
-    client.call("CONFIG", "SET", "array-slice-size", 256, "array-sparse-kmin", 1, "array-sparse-kmax", 2)
-    client.call("ARSET", "k", 255, *"abcd")
-    info = pairs(client.answer("ARINFO", "k", "FULL"))
-    assert (info[b"slice-size"], info[b"dense-slices"], info[b"sparse-slices"]) == (256, 1, 1)
-    client.call("ARDEL", "k", 256, 257)
-    assert pairs(client.answer("ARINFO", "k", "FULL"))[b"dense-slices"] == 0
+    with start_gossamer("redis:8.8") as server, server.client() as client:
+        assert client.call("CONFIG", "SET", "array-sparse-kmax", 3).is_error
+        client.call("CONFIG", "SET", "array-slice-size", 256, "array-sparse-kmin", 1, "array-sparse-kmax", 2)
+        client.call("ARSET", "k", 255, *"abcd")
+        info = pairs(client.call("ARINFO", "k", "FULL").plain())
+        assert (info[b"slice-size"], info[b"dense-slices"], info[b"sparse-slices"]) == (256, 1, 1)
+        client.call("ARDEL", "k", 256, 257)
+        assert pairs(client.call("ARINFO", "k", "FULL").plain())[b"dense-slices"] == 0
 
 
 def test_digest_and_payload_are_those_of_redis():

@@ -11,7 +11,7 @@ from support.servers import CURRENT_PEERS, ServerProcess, start_gossamer, start_
 pytestmark = pytest.mark.peers
 
 VECTOR_SETS = {"VADD", "VREM", "VSETATTR"}  # not implemented: the replica reports divergence
-CLUSTER_ONLY = {"CLUSTER FLUSHSLOT", "TRIMSLOTS"}
+CLUSTER_ONLY = {"CLUSTER FLUSHSLOT", "TRIMSLOTS"}  # in test_failovers.py
 NEEDS_REDIS_88 = (":array", "XNACK", "XCFGSET", "XIDMPRECORD")
 
 

@@ -57,17 +57,41 @@ def test_no_sentinel_promotes_a_diverged_replica():
         wait_until(lambda: call(replica, "GET", "vectors").value == b"v", 90, "the recovery")
 
 
-def test_a_diverged_cluster_replica_does_not_stand_for_election():
+@contextlib.contextmanager
+def shard(*kinds):
     arguments = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0"]
     with contextlib.ExitStack() as stack:
-        primary, replica = [
-            stack.enter_context(ServerProcess(kind, arguments)) for kind in ("redis-server-8.8", "gossamer")
-        ]
+        primary, replica = [stack.enter_context(ServerProcess(kind, arguments)) for kind in kinds]
         call(primary, "CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         call(replica, "CLUSTER", "MEET", "127.0.0.1", primary.port)
         primary_id = call(primary, "CLUSTER", "MYID").value
         wait_until(lambda: not call(replica, "CLUSTER", "REPLICATE", primary_id).is_error, 30)
         wait_until(lambda: b"master_link_status:up" in call(replica, "INFO").raw, 30)
-        wait_until(lambda: not call(primary, *VECTOR).is_error, 30)
+        wait_until(lambda: not call(primary, "SET", "kept", 1).is_error, 30)
+        yield primary, replica
+
+
+@pytest.mark.parametrize("from_gossamer", [False, True])
+@pytest.mark.parametrize("kind", ["redis-server-8.8", "valkey-server-9"])
+def test_the_writes_of_cluster_mode_replicate(kind, from_gossamer):
+    with (
+        shard(*(("gossamer", kind) if from_gossamer else (kind, "gossamer"))) as (primary, replica),
+        primary.client() as client,
+    ):
+        client.pipeline([("SET", "SYNC", 1), ("SET", "ASYNC", 1)])
+        for mode in ("SYNC", "ASYNC"):
+            slot = client.call("CLUSTER", "KEYSLOT", mode).value
+            if kind.startswith("valkey"):
+                assert client.call("CLUSTER", "FLUSHSLOT", slot, mode).value == b"OK"
+            else:
+                client.call("CLUSTER", "DELSLOTS", slot)
+                assert client.call("TRIMSLOTS", "RANGES", 1, slot, slot).value == b"OK"
+        wait_until(lambda: call(replica, "DBSIZE").value == call(primary, "DBSIZE").value == 1, 30)
+        assert "CRITICAL" not in replica.log_tail()
+
+
+def test_a_diverged_cluster_replica_does_not_stand_for_election():
+    with shard("redis-server-8.8", "gossamer") as (primary, replica):
+        call(primary, *VECTOR)
         wait_until(lambda: b"replica_diverged:1" in call(replica, "INFO").raw, 30)
         assert b"diverged" in call(replica, "CLUSTER", "FAILOVER", "FORCE").raw

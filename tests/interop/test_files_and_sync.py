@@ -129,7 +129,10 @@ def test_conversion_to_valkey_and_back(kind, tmp_path):
 def test_conversion_names_what_valkey_cannot_hold(tmp_path, capfd):
     with start_peer("redis:8.8") as source:
         fill(source, True, True)
-        tool("rdb", "convert", saved(source), tmp_path / "dump.rdb", "--to", "valkey-9")
+        assert (
+            tool("rdb", "convert", saved(source), tmp_path / "dump.rdb", "--to", "valkey-9", "--allow-loss")
+            == 0
+        )
         before, after = data_of(source), loaded("valkey-server-9", tmp_path)
     report = "".join(capfd.readouterr())
     changed = [key[1].decode() for key in before if before[key] != after.get(key)]

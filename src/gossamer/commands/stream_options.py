@@ -66,6 +66,7 @@ class AddOptions:
         self.mode: i64 = KEEPREF
         self.mode_at: i64 = 0  # 0: not given
         self.producer: bytes = b""  # of IDMP or IDMPAUTO
+        self.producer_at: i64 = 0
         self.message: bytes = b""  # of IDMP
         self.deletion: Deletion | None = None  # what trimming with DELREF or ACKED has done
 
@@ -139,6 +140,7 @@ def parse_producer(session: Session, options: AddOptions, argv: list[bytes], i: 
     options.producer = argv[i + 1]
     if not options.producer:
         raise CommandError(b"ERR syntax error, %b requires a non-empty producer ID" % word)
+    options.producer_at = i
     if word == b"IDMPAUTO":
         return i + 1
     options.message = argv[i + 2]
@@ -230,8 +232,14 @@ def propagate_trimming(session: Session, argv: list[bytes], options: AddOptions,
         propagate_by_effect(session, argv, options, deletion)
         return
     argv = with_exact_threshold(argv, options, stream) if options.approximate else argv
+    left_out: list[int] = []
+    if options.producer:
+        first = int(options.producer_at)
+        left_out = list(range(first, first + (3 if argv[first].upper() == b"IDMP" else 2)))
     if options.mode_at != 0 and not is_known:
-        argv = argv[: options.mode_at] + argv[options.mode_at + 1 :]
+        left_out.append(int(options.mode_at))
+    if left_out:
+        argv = [word for at, word in enumerate(argv) if at not in left_out]
     session.propagate(argv)
 
 
@@ -240,8 +248,7 @@ def propagate_by_effect(session: Session, argv: list[bytes], options: AddOptions
     key = argv[1]
     stream = deletion.stream
     if options.id_at < len(argv):
-        producer = [b"IDMP", options.producer, options.message] if options.producer else []
-        session.propagate([b"XADD", key, *producer, *argv[options.id_at :]])
+        session.propagate([b"XADD", key, *argv[options.id_at :]])
     deletion.propagate_acknowledged(session, key)
     holes = [each for each in deletion.deleted if stream.entry_count > 0 and each > stream.first_id]
     if holes and holes[-1] != ID_MAX and session.limits.compat.stream_reference_modes:

@@ -11,6 +11,7 @@ in a listener, leaves every value as it was.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from mypy_extensions import mypyc_attr
@@ -220,6 +221,11 @@ class Config:
         limits.compat = self.compat
         for directive in self.directives:
             self.write_limit(directive)
+        for name, rule in (
+            ("array-sparse-kmax", "greater than array-sparse-kmin when non-zero"),
+            ("array-sparse-kmin", "less than array-sparse-kmax"),
+        ):
+            self.on_change(name, partial(check_sparse_bounds, limits, f"{name} must be {rule}"))
 
     def on_change(self, name: str, listener: Listener) -> None:
         """Call `listener` after CONFIG SET changed the directive; it may raise ConfigError to refuse the
@@ -413,3 +419,8 @@ def compat_named(word: bytes) -> Compat:
     value = directive.parse([word], 0, REDIS_72)
     assert isinstance(value, int)
     return COMPATS[value]
+
+
+def check_sparse_bounds(limits: Limits, complaint: str) -> None:
+    if 0 < limits.array_sparse_kmax <= limits.array_sparse_kmin:
+        raise ConfigError(complaint)

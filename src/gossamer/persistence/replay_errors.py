@@ -4,14 +4,17 @@ from typing import Final
 
 from gossamer.config.config import Config
 
-# These change no data. CLUSTER fails whenever gossip lags behind the replication stream.
+# These change no data, but for CLUSTER FLUSHSLOT. CLUSTER fails whenever gossip lags behind the replication stream.
 _WITHOUT_DATA: Final = frozenset((b"cluster", b"ping", b"replconf", b"publish", b"spublish"))
 _SHOWN_BYTES: Final = 200
 
 
 def loses_data(argv: list[bytes]) -> bool:
     """Whether the data set may differ from its source once this command has failed."""
-    return argv[0].lower() not in _WITHOUT_DATA
+    name = argv[0].lower()
+    return name not in _WITHOUT_DATA or (
+        name == b"cluster" and len(argv) > 1 and argv[1].lower() == b"flushslot"
+    )
 
 
 def printable(text: bytes) -> str:

@@ -51,6 +51,14 @@ def kind_of(type_byte: i64) -> i64:
     return _KINDS[type_byte]
 
 
+def registered_name(text: bytes) -> bytes:
+    """A type's name as it is registered, given in any case; the text itself if there is no such type."""
+    for name in TYPES_BY_NAME:
+        if name.lower() == text.lower():
+            return name
+    return text
+
+
 def type_of(value: Value) -> ValueType:
     return TYPES_BY_NAME[value.type_name()]
 

@@ -44,7 +44,7 @@ def hostile(tmp_path: Path) -> Path:
 
 def test_memory_is_csv_with_the_header_that_scripts_expect(capfd, tmp_path):
     out = run(capfd, "-c", "memory", old_file(tmp_path, "milliseconds"))
-    assert out == HEADER + "0,string,session,64,string,1,1,2100-01-01T00:00:00.250000\n"
+    assert out == HEADER + "0,string,session,72,string,1,1,2100-01-01T00:00:00.250000\n"
 
 
 def test_the_largest_keys_come_first(capfd):

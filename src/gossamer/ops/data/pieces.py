@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import heapq
 import itertools
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
-from gossamer.datatypes.stream_ids import ID_BYTES, format_id
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
 from gossamer.ops.common.client import Refused, Reply
@@ -45,26 +43,6 @@ def partial_name(key: bytes) -> bytes:
     slot = key_slot(key)
     tag = next(number for number in itertools.count() if key_slot(b"%d" % number) == slot)
     return b"%b{%d}%b" % (PARTIAL_PREFIX, tag, hashlib.sha256(key).hexdigest()[:16].encode())
-
-
-def stream_commands(key: bytes, stream: Stream) -> Iterator[list[bytes]]:
-    """XCLAIM needs its entry, so deleted entries that are still pending are added, and removed afterwards."""
-    pending = {row[:ID_BYTES] for group in stream.groups.values() for row in group.pending.rows()}
-    deleted = sorted(stream_id for stream_id in pending if not stream.contains(stream_id))
-    commands = commands_of_stream(key, stream)
-    if not deleted:
-        yield from commands
-        return
-    placeholders = [[b"XADD", key, format_id(stream_id), b"", b""] for stream_id in deleted]
-    entries = commands[: stream.entry_count]
-    yield from heapq.merge(entries, placeholders, key=lambda words: tuple(map(int, words[2].split(b"-"))))
-    set_id, *groups = commands[max(stream.entry_count, 1) :]
-    yield from groups
-    for stream_id in deleted:
-        if stream.entry_count and stream_id > stream.first_id:
-            yield [b"XDEL", key, format_id(stream_id)]
-    yield [b"XTRIM", key, b"MAXLEN", b"%d" % stream.entry_count]
-    yield set_id
 
 
 class PieceWriter(ElementVisitor):
@@ -157,7 +135,7 @@ class PieceWriter(ElementVisitor):
 
     def stream(self, value: Stream) -> None:
         self.length = int(value.entry_count)
-        for command in stream_commands(self.partial, value):
+        for command in commands_of_stream(self.partial, value):
             if command[0] in LOST_WITHOUT:
                 self.optional.append(command)
             else:

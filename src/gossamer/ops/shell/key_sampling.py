@@ -13,6 +13,7 @@ from typing import Final
 from gossamer.base.quoting import quote
 from gossamer.ops.common.client import Connection, Refused, Reply, text_of
 from gossamer.ops.common.console import printable
+from gossamer.rdb.registry import TYPES
 from gossamer.resp.reply_reader import ErrorReply
 
 INTRODUCTION: Final = """
@@ -21,14 +22,9 @@ INTRODUCTION: Final = """
 # per 100 SCAN commands (not usually needed).
 """
 SIZES: Final = {
-    "string": ("STRLEN", "bytes"),
-    "list": ("LLEN", "items"),
-    "hash": ("HLEN", "fields"),
-    "stream": ("XLEN", "entries"),
-    "set": ("SCARD", "members"),
-    "zset": ("ZCARD", "members"),
-    "array": ("ARCOUNT", "elements"),
+    each.name.decode(): (each.size_command, each.size_unit) for each in TYPES if each.size_command
 }
+ALWAYS_LISTED: Final = ("string", "list", "hash", "stream", "set", "zset")  # in the order of redis-cli
 PAUSE_EVERY: Final = 100  # SCAN requests
 TOLD_EVERY: Final = 1_000_000  # keys
 HOT_KEYS: Final = 16
@@ -94,7 +90,7 @@ def biggest_keys(
     """Print each key that is the biggest of its type so far, and totals at the end."""
     say(INTRODUCTION.format(what="biggest"))
     whole = max(1, connection.call_integer("DBSIZE"))
-    seen = {kind: Sums() for kind in SIZES if kind != "array"}  # only newer servers have arrays
+    seen = {kind: Sums() for kind in ALWAYS_LISTED}
     sampled = key_bytes = 0
     for keys in scan(connection, pattern, 0, interval_s, PAUSE_EVERY):
         part = 100 * sampled / whole
