@@ -88,7 +88,7 @@ def acl(arguments: Arguments) -> None:
         if not re.fullmatch(r"""[^\s"']+""", word):
             raise UsageError(f"names of users and commands have no spaces or quotes: {word}")
     print(
-        f"ACL SETUSER {user} on >{secrets.token_urlsafe(24)} ~* resetchannels {rules_of(needs + arguments.allow)}"
+        f"ACL SETUSER {user} on >{secrets.token_hex(24)} ~* resetchannels {rules_of(needs + arguments.allow)}"
     )
 
 
