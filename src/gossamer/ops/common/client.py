@@ -70,7 +70,10 @@ def encode(words: Iterable[Word]) -> bytes:
 
 
 class Connection:
-    """One connection. `call` sends a request and returns the reply; an error reply is raised as Refused."""
+    """One connection. `call` sends a request and returns the reply; an error reply is raised as Refused.
+
+    It is large because every byte that a tool sends must pass its guard, whatever the transport or reply style.
+    """
 
     def __init__(self, address: Address, access: Access | None = None, timeout_s: float = TIMEOUT_S) -> None:
         self.address = address
