@@ -8,7 +8,7 @@ import pytest
 
 from gossamer.cli.main import main
 from rdb.content import DATA, LEGACY, collect, read_data, write_all
-from rdb.old_files import CONTENT, FILES, old_file
+from rdb.old_files import CONTENT, FILES, file, old_file
 from support.replicas import data_of
 from support.servers import ServerProcess
 
@@ -59,3 +59,12 @@ def test_files_of_the_first_release_load_whole(source, tmp_path):
         "gossamer", ["--appendonly", "no" if source == "rdb" else "yes"], directory=tmp_path
     ) as server:
         assert data_of(server) == ast.literal_eval((tmp_path / "content.txt").read_text())
+
+
+@pytest.mark.parametrize("tool", ["rdb", "check-rdb", "check-aof"])
+def test_a_newer_version_is_not_called_damaged(tool, tmp_path, capfd):
+    path = tmp_path / "dump.rdb"
+    path.write_bytes(file(15))
+    assert main([tool, str(path)]) == 1
+    output = "".join(capfd.readouterr())
+    assert "version 15 is newer" in output and "damage" not in output.lower()

@@ -2,8 +2,8 @@
 
 Owns the counts, the offset up to which a file can be kept, and the search for commands after the damage. Must
 not know manifests, nor how findings are shown. `persistence/aof_format.py` decides which bytes are valid, so
-that a file is sound here exactly if a server loads it. One exception: a nested MULTI and an EXEC without
-MULTI, which a server only logs, are damage here, as for redis-check-aof.
+that a file is sound here exactly if a server can parse it. A nested MULTI and an EXEC without
+MULTI are damage here, as for redis-check-aof.
 
 Where a damaged file is cut:
 
@@ -44,6 +44,7 @@ SEARCH_PASSES: Final = 4
 TORN: Final = "torn"
 DAMAGED: Final = "damaged"
 SNAPSHOT_DAMAGED: Final = "snapshot damaged"
+SNAPSHOT_NEWER: Final = "snapshot newer"
 
 _ITEM: Final = re.compile(rb"(?<=\n)(?:\*[1-9][0-9]{0,9}\r\n\$[0-9]|#TS:|#CRC64:)")
 _ITEM_BYTES: Final = 16  # the longest match of _ITEM, with the line end before it
@@ -126,7 +127,8 @@ class AofScan:
             findings.snapshot = scan.findings
             damage = scan.findings.damage
             if damage is not None:
-                findings.fault = Fault(SNAPSHOT_DAMAGED, damage.reason, damage.offset, damage.doing, 0, 0, 0)
+                kind = SNAPSHOT_NEWER if damage.is_newer else SNAPSHOT_DAMAGED
+                findings.fault = Fault(kind, damage.reason, damage.offset, damage.doing, 0, 0, 0)
                 return findings
             findings.snapshot_bytes = scan.end_offset
             findings.verified_bytes = scan.end_offset

@@ -16,7 +16,7 @@ from typing import Final
 
 from gossamer.ops.common.console import ask, complain, say
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.files.aof_findings import DAMAGED, SNAPSHOT_DAMAGED, AofFindings, AofScan
+from gossamer.ops.files.aof_findings import DAMAGED, SNAPSHOT_DAMAGED, SNAPSHOT_NEWER, AofFindings, AofScan
 from gossamer.ops.files.aof_repair import CutRequest, cut_file
 from gossamer.ops.files.check_rdb import (
     CheckError,
@@ -221,6 +221,8 @@ def member_lines(member: Member) -> list[str]:
     findings = member.findings
     fault = findings.fault
     kind = f"{member.role}, " if member.role else ""
+    if fault is not None and fault.kind == SNAPSHOT_NEWER:
+        return [f"{member.path}: {kind}not checked: {fault.reason}"]
     state = "sound" if fault is None else ("DAMAGED" if fault.kind != "torn" else "TORN")
     lines = [f"{member.path}: {kind}{state}, {number_of(findings.size_bytes, 'byte')}"]
     if fault is not None:
@@ -322,6 +324,8 @@ def reason_not_to_fix(data_set: DataSet, faulty: list[Member]) -> str:
             return f"{name} is missing"
         fault = member.findings.fault
         assert fault is not None
+        if fault.kind == SNAPSHOT_NEWER:
+            return f"{name} needs a newer release of Gossamer"
         if fault.kind == SNAPSHOT_DAMAGED:
             return f"the damage is in the snapshot of {name}"
         if not is_last(data_set, member):
