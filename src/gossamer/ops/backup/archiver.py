@@ -16,10 +16,18 @@ import time
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
+from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.backup.archive import SEGMENT_BYTES, SegmentWriter, moment_text, stream_folder
-from gossamer.ops.backup.create import Backup, BackupError, Say, server_name, shard_line, store_snapshot
+from gossamer.ops.backup.create import (
+    Backup,
+    BackupError,
+    Say,
+    Snapshot,
+    shard_line,
+    store_snapshot,
+)
 from gossamer.ops.backup.key_moves import KeyMoves
 from gossamer.ops.backup.primaries import Positions, Primaries, ShardNodes
 from gossamer.ops.common.client import Refused, Unreachable
@@ -36,10 +44,21 @@ HELD_BYTES: Final = 4 * SEGMENT_BYTES  # kept here while the store fails; the se
 PING: Final = b"*1\r\n$4\r\nping\r\n"
 
 
+@dataclass
+class Stoppable:
+    snapshot: Snapshot
+    stop: threading.Event
+
+    def read(self, size: int) -> bytes:
+        if self.stop.is_set():
+            raise BackupError("stopped before the backup was complete")
+        return self.snapshot.read(size)
+
+
 class Receiver:
     """Receives one shard, in its own thread."""
 
-    def __init__(self, archive: Archiver, index: int, store: Store) -> None:
+    def __init__(self, archive: Archiver, index: int, store: Store, stop: threading.Event) -> None:
         backup = archive.backup
         self.archive = archive
         self.index = index
@@ -48,7 +67,7 @@ class Receiver:
         self.feed = ReplicaFeed(nodes, backup.target.access, backup.connect)
         self.feed.stored_offset = 0
         try:
-            self.take_snapshot(store)
+            self.take_snapshot(store, stop)
         except BaseException:
             self.feed.close()
             raise
@@ -59,16 +78,15 @@ class Receiver:
         self.confirmed_offset = self.offset
         self.is_counted = False  # for min-replicas-to-write
 
-    def take_snapshot(self, store: Store) -> None:
+    def take_snapshot(self, store: Store, stop: threading.Event) -> None:
         backup, feed, record = self.archive.backup, self.feed, self.record
         snapshot = feed.begin()
-        record.taken_ms = self.archive.now_ms()
+        record.taken_ms = self.archive.timeline.now_ms()
         record.replication_id, record.offset = feed.replication_id, feed.offset
         assert feed.node is not None
         record.node, record.role = str(feed.node.address), feed.node.role
-        with backup.connect(feed.node.address, backup.target.access) as connection:
-            backup.manifest.server = server_name(connection)
-        store_snapshot(snapshot, store, backup.manifest.name, backup.options.key, record)
+        store_snapshot(Stoppable(snapshot, stop), store, backup.manifest.name, backup.options.key, record)
+        backup.check_record(record, feed.node, feed.info)
 
     def held_bytes(self) -> int:
         return self.offset - self.writer.offset + self.writer.pending_bytes
@@ -82,9 +100,65 @@ class Receiver:
                 if self.held_bytes() >= HELD_BYTES:
                     feed.pause(TURN_S)
                 elif data := feed.read(TURN_S):
-                    archive.receive(self, data, was_live)
+                    archive.timeline.receive(self, data, was_live)
         finally:
             feed.close()
+
+
+class Timeline:
+    """Dates what arrives from all shards by one clock, and knows which moments can be restored."""
+
+    def __init__(self, shards: int, receivers: list[Receiver]) -> None:
+        self.receivers = receivers
+        self.confirmed_ms = 0  # 0 until the manifest is stored
+        self.is_confirmed = False  # at least one moment
+        self.late: list[tuple[int, int]] = []  # not stored yet
+        self.late_until_ms = 0
+        self.arrived = threading.Condition()  # guards the following, and the receivers' frames
+        self.moves = KeyMoves(shards)
+        self.clock_ms = 0
+        self.write_ms = 0  # the arrival of the last write
+        self.late_write_ms = 0
+
+    def now_ms(self) -> int:
+        """The time, which keeps the order of arrivals even if the clock is set back."""
+        with self.arrived:
+            self.clock_ms = max(self.clock_ms, int(time.time() * 1000))
+            return self.clock_ms
+
+    def receive(self, receiver: Receiver, data: bytes, is_punctual: bool) -> None:
+        with self.arrived:
+            at_ms = self.now_ms()
+            if len(self.moves.parsers) > 1:
+                self.moves.feed(receiver.index, data, at_ms)
+            receiver.frames.append((at_ms, data))
+            receiver.offset += len(data)
+            if len(data) != len(PING) or data.lower() != PING:
+                self.write_ms = at_ms
+                self.late_write_ms = self.late_write_ms if is_punctual else at_ms
+            self.arrived.notify()
+
+    def advance(self, to_ms: int, late_ms: int) -> None:
+        """Confirm the moments up to `to_ms`, except those before `late_ms`."""
+        from_ms = max(self.confirmed_ms, self.late_until_ms)
+        if late_ms > from_ms:
+            self.late_until_ms = self.moves.span_around(late_ms)[1]
+            self.late.append((from_ms, self.late_until_ms))
+        first_ms, last_ms = self.moves.span_around(to_ms)
+        self.confirmed_ms = max(self.confirmed_ms, to_ms if first_ms == last_ms else first_ms - 1)
+        self.hand_over(self.confirmed_ms)
+        if self.confirmed_ms >= self.late_until_ms:
+            for receiver in self.receivers:
+                receiver.confirmed_offset = receiver.writer.offset
+        self.is_confirmed = self.is_confirmed or self.confirmed_ms >= min(self.late, default=(0, 0))[1]
+
+    def hand_over(self, until_ms: int) -> None:
+        with self.arrived:
+            for receiver in self.receivers:
+                while receiver.frames and receiver.frames[0][0] <= until_ms:
+                    at_ms, data = receiver.frames.popleft()
+                    receiver.writer.add(data, self.moves.span_around(at_ms)[1])
+            self.late += [(a - 1, b) for a, b in self.moves.forget(until_ms) if b - a > LATE_MS]
 
 
 class Archiver:
@@ -107,22 +181,8 @@ class Archiver:
         self.is_source_down = False
         self.store_error = ""
         self.begun_s = self.stored_s = self.matched_s = time.monotonic()
-        self.confirmed_ms = 0  # 0 until the manifest is stored
-        self.is_confirmed = False  # at least one moment
         self.checkpoint_ms = 0
-        self.late: list[tuple[int, int]] = []  # not stored yet
-        self.late_until_ms = 0
-        self.arrived = threading.Condition()  # guards the following, and the receivers' frames
-        self.moves = KeyMoves(len(backup.shards))
-        self.clock_ms = 0
-        self.write_ms = 0  # the arrival of the last write
-        self.late_write_ms = 0
-
-    def now_ms(self) -> int:
-        """The time, which keeps the order of arrivals even if the clock is set back."""
-        with self.arrived:
-            self.clock_ms = max(self.clock_ms, int(time.time() * 1000))
-            return self.clock_ms
+        self.timeline = Timeline(len(backup.shards), self.receivers)
 
     def start(self, work: Callable[[], None]) -> None:
         def run() -> None:
@@ -134,53 +194,38 @@ class Archiver:
         self.threads.append(threading.Thread(target=run))
         self.threads[-1].start()
 
-    def begin(self, stop: threading.Event) -> bool:
-        """Store the snapshots, the manifest and the first checkpoint. Returns False if told to stop before."""
+    def begin(self, stop: threading.Event) -> None:
+        """Store the snapshots, the manifest and the first checkpoint. Raises BackupError if stopped early."""
         manifest = self.backup.manifest
         self.start(self.run)
         for index in range(len(self.backup.shards)):
-            if stop.is_set():
-                return False
-            receiver = Receiver(self, index, self.open_store())
-            self.receivers = [*self.receivers, receiver]
+            receiver = Receiver(self, index, self.open_store(), stop)
+            self.receivers.append(receiver)
             self.start(receiver.run)
             manifest.shards.append(receiver.record)
             self.say(shard_line(index, len(self.backup.shards), receiver.record))
         manifest.follows = manifest.has_checkpoints = True
         self.backup.finish()
         self.matched_s = time.monotonic()
-        self.confirmed_ms = max(shard.taken_ms for shard in manifest.shards)
+        self.timeline.confirmed_ms = max(shard.taken_ms for shard in manifest.shards)
         while not self.is_live.wait(TURN_S) and not stop.is_set() and self.problem is None:
             pass
-        return True
 
     def stop(self) -> str:
         """Store the rest of the stream and end the threads. Returns what is not archived, if anything."""
-        asked_ms = self.now_ms()
+        asked_ms = self.timeline.now_ms()
         self.stopping.set()
         for thread in self.threads:
             thread.join()
-        if self.is_live.is_set() and self.checkpoint_ms >= max(asked_ms, self.late_until_ms):
+        if self.is_live.is_set() and self.checkpoint_ms >= max(asked_ms, self.timeline.late_until_ms):
             return ""
-        is_stored = self.is_live.is_set() and self.checkpoint_ms >= self.write_ms
+        is_stored = self.is_live.is_set() and self.checkpoint_ms >= self.timeline.write_ms
         if is_stored and self.is_source_down:
             return ""
         reason = self.store_error or self.delay or self.problem or "the stream is late"
         if not self.is_live.is_set():
             return f"no writes were archived: {reason}"
         return f"writes after {moment_text(self.checkpoint_ms)} are not archived: {reason}"
-
-    def receive(self, receiver: Receiver, data: bytes, is_punctual: bool) -> None:
-        with self.arrived:
-            at_ms = self.now_ms()
-            if len(self.backup.shards) > 1:
-                self.moves.feed(receiver.index, data, at_ms)
-            receiver.frames.append((at_ms, data))
-            receiver.offset += len(data)
-            if len(data) != len(PING) or data.lower() != PING:
-                self.write_ms = at_ms
-                self.late_write_ms = self.late_write_ms if is_punctual else at_ms
-            self.arrived.notify()
 
     # -- the confirming and storing thread ------------------------------------------------------------------
 
@@ -189,12 +234,12 @@ class Archiver:
         try:
             while not self.stopping.wait(self.pause_s()):
                 self.confirm()
-                is_first = self.confirmed_ms > 0 and not self.is_live.is_set() and not self.delay
+                is_first = self.timeline.confirmed_ms > 0 and not self.is_live.is_set() and not self.delay
                 is_urgent = any(r.is_counted or r.held_bytes() >= SEGMENT_BYTES for r in self.receivers)
                 if is_first or is_urgent or time.monotonic() >= due_s:
                     due_s = time.monotonic() + self.every_s
                     self.store()
-            if self.confirmed_ms:
+            if self.timeline.confirmed_ms:
                 self.confirm_the_end()
                 self.store()
         finally:
@@ -213,40 +258,52 @@ class Archiver:
         while time.monotonic() < deadline_s:
             is_drained = all(receiver.feed.connection is None for receiver in self.receivers)
             self.confirm()
-            if (self.is_source_down and is_drained) or (goal_ms and self.confirmed_ms >= goal_ms):
+            if (self.is_source_down and is_drained) or (goal_ms and self.timeline.confirmed_ms >= goal_ms):
                 return
-            if not goal_ms and self.is_confirmed and not self.delay:
-                goal_ms, deadline_s = self.now_ms(), time.monotonic() + STALLED_S
+            if not goal_ms and self.timeline.is_confirmed and not self.delay:
+                goal_ms, deadline_s = self.timeline.now_ms(), time.monotonic() + STALLED_S
             time.sleep(TURN_S if self.delay else TURN_S / 10)
 
     def confirm(self) -> None:
         """Try to confirm the present moment. Either way, hand what has arrived to the writers."""
-        asked_ms = self.now_ms() - 1
-        if not self.confirmed_ms or not all(receiver.feed.is_begun for receiver in self.receivers):
-            self.hand_over(asked_ms)
+        timeline = self.timeline
+        asked_ms = timeline.now_ms() - 1
+        if not timeline.confirmed_ms or not all(receiver.feed.is_begun for receiver in self.receivers):
+            timeline.hand_over(asked_ms)
             return
-        was_delayed = bool(self.delay) or not (self.is_confirmed or self.late_until_ms)
+        was_delayed = bool(self.delay) or not (timeline.is_confirmed or timeline.late_until_ms)
         try:
             self.catch_up(asked_ms)
             self.delay = ""
         except (Unreachable, Refused, BackupError) as error:
-            if asked_ms - self.confirmed_ms > PATIENCE_S * 1000 and self.warned_ms != self.confirmed_ms:
-                self.warned_ms = self.confirmed_ms
+            if (
+                asked_ms - timeline.confirmed_ms > PATIENCE_S * 1000
+                and self.warned_ms != timeline.confirmed_ms
+            ):
+                self.warned_ms = timeline.confirmed_ms
                 self.say(
-                    f"warning: the archive has not advanced since {moment_text(self.confirmed_ms)}: {error}"
+                    f"warning: the archive has not advanced since {moment_text(timeline.confirmed_ms)}: {error}"
                 )
             self.delay = str(error)
-        with self.arrived:
+        with timeline.arrived:
             if not self.delay:
-                is_late = self.now_ms() - asked_ms > LATE_MS or self.moves.migration_ms > self.confirmed_ms
-                self.advance(asked_ms, self.write_ms if is_late or was_delayed else self.late_write_ms)
+                is_late = (
+                    timeline.now_ms() - asked_ms > LATE_MS
+                    or timeline.moves.migration_ms > timeline.confirmed_ms
+                )
+                timeline.advance(
+                    asked_ms, timeline.write_ms if is_late or was_delayed else timeline.late_write_ms
+                )
             elif self.is_source_down and self.backup.system.kind != "cluster":
-                self.advance(self.write_ms, self.late_write_ms)  # one stream is consistent wherever it ends
+                timeline.advance(
+                    timeline.write_ms, timeline.late_write_ms
+                )  # one stream is consistent wherever it ends
             else:
-                self.hand_over(asked_ms)
+                timeline.hand_over(asked_ms)
 
     def catch_up(self, asked_ms: int) -> None:
         """Wait until everything that the primaries have written so far has arrived."""
+        timeline = self.timeline
         try:
             self.is_source_down = False
             positions = self.primaries.positions()
@@ -254,13 +311,13 @@ class Archiver:
             self.is_source_down, self.matched_s = True, time.monotonic()
             raise
         goals = self.match(positions)
-        with self.arrived:
+        with timeline.arrived:
             patience_s = PATIENCE_S if self.problem is None else CONFIRM_S
-            if not self.arrived.wait_for(lambda: all(r.offset >= goal for r, goal in goals), patience_s):
+            if not timeline.arrived.wait_for(lambda: all(r.offset >= goal for r, goal in goals), patience_s):
                 raise BackupError("the stream lags behind its primary")
-            moves = self.moves
+            moves = timeline.moves
             is_settled = not moves.migrations and moves.migration_ms <= asked_ms and positions.slots_agree
-            if (moves.migrations or moves.migration_ms > self.confirmed_ms) and not is_settled:
+            if (moves.migrations or moves.migration_ms > timeline.confirmed_ms) and not is_settled:
                 error = BackupError("an atomic slot migration is running")
                 if asked_ms - moves.migration_ms > MIGRATION_PATIENCE_MS:
                     self.problem = error
@@ -287,38 +344,17 @@ class Archiver:
             receiver.is_counted = stream in positions.counting
         return [(receiver, positions.offsets[stream]) for stream, receiver in followed.items()]
 
-    def advance(self, to_ms: int, late_ms: int) -> None:
-        """Confirm the moments up to `to_ms`, except those before `late_ms`."""
-        from_ms = max(self.confirmed_ms, self.late_until_ms)
-        if late_ms > from_ms:
-            self.late_until_ms = self.moves.span_around(late_ms)[1]
-            self.late.append((from_ms, self.late_until_ms))
-        first_ms, last_ms = self.moves.span_around(to_ms)
-        self.confirmed_ms = max(self.confirmed_ms, to_ms if first_ms == last_ms else first_ms - 1)
-        self.hand_over(self.confirmed_ms)
-        if self.confirmed_ms >= self.late_until_ms:
-            for receiver in self.receivers:
-                receiver.confirmed_offset = receiver.writer.offset
-        self.is_confirmed = self.is_confirmed or self.confirmed_ms >= min(self.late, default=(0, 0))[1]
-
-    def hand_over(self, until_ms: int) -> None:
-        with self.arrived:
-            for receiver in self.receivers:
-                while receiver.frames and receiver.frames[0][0] <= until_ms:
-                    at_ms, data = receiver.frames.popleft()
-                    receiver.writer.add(data, self.moves.span_around(at_ms)[1])
-            self.late += [(a - 1, b) for a, b in self.moves.forget(until_ms) if b - a > LATE_MS]
-
     def store(self) -> None:
         """Store what the writers hold, and then the checkpoint. What fails is kept for the next time."""
+        timeline = self.timeline
         try:
             self.in_parallel(lambda receiver: receiver.writer.flush())
-            if self.is_confirmed and self.confirmed_ms > self.checkpoint_ms:
-                while self.late:
-                    self.receivers[0].writer.note_late(*self.late[-1])
-                    self.late.pop()
-                self.in_parallel(lambda r: r.writer.checkpoint(self.confirmed_ms, r.confirmed_offset))
-                self.checkpoint_ms = self.confirmed_ms
+            if timeline.is_confirmed and timeline.confirmed_ms > self.checkpoint_ms:
+                while timeline.late:
+                    self.receivers[0].writer.note_late(*timeline.late[-1])
+                    timeline.late.pop()
+                self.in_parallel(lambda r: r.writer.checkpoint(timeline.confirmed_ms, r.confirmed_offset))
+                self.checkpoint_ms = timeline.confirmed_ms
                 for receiver in self.receivers:
                     receiver.feed.stored_offset = receiver.confirmed_offset
                 self.is_live.set()

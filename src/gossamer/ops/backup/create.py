@@ -200,14 +200,18 @@ class Backup:
         with closing(snapshot):
             store_snapshot(snapshot, self.store, self.manifest.name, self.options.key, record)
         check_omitted(snapshot, self.options, self.say)
+        self.check_record(record, node, self.source.info)
+        return record
+
+    def check_record(self, record: ShardRecord, node: Node, before: dict[str, str]) -> None:
+        """Compare the number of stored keys with the node's INFO from before the snapshot and from now."""
         with self.connect(node.address, self.target.access) as connection:
             self.manifest.server = server_name(connection)
             after = info_of(connection)
         if record.is_parsed:
-            check_count(record.node, record.key_count(), self.source.info, after)
+            check_count(record.node, record.key_count(), before, after)
         else:
             record.keys = {str(db_index): count for db_index, count in counts_by_database(after).items()}
-        return record
 
     def finish(self) -> Manifest:
         """Write the manifest: it declares that all shards are stored."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -21,7 +22,7 @@ from gossamer.ops.backup.create import (
     Say,
     summary_line,
 )
-from gossamer.ops.backup.retention import apply_retention
+from gossamer.ops.backup.retention import apply_retention, remove_backup
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.targets import Target
@@ -63,11 +64,9 @@ def follow(
             except FAILURES as error:
                 if archiver is None:
                     raise
-                say(f"{error}; retrying")
+                say(str(error) if stop.is_set() else f"{error}; retrying")
                 stop.wait(retry_s := min(retry_s * 4, RETRY_S))
                 continue
-            if following is None:
-                break
             previous, archiver, retry_s = archiver, following, TURN_S
             if archiver.is_live.is_set():
                 say(summary_line(backup.manifest) + "; every write is archived from now on")
@@ -82,15 +81,15 @@ def follow(
         raise BackupError(missing)
 
 
-def begin(archiver: Archiver, stop: threading.Event) -> Archiver | None:
-    """The running archiver; None if told to stop first."""
-    has_begun = False
+def begin(archiver: Archiver, stop: threading.Event) -> Archiver:
     try:
-        has_begun = archiver.begin(stop)
-    finally:
-        if not has_begun:
-            archiver.stop()
-    return archiver if has_begun else None
+        archiver.begin(stop)
+    except BaseException:
+        archiver.stop()
+        with suppress(StoreError):  # retention removes it later
+            remove_backup(archiver.backup.store, archiver.backup.manifest.name)
+        raise
+    return archiver
 
 
 def watch(archiver: Archiver, options: FollowOptions, stop: threading.Event, say: Say) -> None:

@@ -22,9 +22,10 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
-from gossamer.ops.common.discovery import Connect, Node
+from gossamer.ops.common.discovery import Connect, Node, divergence_in
 from gossamer.ops.common.targets import Access
 from gossamer.ops.data.replica_snapshot import KNOWN_VERSION, LINE_MAX_BYTES, ReplicaSnapshot, SnapshotRefused
+from gossamer.ops.data.server_facts import info_of
 
 ACKNOWLEDGE_S: Final = 1.0
 EAGER_S: Final = 0.1  # the server starts the stream only after our acknowledgement of the snapshot
@@ -55,6 +56,7 @@ class ReplicaFeed:
         self.access = access
         self.connect = connect
         self.node: Node | None = None
+        self.info: dict[str, str] = {}  # of the node, just before its snapshot
         self.connection: Connection | None = None
         self.replication_id = ""
         self.offset = 0
@@ -78,6 +80,9 @@ class ReplicaFeed:
                 problem = error
                 continue
             try:
+                self.info = info_of(connection)
+                if reason := divergence_in(self.info):
+                    raise SnapshotRefused(f"{node.address} differs from its primary: {reason}")
                 snapshot = ReplicaSnapshot(connection, True)
             except (Unreachable, Refused, SnapshotRefused) as error:
                 connection.close()
