@@ -4,7 +4,7 @@ import io
 
 import pytest
 
-from gossamer.ops.backup.create import store_snapshot
+from gossamer.ops.backup.create import Backup, store_snapshot
 from gossamer.ops.backup.records import ShardRecord
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.stores.stores import open_place
@@ -136,3 +136,30 @@ def test_a_newer_rdb_version_is_stored_if_its_checksum_is_right(header, tmp_path
     assert not store.files()
     store_snapshot(io.BytesIO(snapshot), store, "name", None, record)
     assert not record.is_parsed and record.snapshot_bytes == len(snapshot) and "name/shard" in store.files()
+
+
+def test_a_replica_that_lacks_keys_is_not_backed_up(tmp_path):
+    with ServerProcess(REDIS, [*AT_ONCE, "--repl-ping-replica-period", "3600"]) as primary:
+        do(primary, "MSET a 1 b 2")
+        options = ["--replicaof", "127.0.0.1", str(primary.port), "--replica-read-only", "no"]
+        with ServerProcess(REDIS, [*AT_ONCE, *options]) as replica:
+            wait_until(lambda: b"link_status:up" in do(replica, "INFO replication"), 30)
+            do(replica, "FLUSHALL")
+            succeeds("backup", primary, tmp_path)
+        assert restored(tmp_path) == data(primary)
+
+
+def test_a_backup_starts_over_when_a_slot_moves(tmp_path, monkeypatch):
+    with ClusterOfProcesses([REDIS], 2, 0, AT_ONCE) as cluster:
+        do(cluster.nodes[0], "MSET {b}1 1 {b}2 2")
+        save, events = Backup.save, [lambda: (move_slot(cluster), do(cluster.nodes[1], "DEL {b}1"))]
+
+        def save_then_move(*arguments):
+            record = save(*arguments)
+            if events:
+                events.pop()()
+            return record
+
+        monkeypatch.setattr(Backup, "save", save_then_move)
+        assert "starting over" in succeeds("backup", cluster.nodes[0], tmp_path)
+        assert restored(tmp_path) == data(*cluster.nodes)

@@ -121,6 +121,18 @@ def test_eviction_fails_the_restore_and_a_second_run_completes_it(source, target
     assert do(target, "DBSIZE") == 5000
 
 
+def test_keys_of_the_target_are_not_evicted_for_a_restore(source, target):
+    do(source, *(["SET", f"key:{n}", "x" * 1000] for n in range(5000)))
+    do(
+        target,
+        *(f"SET mine:{n} 1" for n in range(100)),
+        "CONFIG SET maxmemory 3mb maxmemory-policy allkeys-lru",
+    )
+    assert "would evict" in fails("restore", source, target, "--replace")
+    assert len(do(target, "KEYS mine:*")) == 100
+    assert "out of memory" in succeeds("restore", source, target, "--replace", "--allow-loss")
+
+
 def test_a_key_that_vanishes_is_named(source, target, monkeypatch):
     do(source, "MSET a 1 b 2")
     after_first_batch(monkeypatch, lambda: do(target, "DEL b"))
@@ -261,3 +273,13 @@ def test_import_deletes_nothing_until_the_cluster_has_everything(source):
         succeeds(*words, "--replace")
         assert data(*cluster.nodes) == wanted and not data(source)
         assert [do(node, "FCALL lib 0") for node in cluster.nodes] == [1, 1]
+
+
+@pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs /dev/full")
+def test_a_full_disk_is_blamed_on_the_file(tmp_path):
+    (tmp_path / "full.rdb").symlink_to("/dev/full")
+    for words in (["restore"], ["rdb", "-c", "json"]):
+        output = fails(
+            *words, MODULES / "stack74-plain.rdb", *["-f"] * (len(words) > 1), tmp_path / "full.rdb"
+        )
+        assert "full.rdb: No space left" in output

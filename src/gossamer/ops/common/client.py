@@ -203,21 +203,10 @@ class Connection:
         """Send several requests together. Returns their replies; an error is an ErrorReply in its place."""
         if requests and LargeWord in map(type, requests[-1]):
             self.send_bytes(b"".join([encode(words) for words in requests[:-1]]))
-            self.send_large(requests[-1])
+            send_large(self, requests[-1])
         else:
             self.send_bytes(b"".join([encode(words) for words in requests]))
         return [self.receive() for _ in requests]
-
-    def send_large(self, words: Sequence[Word]) -> None:
-        self.check_write(text_of(words[0]))
-        self.send_bytes(b"*%d\r\n" % len(words))
-        for word in words:
-            if not isinstance(word, LargeWord):
-                self.send_bytes(encode([word]).removeprefix(b"*1\r\n"))
-                continue
-            for piece in (b"$%d\r\n" % sum(map(len, word)), *word, b"\r\n"):
-                for start in range(0, len(piece), SEND_BYTES):  # the timeout applies to each
-                    self.send_bytes(piece[start : start + SEND_BYTES])
 
     def send(self, words: Sequence[Word]) -> None:
         self.send_bytes(encode(words))
@@ -314,6 +303,18 @@ class Connection:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
+
+
+def send_large(connection: Connection, words: Sequence[Word]) -> None:
+    connection.check_write(text_of(words[0]))
+    connection.send_bytes(b"*%d\r\n" % len(words))
+    for word in words:
+        if not isinstance(word, LargeWord):
+            connection.send_bytes(encode([word]).removeprefix(b"*1\r\n"))
+            continue
+        for piece in (b"$%d\r\n" % sum(map(len, word)), *word, b"\r\n"):
+            for start in range(0, len(piece), SEND_BYTES):  # the timeout applies to each
+                connection.send_bytes(piece[start : start + SEND_BYTES])
 
 
 def unread_bytes(sock: socket.socket) -> int:

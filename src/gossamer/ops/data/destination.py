@@ -13,7 +13,16 @@ from typing import Final
 
 from gossamer.ops.common.client import Refused, key_count, text_of
 from gossamer.ops.common.targets import Address
-from gossamer.ops.data.dataset import DataError, Ledger, Scope, label, library_name, loss_lines, now_ms
+from gossamer.ops.data.dataset import (
+    DataError,
+    Ledger,
+    Scope,
+    key_text,
+    label,
+    library_name,
+    loss_lines,
+    now_ms,
+)
 from gossamer.ops.data.digest import ends_ms
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import KeyTable
@@ -22,10 +31,29 @@ from gossamer.ops.data.server_facts import counts_by_database, info_of, librarie
 from gossamer.ops.data.writer import KeyWriter
 from gossamer.rdb.conversion import Losses
 from gossamer.rdb.entries import Entry
+from gossamer.rdb.format import TYPE_HASH_2
+from gossamer.rdb.input import Input
+from gossamer.rdb.measure import FactsVisitor, Measurer
+from gossamer.rdb.reader import KeyAttributes
 
 CLOCK_TOLERANCE_MS: Final = 1000
+KEY_OVERHEAD_BYTES: Final = 200
 LOST_MISSING: Final = "keys were written but are not in the target"
 LOST_LIBRARY: Final = "function libraries were not loaded"
+
+
+def may_evict(fields: dict[str, str]) -> bool:
+    return number_in(fields, "maxmemory") > 0 and fields.get("maxmemory_policy") != "noeviction"
+
+
+def memory_needed(entry: Entry) -> int:
+    """An estimate for the key itself, and for its request in the server's buffers."""
+    attributes = KeyAttributes()
+    attributes.value_type = entry.value_type
+    measurer = Measurer(FactsVisitor(), False, False)
+    measurer.is_valkey_file = entry.value_type == TYPE_HASH_2
+    measurer.take(Input(entry.value), entry.key, attributes)
+    return int(measurer.facts.memory_bytes) + len(entry.value) + KEY_OVERHEAD_BYTES
 
 
 class Census:
@@ -46,12 +74,6 @@ class Census:
             for address, fields in self.nodes.items()
             if fields.get("role") != "slave"
         }
-
-    def may_evict(self) -> bool:
-        return any(
-            number_in(fields, "maxmemory") and fields.get("maxmemory_policy") != "noeviction"
-            for fields in self.nodes.values()
-        )
 
     def evictions_since(self, before: Census) -> str:
         """A sentence about the keys that were evicted meanwhile; empty if there are none."""
@@ -120,6 +142,8 @@ class Destination:
         self.stored = KeyTable()
         self.expected = self.before.databases()
         self.writer = KeyWriter(router, ledger, replaces, self.expect)
+        if not allows_loss and any(map(may_evict, self.before.nodes.values())):
+            self.writer.before_batch = self.check_memory
         self.has_failed_over = False  # a primary was replaced or restarted, so it may have older values
 
     def expect(self, entry: Entry) -> None:
@@ -128,10 +152,27 @@ class Destination:
         self.expected[entry.db_index] += 1
 
     def add(self, entry: Entry) -> None:
-        is_written = self.writer.add(entry)
-        if is_written and self.before.may_evict() and not self.allows_loss:
-            if Census(self.router).evictions_since(self.before):
-                self.reconcile()
+        self.writer.add(entry)
+
+    def check_memory(self, entries: list[Entry]) -> None:
+        """Stop after the first eviction; and before it, if the target has keys of its own to lose."""
+        census = Census(self.router)
+        if census.evictions_since(self.before):
+            self.reconcile()
+        needed: Counter[Address] = Counter()
+        for entry in entries if self.before.key_count() > 1 else ():  # one key is the job's marker
+            needed[self.router.owner_of(entry.key)] += memory_needed(entry)
+        for address, fields in census.nodes.items():
+            used = number_in(fields, "used_memory") - number_in(fields, "mem_not_counted_for_evict")
+            if (
+                may_evict(fields)
+                and needed[address]
+                and used + needed[address] > number_in(fields, "maxmemory")
+            ):
+                raise DataError(
+                    f"out of memory: {address} would evict keys (maxmemory {fields.get('maxmemory_human')}); "
+                    f"stopped before key {key_text(entries[0].key)}, with {self.ledger.written:,} keys written"
+                )
 
     def reconcile(self) -> None:
         """Record in the ledger what the target holds and what it lacks. Raises DataError after evictions."""

@@ -96,6 +96,7 @@ class KeyWriter:
         self.ledger = ledger
         self.replaces = replaces
         self.on_stored = on_stored
+        self.before_batch: Callable[[list[Entry]], None] | None = None
         self.pending: list[Entry] = []
         self.pending_bytes = 0
         self.unknown: defaultdict[Address, set[int]] = defaultdict(
@@ -104,17 +105,16 @@ class KeyWriter:
         self.conflicts: list[Encoded] = []
         self.may_have_written = False
 
-    def add(self, entry: Entry) -> bool:
-        """Returns whether a batch was written."""
+    def add(self, entry: Entry) -> None:
         self.pending.append(entry)
         self.pending_bytes += len(entry.value)
-        if self.pending_bytes < PENDING_BYTES and len(self.pending) < PENDING_KEYS:
-            return False
-        self.flush()
-        return True
+        if self.pending_bytes >= PENDING_BYTES or len(self.pending) >= PENDING_KEYS:
+            self.flush()
 
     def flush(self) -> None:
         entries, self.pending, self.pending_bytes = self.pending, [], 0
+        if entries and self.before_batch is not None:
+            self.before_batch(entries)
         while entries:
             self.may_have_written = True
             batch: list[tuple[Encoded, Request]] = []
