@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import sys
 import threading
 from collections.abc import Iterator
@@ -248,3 +249,16 @@ def test_a_copy_obeys_its_filters(pair):
         (2, b"k:1"): (b"2", False),
         (2, b"k:2"): (b"2", False),
     }
+
+
+@pytest.mark.peers
+def test_a_switch_compares_by_replication_if_dump_exceeds_a_limit(pair):
+    source, target = pair
+    do(source, ["SET", "large", random.Random(1).randbytes(400_000)])
+    do(
+        target,
+        ["CONFIG", "SET", "client-output-buffer-limit", "normal 100kb 0 0", "repl-diskless-sync-delay", 0],
+    )
+    with copying(source.port, target.port) as running:
+        running.switch_over()
+    assert any("starts over" in line for line in running.lines) and do(target, "STRLEN large") == 400_000

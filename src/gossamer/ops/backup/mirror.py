@@ -22,7 +22,7 @@ from gossamer.ops.data.dataset import (
 from gossamer.ops.data.destination import Census, carry_libraries
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.live_source import is_forbidden
-from gossamer.ops.data.router import PATIENCE_S, Link, Request
+from gossamer.ops.data.router import PATIENCE_S, Interrupted, Link, Request
 from gossamer.ops.data.server_facts import libraries_of
 from gossamer.ops.data.shards import SlotsMoved, with_nodes
 from gossamer.ops.data.writer import KeyWriter
@@ -106,16 +106,21 @@ class Mirror:
 
     def compare(self) -> Comparison:
         """Compare all keys once. It starts over while slots move or nodes fail."""
-        deadline_s = 0.0
+        deadline_s, scans = 0.0, True
         while True:
             places = [with_nodes(each.target, each.system) for each in (self.reading, self.writing)]
             try:
                 with (
                     live_side(
-                        places[0], self.scope, self.reading.connect, self.say, pins_replica=False
+                        places[0], self.scope, self.reading.connect, self.say, pins_replica=False, scans=scans
                     ) as source,
                     live_side(
-                        places[1], self.scope.in_target(), self.reading.connect, self.say, pins_replica=False
+                        places[1],
+                        self.scope.in_target(),
+                        self.reading.connect,
+                        self.say,
+                        pins_replica=False,
+                        scans=scans,
                     ) as target,
                     ExitStack() as on_failure,
                 ):
@@ -127,6 +132,7 @@ class Mirror:
                     return comparison
             except (DataError, Unreachable) as error:
                 deadline_s = deadline_s or time.monotonic() + PATIENCE_S
+                scans &= not isinstance(error, Interrupted)  # replication is not subject to client limits
                 waits_for_slots = isinstance(error, SlotsMoved) and not self.shards.stop.is_set()
                 if is_forbidden(error) or (time.monotonic() > deadline_s and not waits_for_slots):
                     raise

@@ -50,7 +50,7 @@ class Side:
 
 @contextmanager
 def live_side(
-    target: Target, scope: Scope, connect: Connect, say: Say, pins_replica: bool = True
+    target: Target, scope: Scope, connect: Connect, say: Say, pins_replica: bool = True, scans: bool = True
 ) -> Iterator[Side]:
     """The primaries of a system, read by SCAN if possible: that makes no server fork.
 
@@ -74,7 +74,7 @@ def live_side(
             can_dump = True
             router.call(0, MARKER, "SCAN", 0, "COUNT", 1)
             router.on_primaries(libraries_of)
-            source.scans = not any(router.on_primaries(search_indexes_of).values())
+            source.scans = scans and not any(router.on_primaries(search_indexes_of).values())
         except Refused as error:
             if not is_forbidden(error):
                 raise

@@ -7,7 +7,7 @@ from typing import Final
 
 from gossamer.ops.common.client import text_of
 from gossamer.ops.data.dataset import DataError, Name, key_text, now_ms
-from gossamer.ops.data.router import Request, Router
+from gossamer.ops.data.router import Interrupted, Request, Router
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES
 from gossamer.rdb.reader import KeyAttributes
@@ -56,7 +56,12 @@ class KeyReader:
 
     def read_batch(self, names: Sequence[Name]) -> list[Entry | None]:
         requests = [Request(db, key, (("DUMP", key), (self.expiry_command, key))) for db, key in names]
-        self.router.run(requests)
+        try:
+            self.router.run(requests)
+        except Interrupted as dropped:
+            raise Interrupted(
+                f"{dropped} (a DUMP may exceed its timeout or client-output-buffer-limit)"
+            ) from None
         is_exact = self.expiry_command == "PEXPIRETIME"
         base_ms = 0 if is_exact else now_ms()
         entries: list[Entry | None] = []
