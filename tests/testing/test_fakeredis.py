@@ -151,7 +151,8 @@ def test_credentials_count_only_where_the_server_has_some() -> None:
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_old_and_unknown_arguments() -> None:
-    assert fakeredis.FakeRedis(charset="latin-1", errors="replace").echo("é€") == b"\xe9?"
+    client = fakeredis.FakeRedis(charset="ascii", errors="ignore", decode_responses=True)
+    assert client.echo("café".encode()) == "caf"
     with pytest.warns(UserWarning, match="singleton"):
         assert fakeredis.FakeRedis(singleton=False).ping()
 

@@ -17,6 +17,8 @@ from typing import Any
 
 import pytest
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 import gossamer
 from gossamer.base.errors import CommandError
@@ -132,14 +134,14 @@ def test_asyncio_clients_wait_and_are_served(server: gossamer.Server) -> None:
 
 
 def test_a_command_fails_as_often_as_asked(server: gossamer.Server) -> None:
-    client = server.client()
+    client = server.client(retry=Retry(NoBackoff(), 3), retry_on_error=[redis.BusyLoadingError])
     client.set("a", 1)
     with server.fail("GET", "LOADING", times=2) as get:
         assert client.get("a") == b"1"
     assert (get.call_count, get.fail_count) == (3, 2)
     with server.fail("*", "OOM", after=1):
         client.set("a", 2)
-        with pytest.raises(redis.OutOfMemoryError):
+        with pytest.raises(redis.ResponseError, match="maxmemory"):
             client.set("a", 3)
     assert client.get("a") == b"2"
 

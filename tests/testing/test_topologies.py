@@ -84,7 +84,7 @@ def test_an_asynchronous_client_knows_the_cluster() -> None:
             client = cluster.async_client()
             await client.set("user:1", "Ada")
             assert await client.get("user:1") == b"Ada"
-            await client.aclose()
+            await getattr(client, "aclose", client.close)()
 
     asyncio.run(scenario())
 

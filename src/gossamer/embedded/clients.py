@@ -55,6 +55,9 @@ class EmbeddedRedis(Redis):
     opener: Opener | None = None
     socket_path = ""
 
+    def __enter__(self) -> Self:  # redis-py leaves the type open
+        return self
+
     def close(self) -> None:
         """Close the connections. If this was the last client, wait until the server has ended."""
         super().close()
