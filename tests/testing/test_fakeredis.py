@@ -7,6 +7,7 @@ import contextlib
 import gc
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
@@ -178,3 +179,23 @@ def test_a_tcp_server_is_a_socketserver() -> None:
             assert client.get("a") == b"1"
         with pytest.raises(OSError):
             fakeredis.TcpFakeServer(server.server_address)
+
+
+def test_a_cancelled_call_leaves_no_reply_for_the_next() -> None:
+    async def scenario() -> None:
+        client = aioredis.FakeRedis()
+        for steps in range(6):
+            task = asyncio.create_task(client.echo("cancelled"))
+            for _ in range(steps):
+                await asyncio.sleep(0)
+            task.cancel()
+            await asyncio.wait([task])
+            assert await client.echo("next") == b"next"
+
+    asyncio.run(scenario())
+
+
+def test_threads_share_a_client() -> None:
+    client = fakeredis.FakeRedis()
+    with ThreadPoolExecutor(8) as pool:
+        assert sorted(pool.map(client.incr, ["n"] * 2000)) == list(range(1, 2001))

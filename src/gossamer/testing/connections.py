@@ -8,6 +8,7 @@ Invariant: a client never holds a pool with another kind of connection at a mome
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Callable
 from contextlib import suppress
@@ -18,10 +19,12 @@ import redis.asyncio.connection
 import redis.connection
 from redis.asyncio.client import Redis as AsyncRedis  # not `redis.Redis`, which tests often patch
 from redis.client import Redis
+from redis.connection import ConnectionPool
 
 from gossamer.testing.sockets import NOT_SHORT, ClientReader, ClientSocket, ClientWriter
 
 Connect = Callable[[str, int], ClientSocket]  # to an address; raises ConnectionError
+GET_CONNECTION = ConnectionPool.get_connection
 if TYPE_CHECKING:
     Mixin = Any  # the library's class that follows in the method resolution order
 else:
@@ -93,7 +96,7 @@ class SyncInProcess(InProcess):
     def can_read(self, *timeout: Any, **options: Any) -> bool:
         """Without a timeout, the pool only asks whether data is left over: no server has to run for that."""
         sock: ClientSocket | None = self._sock
-        if timeout or options or sock is None or sock.inbox or sock.ended or sock.was_read_in_part:
+        if timeout or options or sock is None or not sock.is_quiet():
             return bool(super().can_read(*timeout, **options))
         return False
 
@@ -116,6 +119,25 @@ class AsyncInProcess(InProcess):
     async def _connect(self) -> None:
         open_streams(self, self.reach, self.any_login)
 
+    async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
+        """Sending cannot time out here, so it needs no task to watch over it."""
+        writer: ClientWriter | None = self._writer
+        if (
+            writer is None
+            or writer.socket.ended
+            or self.health_check_interval
+            or not isinstance(command, list)
+        ):
+            await super().send_packed_command(command, check_health)
+            return
+        try:
+            with suppress(BrokenPipeError):  # reading the reply reports it
+                writer.writelines(command)
+            await writer.drain()
+        except BaseException:
+            await self.disconnect(nowait=True)  # the reply must not reach the next caller
+            raise
+
     def __del__(self, _warnings: Any = None) -> None:
         """No ResourceWarning: nothing leaks, and it would hit whichever test runs at that moment."""
         close_streams(self)
@@ -127,6 +149,40 @@ class MemoryConnection(SyncInProcess, redis.connection.Connection):
 
 class AsyncMemoryConnection(AsyncInProcess, redis.asyncio.connection.Connection):
     """An asynchronous connection to a server in this process."""
+
+
+class QuickPool(ConnectionPool):
+    """Lends an idle connection without probing it or recording metrics, which takes as long as a command."""
+
+    lent: Any = None  # the connection that took this way
+
+    def get_connection(self, *args: Any, **options: Any) -> Any:
+        if self.pid == os.getpid() and ConnectionPool.get_connection is GET_CONNECTION:  # unless patched
+            with self._lock:
+                idle: list[Any] = self._available_connections
+                if idle and self.lent is None and idle[-1]._sock is not None and idle[-1]._sock.is_quiet():
+                    self.lent = idle.pop()
+                    self._in_use_connections.add(self.lent)
+                    return self.lent
+        return super().get_connection(*args, **options)
+
+    def release(self, connection: Any) -> None:
+        if connection is self.lent:
+            with self._lock:
+                self.lent = None
+                if connection in self._in_use_connections:
+                    self._in_use_connections.remove(connection)
+                    self._available_connections.append(connection)
+                    return
+        super().release(connection)
+
+
+def adapt_new_pool(pool: Any, ours: type, added: dict[str, Any]) -> None:
+    """Change a pool that a client has just made for itself, and that has no connection yet."""
+    pool.connection_class = ours
+    pool.connection_kwargs.update(added)
+    if type(pool) is ConnectionPool and getattr(pool, "cache", None) is None:
+        pool.__class__ = QuickPool
 
 
 def bound_class(mixin: type, base: type, connect: Connect) -> type:
@@ -178,8 +234,7 @@ def build_client(kind: type, ours: type, connect: Connect, options: dict[str, An
     if pool is None:
         draft = kind(**{"host": "127.0.0.1", **options, "single_connection_client": False})  # connects lazily
         pool = draft.connection_pool
-        pool.connection_class = ours
-        pool.connection_kwargs["connect"] = connect
+        adapt_new_pool(pool, ours, {"connect": connect})
         if not options.get("single_connection_client"):
             return draft
         draft.auto_close_connection_pool = False

@@ -23,6 +23,7 @@ from gossamer.testing.connections import (
     AsyncInProcess,
     InProcess,
     SyncInProcess,
+    adapt_new_pool,
     in_process_class,
     in_process_pool,
 )
@@ -68,17 +69,23 @@ class FakeAsyncConnectionBase(FakeConnectionBase, AsyncInProcess):
     """Mixed in before an asynchronous connection class."""
 
 
+def is_in_process(pool: Any) -> bool:
+    """Whether all connections of a pool, present and future, stay in this process."""
+    lists = ("_available_connections", "_in_use_connections", "_connections")
+    kinds = [pool.connection_class, *(type(made) for name in lists for made in list(getattr(pool, name, ())))]
+    return all(isinstance(kind, type) and issubclass(kind, InProcess) for kind in kinds)
+
+
 class FakePool:
     """The attribute `connection_pool`. Without `__get__`, reading it is as fast as reading any attribute."""
 
     def __set__(self, client: FakeClient, pool: Any) -> None:
         state = vars(client)
         is_new, added, kind = state.pop("pool_wanted", (False, {}, None))
-        given = pool.connection_class
+        is_new = is_new and not signature_of(type(client))[2]  # type: ignore[arg-type]  # such a class may pass its own
         if is_new:
-            pool.connection_class = client.connection_class
-            pool.connection_kwargs.update(added)
-        if kind is not None or not (is_new or (isinstance(given, type) and issubclass(given, InProcess))):
+            adapt_new_pool(pool, client.connection_class, added)
+        if kind is not None or not (is_new or is_in_process(pool)):
             pool = in_process_pool(pool, type(client).connection_class, added, kind)
         state["connection_pool"] = pool
 
@@ -132,7 +139,7 @@ class FakeClient:
         is_single = options.pop("single_connection_client", args[0] if args else False)
         closes = options.pop("auto_close_connection_pool", None) is not False
         pool = kind.from_url(url, **options)
-        pool.connection_class = ours
+        adapt_new_pool(pool, ours, {})
         client = cls(connection_pool=pool, single_connection_client=is_single)
         vars(client)["auto_close_connection_pool"] = closes
         return client

@@ -51,6 +51,10 @@ class ClientSocket(MemorySocket):
         self.was_read_in_part = True
         return super().recv(size)
 
+    def is_quiet(self) -> bool:
+        """Whether it is open, and nothing is left to read."""
+        return not (self.inbox or self.ended or self.was_read_in_part)
+
     def take_short_reply(self) -> object:
         """The next reply, if it is a string, a number or null and nothing else has arrived; else NOT_SHORT."""
         inbox = self.inbox
