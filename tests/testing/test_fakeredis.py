@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import pickle
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -199,3 +200,10 @@ def test_threads_share_a_client() -> None:
     client = fakeredis.FakeRedis()
     with ThreadPoolExecutor(8) as pool:
         assert sorted(pool.map(client.incr, ["n"] * 2000)) == list(range(1, 2001))
+
+
+def test_pickled_settings_lead_to_the_same_server() -> None:
+    client = fakeredis.FakeRedis()
+    client.set("a", 1)
+    settings = {name: client.get_connection_kwargs()[name] for name in ("host", "server", "retry")}
+    assert fakeredis.FakeRedis(**pickle.loads(pickle.dumps(settings))).get("a") == b"1"

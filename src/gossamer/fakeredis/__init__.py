@@ -8,6 +8,8 @@ no modules (JSON, search, Bloom filters, time series).
 
 from __future__ import annotations
 
+import copy
+
 import redis.client
 import redis.connection
 import redis.retry
@@ -24,11 +26,17 @@ class FakeRedisConnection(FakeSyncConnection, redis.connection.Connection):
     """For a pool of your own: `ConnectionPool(connection_class=FakeRedisConnection, server=...)`."""
 
 
+class Retry(redis.retry.Retry):
+    def __deepcopy__(self, memo: object) -> Retry:
+        """Each client and each connection deep-copies its Retry, which would take longer than a command."""
+        return copy.copy(self)
+
+
 class FakeRedis(FakeClient, redis.client.Redis):
     """A redis.Redis with its own server, or with `server`, or with the one that its address shares."""
 
     connection_class = FakeRedisConnection
-    retry_class = redis.retry.Retry
+    retry_class = Retry
 
 
 class FakeStrictRedis(FakeRedis):

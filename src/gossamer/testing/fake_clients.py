@@ -9,7 +9,6 @@ and factory of the libraries assigns that attribute before it connects, and Fake
 
 from __future__ import annotations
 
-import copy
 import inspect
 import itertools
 import warnings
@@ -152,14 +151,8 @@ def signature_of(kind: type[FakeClient]) -> tuple[dict[str, None], dict[str, Any
     following = order[order.index(FakeClient) + 1 :]
     library = next(base for base in following if base.__module__.partition(".")[0] in ("redis", "valkey"))
     names = dict.fromkeys(list(inspect.signature(library.__init__).parameters)[1:])
-    retry = type("Retry", (kind.retry_class,), {"__deepcopy__": shallow_copy})(NoBackoff(), RETRIES)
-    defaults = {"retry": retry}
+    defaults = {"retry": kind.retry_class(NoBackoff(), RETRIES)}
     if "maint_notifications_config" in names:  # they never come, and their handler keeps a dropped pool alive
         config = import_module("redis.maint_notifications").MaintNotificationsConfig
         defaults["maint_notifications_config"] = config(enabled=False)
     return names, defaults, library is not following[0]
-
-
-def shallow_copy(retry: Any, memo: object) -> Any:
-    """Each client and each connection deep-copies its Retry, which would take longer than a command."""
-    return copy.copy(retry)

@@ -43,6 +43,7 @@ class FakeServer:
     _servers_map = shared  # test suites clear it under this name
     unnamed: ClassVar[weakref.WeakValueDictionary[str, FakeServer]] = weakref.WeakValueDictionary()
     started: Server | None = None  # by the first connection
+    host = ""  # of a private one
     reusable: spares.Reusable | None = None
 
     def __init__(
@@ -90,6 +91,12 @@ class FakeServer:
 
     __deepcopy__ = __copy__
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Task queues pickle a client's settings, which hold its private server."""
+        if not self.host:
+            raise TypeError("a FakeServer cannot be pickled")
+        return FakeServer.at, (f"{self.host}:", self.version, self.server_type)
+
     @property
     def server(self) -> Server:
         """The gossamer.Server inside, with its clock and faults."""
@@ -112,6 +119,7 @@ class FakeServer:
     def private(cls, host: str, version: Version, server_type: str) -> FakeServer:
         """A server that ends with its last client; until then others find it at `host`."""
         server = cls.unnamed[host] = cls(version, server_type)
+        server.host = host
         return server
 
     @property
