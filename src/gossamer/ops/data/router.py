@@ -172,7 +172,7 @@ class Router:
                 is_begun = request.drops or not all(isinstance(r, ErrorReply) for r in request.replies)
                 if request.drops >= DROPS_MAX or (is_begun and not is_repeatable):
                     raise Interrupted(f"key {key_text(request.key)}: {request.problem}")
-            if time.monotonic() > deadline_s:
+            if attempt >= DROPS_MAX and time.monotonic() > deadline_s:  # one slow attempt is no verdict
                 raise DataError(f"key {key_text(requests[0].key)}: {requests[0].problem}")
             if attempt:
                 time.sleep(PAUSE_S)
