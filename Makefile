@@ -183,6 +183,8 @@ moves: setup $(STAMPS)/test-tools ## move a cluster to Valkey and back while cli
 .PHONY: pods
 pods: setup $(STAMPS)/test-tools ## pods without Kubernetes: servers that come and go behind a DNS name; RUNS=... ARGS="--seed 7"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.pods --runs $(or $(RUNS),50) --parallel $(PARALLEL) $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.manifests cluster --scale
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.manifests sentinel
 
 .PHONY: reshards
 reshards: setup $(STAMPS)/test-tools ## time a reshard beside valkey-cli, and what clients feel of it; ARGS="--server valkey-server-9"

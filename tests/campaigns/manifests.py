@@ -3,7 +3,7 @@
 Owns: how a pod of a manifest becomes a process (its environment, volumes and name), the Services' names, and the
 stories. As a program:
 
-    PYTHONPATH=src:tests python -m campaigns.manifests cluster
+    PYTHONPATH=src:tests python -m campaigns.manifests cluster [--scale]
     PYTHONPATH=src:tests python -m campaigns.manifests sentinel
 
 What Kubernetes would do is done with what stands in the manifests: the command is run, the readiness probe asked, the
@@ -46,6 +46,8 @@ class Pod:
     def __init__(self, place: Place, owner: dict[str, Any], number: int) -> None:
         self.place = place
         self.name = f"{owner['metadata']['name']}-{number}"
+        self.number = number
+        self.owner = owner
         self.service = owner["spec"].get("serviceName", "")
         self.container = owner["spec"]["template"]["spec"]["containers"][0]
         self.volumes = {
@@ -75,10 +77,15 @@ class Pod:
             found = [word.replace(mount, str(path)) for word in found]
         return found
 
+    def worker(self) -> str:
+        """One of three Kubernetes nodes. Neighbouring addresses share one, as with an address range for each."""
+        return f"worker-{self.number // 2 % 3}"
+
     def environment(self) -> dict[str, str]:
         assert self.machine is not None
         fields = {
             "status.podIP": self.machine.address,
+            "spec.nodeName": self.worker(),
             "metadata.name": self.name,
             "metadata.namespace": "default",
         }
@@ -173,10 +180,10 @@ class Place:
             if pod.machine is not None and pod.service
         )
 
-    def wait(self, condition: Callable[[], bool], what: str) -> None:
+    def wait(self, condition: Callable[[], bool], what: str, timeout_s: float = PATIENCE_S) -> None:
         began = time.monotonic()
         try:
-            wait_until(condition, PATIENCE_S, what, pause_s=0.5)
+            wait_until(condition, timeout_s, what, pause_s=0.5)
         except AssertionError:
             for pod in self.pods:
                 print(f"--- {pod.name}\n{(Path(FILES) / f'{pod.name}.log').read_text()[-1500:]}")
@@ -199,14 +206,78 @@ def cluster(place: Place) -> None:
         return all("cluster_state:ok" in pod.say("cluster", "info") for pod in nodes)
 
     place.wait(is_whole, "a cluster")
+    assert is_spread(nodes)
     for number in range(5):
         assert nodes[0].say("-c", "set", f"k{number}", "kept") == "OK"
     primary = next(pod for pod in nodes if "role:master" in pod.say("info", "replication"))
     primary.delete()
     primary.start()
     place.wait(is_whole, "whole again with another address")
+    if "--scale" in sys.argv:
+        scale_up_and_down(place, nodes, agent)
+        place.wait(is_whole, "whole after the highest pods were killed together")
+        place.wait(lambda: is_spread(nodes), "spread over the workers again")
     for number in range(5):
         assert nodes[0].say("-c", "get", f"k{number}") == "kept"
+
+
+def shards_of(pods: list[Pod]) -> list[list[Pod]]:
+    """Each primary with slots, followed by its replicas."""
+    by_name = {pod.name: pod for pod in pods}
+    rows = [line.split() for line in pods[0].say("cluster", "nodes").splitlines() if "fail" not in line]
+    by_id = {row[0]: by_name[row[1].partition(",")[2].partition(".")[0]] for row in rows}
+    return [
+        [by_id[row[0]], *[by_id[other[0]] for other in rows if other[3] == row[0]]] for row in rows if row[8:]
+    ]
+
+
+def is_spread(pods: list[Pod]) -> bool:
+    """Whether the loss of any worker leaves a copy of every shard, and most primaries."""
+    shards = shards_of(pods)
+    return len({shard[0].worker() for shard in shards}) == 3 and all(
+        len({pod.worker() for pod in shard}) == 2 for shard in shards
+    )
+
+
+def scale_up_and_down(place: Place, nodes: list[Pod], agent: Pod) -> None:
+    """Grow to four shards, put two primaries on the highest pods, and shrink as docs/kubernetes.md says."""
+    command = agent.container["command"]
+    log = Path(FILES) / f"{agent.name}.log"
+
+    def run_agent(done: str, *options: str) -> None:
+        log.write_text("")
+        agent.container["command"] = [*command, *options]
+        agent.start()
+        place.wait(lambda: done in log.read_text(), done, 3 * PATIENCE_S)
+
+    library = "#!lua name=app\nredis.register_function('one', function() return 1 end)"
+    for shard in shards_of(nodes):
+        assert shard[0].say("function", "load", library) == "app"
+    agent.delete()
+    added = [Pod(place, nodes[0].owner, number) for number in (6, 7)]
+    place.pods += added
+    for pod in added:
+        pod.start()
+    run_agent("[OK] 8 nodes in 4 shards", "--shards", "4")
+    agent.delete()
+    shards = shards_of(nodes + added)
+    assert [shard[0].say("fcall", "one", "0") for shard in shards] == ["1"] * 4
+    replica = next(pod for shard in shards for pod in shard[1:] if pod in added)
+    old = next(shard[0] for shard in shards if shard[0] in nodes)
+    assert replica.say("cluster", "replicate", old.say("cluster", "myid")) == "OK"
+    place.wait(
+        lambda: "master_link_status:up" in replica.say("info", "replication"), "a replica on a high pod"
+    )
+    assert replica.say("cluster", "failover") == "OK"
+    place.wait(lambda: "role:master" in replica.say("info", "replication"), "primaries on both high pods")
+    run_agent("Safe to remove: redis-6, redis-7.", "--scale-in", "--grace", "10")
+    assert {pod for shard in shards_of(nodes + added) for pod in shard} == set(nodes)
+    for pod in added:
+        assert pod.process is not None
+        pod.process.kill()
+        pod.machine = None
+    place.tell()
+    place.wait(lambda: "[OK] 6 nodes in 3 shards" in log.read_text(), "the removed pods are forgotten")
 
 
 def sentinel(place: Place) -> None:

@@ -1,4 +1,4 @@
-# Makes the cluster, and puts it right when pods come, go, or return with other addresses. It needs no rights in Kubernetes.
+# Creates the cluster, and repairs it when pods come, go, or return with other addresses. It needs no rights in Kubernetes.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -13,7 +13,11 @@ spec:
       labels: {app: redis-agent}
     spec:
       automountServiceAccountToken: false
-      securityContext: {runAsNonRoot: true, runAsUser: 999, runAsGroup: 999}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 999
+        runAsGroup: 999
+        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: agent
           image: gossamer

@@ -3,7 +3,7 @@
 #   echo "REDISCLI_AUTH=$(openssl rand -hex 32)" > deploy/kubernetes/cluster/secret.env
 #   kubectl apply -n orders -k deploy/kubernetes/cluster
 #
-# Clients take any pod as their seed: redis.orders.svc:6379. To grow, raise `replicas` in nodes.yaml, and `--shards` in agent.yaml.
+# Clients take any pod as their seed: redis.orders.svc:6379. Read docs/kubernetes.md before you scale down.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [services.yaml, nodes.yaml, agent.yaml]
@@ -17,4 +17,4 @@ secretGenerator:
 images:
   - name: gossamer # built by deploy/Containerfile; put the name of your registry here
     newName: gossamer
-    newTag: latest
+    newTag: "0.1.0" # a fixed tag: with `latest` every restart may pull another version

@@ -15,17 +15,24 @@ spec:
     spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 60
-      securityContext: {runAsNonRoot: true, runAsUser: 999, runAsGroup: 999, fsGroup: 999}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 999
+        runAsGroup: 999
+        fsGroup: 999
+        seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor # do not count nodes that the pods cannot use
           labelSelector:
             matchLabels: {app: redis}
       containers:
         - name: redis
           image: gossamer
           # The password comes by standard input, where nobody else on the machine reads it.
+          # The agent reads the pod's ordinal from the host name, and its machine from the node name.
           command:
             - sh
             - -c
@@ -33,11 +40,22 @@ spec:
               exec gossamer serve /etc/gossamer/server.conf --cluster-announce-ip "$POD_IP" - <<END
               requirepass $REDISCLI_AUTH
               masterauth $REDISCLI_AUTH
+              cluster-announce-hostname $POD_NAME.redis-nodes.$POD_NAMESPACE.svc
+              cluster-announce-human-nodename ${POD_NAME}_on_$NODE_NAME
               END
           env:
             - name: POD_IP
               valueFrom:
                 fieldRef: {fieldPath: status.podIP}
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
+            - name: NODE_NAME
+              valueFrom:
+                fieldRef: {fieldPath: spec.nodeName}
           envFrom: # REDISCLI_AUTH
             - secretRef: {name: redis}
           ports:

@@ -25,10 +25,11 @@ from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.ops.cluster.session import Stop
 from gossamer.ops.common.targets import Access, target_of_text
 
-CHECKS: Final = f"{DISCOVERY} dbsize time"
+CHECKS: Final = f"{DISCOVERY} cluster|info time"
 CHANGES: Final = (
     "info time dbsize select scan dump type restore restore-asking asking migrate memory|usage function|dump "
-    "function|list function|restore command|info config|get config|set config|rewrite cluster"
+    "function|list function|restore function|load exists del watch unwatch multi exec pexpiretime pttl "
+    "client|pause client|unpause command|info config|get config|set config|rewrite cluster"
 )
 
 
@@ -64,7 +65,7 @@ def forget(line: Line) -> Job:
 def join(line: Line) -> Job:
     from gossamer.ops.cluster.agent import Joining, run_join
     from gossamer.ops.cluster.dns_lookup import Lookup
-    from gossamer.ops.cluster.joining import Wanted
+    from gossamer.ops.cluster.steps import Wanted
 
     line.exactly(0)
     options = line.options
@@ -239,7 +240,7 @@ SUBCOMMANDS: Final = (
         [],
         "10.0.0.1:7000 --json",
         Writes.NOTHING,
-        f"{DISCOVERY} dbsize",
+        DISCOVERY,
     ),
     declare(
         "where HOST:PORT KEY...",

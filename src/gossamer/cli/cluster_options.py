@@ -68,7 +68,7 @@ TIMEOUT: Final = Option(
     dest="timeout_ms",
     type=lambda text: round(duration_ms(text)),
     metavar="MS",
-    help="time limit of one MIGRATE (default: 60s)",
+    help="time limit of one MIGRATE or slot handover (default: 60s)",
     harmless=True,
 )
 MIGRATION: Final = (
@@ -89,10 +89,11 @@ MIGRATION: Final = (
     ),
     Option(
         "--use-atomic-slot-migration",
+        "--atomic",
         dest="atomic",
         action="store_const",
         const=True,
-        help="use atomic slot migration where the servers have it (default)",
+        help="also with Valkey, where a stalled bus can lose writes (default: only between Gossamer nodes)",
         harmless=True,
     ),
     Option(
@@ -101,6 +102,12 @@ MIGRATION: Final = (
         action="store_const",
         const=False,
         help="move slots key by key",
+        harmless=True,
+    ),
+    flag(
+        "--allow-eviction",
+        dest="allows_eviction",
+        help="continue although the receiving node evicts keys",
         harmless=True,
     ),
     TIMEOUT,
@@ -113,7 +120,12 @@ JOIN: Final = (
     SHARDS,
     REPLICAS,
     flag("--once", help="exit when the cluster is complete", harmless=True),
-    flag("--scale-in", dest="scales_in", help="drain and remove surplus shards", harmless=True),
+    flag(
+        "--scale-in",
+        dest="scales_in",
+        help="drain surplus shards, and empty the highest-numbered pods",
+        harmless=True,
+    ),
     Option(
         "--grace",
         dest="grace_s",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import shutil
 import subprocess
 import sys
@@ -11,6 +12,7 @@ from pathlib import Path
 import pytest
 
 import gossamer
+from gossamer.ops.cluster.dns_lookup import Lookup
 from support import namespaces
 from support.clusters import ClusterOfProcesses
 from support.manager import run
@@ -114,3 +116,14 @@ def test_the_agent_stays_small(records: Records) -> None:
         finally:
             agent.terminate()
             assert agent.wait(10) == 0, "the first process of a container has to hear of its end"
+
+
+def test_another_resolver_keeps_the_search_domains(records: Records, monkeypatch: pytest.MonkeyPatch) -> None:
+    from dns.resolver import Resolver
+
+    read = Resolver.read_resolv_conf
+    text = "nameserver 127.0.0.1\nsearch redis.test\n"
+    monkeypatch.setattr(Resolver, "read_resolv_conf", lambda self, _: read(self, io.StringIO(text)))
+    records.set([7000])
+    lookup = Lookup("redis-0:7000", f"127.0.0.1:{records.port}")
+    assert [str(address) for address in lookup.addresses()] == ["127.0.0.1:7000"]

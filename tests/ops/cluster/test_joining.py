@@ -8,18 +8,19 @@ from typing import cast
 
 import pytest
 
-from gossamer.ops.cluster.joining import (
+from gossamer.ops.cluster.joining import next_step
+from gossamer.ops.cluster.steps import (
+    Assign,
     Attach,
-    Carry,
-    Deal,
     Forget,
     Meet,
+    Migrate,
+    Promote,
     Release,
     State,
     Step,
     Wait,
     Wanted,
-    next_step,
 )
 from gossamer.ops.cluster.view import Member, ranges_of
 from gossamer.ops.common.client import Connection
@@ -37,6 +38,7 @@ class ToyNode:
         self.known = {name: address}
         self.slots: set[int] = set()
         self.primary = ""
+        self.hostname = self.machine = ""
 
 
 class ToyCluster:
@@ -78,7 +80,8 @@ class ToyCluster:
         for node in self.nodes.values():
             known = [self.seen(node, name, address) for name, address in node.known.items()]
             me = next(each for each in known if each.node_id == node.name)
-            found.append(Member(node.address, cast(Connection, None), me, known))
+            me.hostname = node.hostname
+            found.append(Member(node.address, cast(Connection, None), me, known, named_machine=node.machine))
         self.rng.shuffle(found)
         return found
 
@@ -97,10 +100,10 @@ class ToyCluster:
             for one, other in step.pairs[: self.cut(len(step.pairs))]:
                 for a, b in ((one, other), (other, one)):
                     self.nodes[a].known[b] = self.nodes[b].address
-        elif isinstance(step, Deal):
+        elif isinstance(step, Assign):
             for name in list(step.slots)[: self.cut(len(step.slots))]:
                 self.nodes[name].slots |= set(step.slots[name])
-        elif isinstance(step, Carry):
+        elif isinstance(step, Migrate):
             for move in step.moves[: self.cut(len(step.moves))]:
                 self.nodes[move.source].slots.remove(move.slot)
                 self.nodes[move.target].slots.add(move.slot)
@@ -110,6 +113,13 @@ class ToyCluster:
         elif isinstance(step, Release):
             node = self.nodes[step.replica]
             node.primary, node.known = "", {node.name: node.address}
+        elif isinstance(step, Promote):
+            new = self.nodes[step.replica]
+            old = self.nodes[new.primary]
+            for node in self.nodes.values():
+                if node is old or node.primary == old.name:
+                    node.primary = new.name
+            new.primary, new.slots, old.slots = "", old.slots, set()
         elif isinstance(step, Forget):
             for node in self.nodes.values():
                 node.known.pop(step.node_id, None)
@@ -126,12 +136,13 @@ class ToyCluster:
             places = {member.address: member.node_id for member in members}
             absent = {node.node_id: 1e9 for member in members for node in member.known}
             state = State(members, places, absent_s=absent, has_lived=has_lived, is_balancing=is_balancing)
+            state.is_calm = True
             step = next_step(state, wanted)
             if step is None:
                 return ""
             if isinstance(step, Wait):
                 return step.why
-            is_balancing = isinstance(step, Carry)
+            is_balancing = isinstance(step, Migrate)
             self.take(step)
         raise AssertionError(f"no end: {step}")
 
@@ -209,3 +220,21 @@ def test_a_node_with_keys_of_its_own_is_not_taken_in() -> None:
     stranger = next(iter(world.nodes))
     step = next_step(State(world.members(), with_keys=frozenset([stranger])), Wanted(3, 1))
     assert isinstance(step, Wait) and step.why == "5 of 6 nodes answer"
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_a_scale_down_empties_the_highest_pods_and_spreads_the_rest(seed: int) -> None:
+    rng = random.Random(seed)
+    world = ToyCluster(rng)
+    shards, replicas = rng.choice([(4, 1), (5, 1), (3, 2)])
+    world.add(shards * (1 + replicas))
+    assert world.settle(Wanted(shards, replicas)) == ""
+    pods = rng.sample(list(world.nodes.values()), len(world.nodes))  # any pod may have any role by now
+    for number, pod in enumerate(pods):
+        pod.hostname, pod.machine = f"redis-{number}.redis-nodes", f"worker-{number % 3}"
+    assert world.settle(Wanted(3, 1, scales_in=True)) == ""
+    world.check_whole()
+    assert not any(pod.slots or pod.primary for pod in pods[6:])
+    assert [count for _, count in world.shards()] == [1, 1, 1]
+    assert len({pod.machine for pod in pods if pod.slots}) == 3
+    assert all(pod.machine != world.nodes[pod.primary].machine for pod in pods if pod.primary)

@@ -9,10 +9,10 @@ from typing import cast
 import pytest
 
 from gossamer.ops.cluster.create import over_hosts, spread
+from gossamer.ops.cluster.key_mover import Pace
 from gossamer.ops.cluster.plan import Journal, Move, moves_from_journal, moves_json, moves_to_journal
 from gossamer.ops.cluster.rebalance import Share, by_load, by_slots
 from gossamer.ops.cluster.reshard import choose_slots
-from gossamer.ops.cluster.slot_mover import Pace
 from gossamer.ops.cluster.view import Member, ranges_text
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import Node

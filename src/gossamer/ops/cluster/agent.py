@@ -1,6 +1,6 @@
 """`gossamer cluster join`: makes the servers behind a DNS name one healthy cluster, and keeps it healthy.
 
-Owns the rounds: ask DNS, ask all nodes, take the next step, look again. `cluster_joining.py` decides what the
+Owns the rounds: ask DNS, ask all nodes, take the next step, look again. `joining.py` decides what the
 next step is. The agent keeps no files, and needs no rights except those of a client of the servers.
 
 Several agents may run, but only one makes changes at a time. An agent that wants to make a change first sets
@@ -21,24 +21,26 @@ from typing import Final, TypeVar
 
 from gossamer.ops.cluster.create import strangers
 from gossamer.ops.cluster.dns_lookup import Lookup, NoAnswer
-from gossamer.ops.cluster.joining import (
+from gossamer.ops.cluster.joining import absent_nodes, next_step
+from gossamer.ops.cluster.members import forget_everywhere
+from gossamer.ops.cluster.placement import are_numbered, staying
+from gossamer.ops.cluster.plan import refusal
+from gossamer.ops.cluster.rolling import hand_over
+from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.slot_mover import Mover
+from gossamer.ops.cluster.steps import (
+    Assign,
     Attach,
-    Carry,
-    Deal,
     Forget,
     Meet,
+    Migrate,
+    Promote,
     Release,
     State,
     Step,
     Wait,
     Wanted,
-    absent_nodes,
-    next_step,
 )
-from gossamer.ops.cluster.members import forget_everywhere
-from gossamer.ops.cluster.plan import refusal
-from gossamer.ops.cluster.session import Session, Stop
-from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.targets import Address
@@ -52,6 +54,7 @@ REASONS_TOLD: Final = 3
 NAME: Final = "gossamer-join"
 T = TypeVar("T")
 TRANSLATED_S: Final = 20.0  # if nodes need longer to meet, they use addresses that we cannot check
+CALM_S: Final = 90.0  # longer than a pod takes from stepping down to its end
 ASTRAY_S: Final = 1.0
 COMPLAIN_S: Final = 30.0  # nodes that are not connected after this time cannot reach each other
 
@@ -111,18 +114,23 @@ class Agent:
             node.slots for m in members.values() for node in m.known
         )
         self.remember()
-        astray = self.lasting("astray", [m.node_id for m in members.values() if self.is_astray(m)])
+        links = {m.node_id: m.info("replication") for m in members.values() if not m.is_primary}
+        self.state.syncing = frozenset(
+            node_id for node_id, fields in links.items() if fields.get("master_link_status") != "up"
+        )
+        roles = frozenset((m.node_id, m.me.primary) for m in members.values())
+        self.state.is_calm = self.lasting("roles", [roles])[roles] > min(CALM_S, self.joining.wanted.grace_s)
+        astray = self.lasting(
+            "astray", [i for i in self.state.syncing if self.is_astray(members[i], links[i])]
+        )
         self.state.astray = frozenset(node_id for node_id, for_s in astray.items() if for_s > ASTRAY_S)
 
-    def is_astray(self, member: Member) -> bool:
+    def is_astray(self, member: Member, fields: dict[str, str]) -> bool:
         """Whether a replica looks for its primary at an address where the primary no longer is.
 
         Redis learns the new address by gossip, but does not pass it on to its own replication.
         """
-        if member.is_primary or self.state.is_translated:
-            return False
-        fields = member.info("replication")
-        if fields.get("master_link_status") == "up":
+        if self.state.is_translated:
             return False
         place = Address(fields.get("master_host", ""), int(fields.get("master_port", 0)))
         return self.state.places.get(place) != member.me.primary
@@ -145,12 +153,15 @@ class Agent:
             if member is None:
                 member = join_member(place, self.session.options.access, self.session.connect)
                 member.call("CLIENT", "SETNAME", NAME)
+                member.named_machine = machine_of(member)
             else:
                 member.read()
             member.connection.set_timeout(ANSWER_S)
             return member
         except (Unreachable, Refused, NoCluster, StopIteration, ValueError) as error:
-            self.problems[place] = "is no cluster node" if isinstance(error, NoCluster) else reason_of(error)
+            self.problems[place] = (
+                "is not a cluster node" if isinstance(error, NoCluster) else reason_of(error)
+            )
             if member is not None:
                 member.connection.close()
             return None
@@ -212,15 +223,18 @@ class Agent:
                 self.number(members)
             for one, other in step.pairs:
                 by_id[one].cluster("MEET", *by_id[other].bus())
-        elif isinstance(step, Deal):
+        elif isinstance(step, Assign):
             for node_id, slots in step.slots.items():
                 by_id[node_id].cluster("ADDSLOTS", *slots)
-        elif isinstance(step, Carry):
+        elif isinstance(step, Migrate):
             Mover(self.session, view).carry_out(step.moves)
         elif isinstance(step, Attach):
             by_id[step.replica].cluster("REPLICATE", step.primary)
         elif isinstance(step, Release):
             by_id[step.replica].cluster("RESET", "SOFT")
+        elif isinstance(step, Promote):
+            replica = by_id[step.replica]
+            hand_over(self.session, view, by_id[replica.me.primary], replica)
         elif isinstance(step, Forget):
             forget_everywhere(view, step.node_id)
 
@@ -239,6 +253,17 @@ class Agent:
             f"; {place}: {self.problems[place]}" for place in missing[:REASONS_TOLD]
         )
 
+    def removable(self) -> str:
+        """With --scale-in, which pods may be deleted now."""
+        members, wanted = self.state.members, self.joining.wanted
+        if not wanted.scales_in or len(members) <= wanted.nodes():
+            return ""
+        if not are_numbered(members):
+            return " They announce no numbered host names, so any pod may have a role: do NOT scale down."
+        kept = staying(members, wanted)
+        names = sorted(m.me.hostname.partition(".")[0] for m in members if m not in kept)
+        return f" Safe to remove: {', '.join(names)}."
+
     def tell(self, text: str) -> None:
         """Print a line, unless it repeats the last one."""
         if text != self.told:
@@ -250,7 +275,7 @@ class Agent:
         """Look at the nodes, and take one step. Returns whether everything is as wanted."""
         self.look()
         step = next_step(self.state, self.joining.wanted)
-        self.state.is_balancing = isinstance(step, Carry)
+        self.state.is_balancing = isinstance(step, Migrate)
         if (
             self.lasting("meeting", ["nodes"] if isinstance(step, Meet) else []).get("nodes", 0.0)
             > TRANSLATED_S
@@ -262,10 +287,12 @@ class Agent:
             if not ClusterView(
                 self.state.members, self.session.options.access, self.session.connect
             ).serves():
-                self.tell(">>> All nodes are in their places; the cluster is about to serve.")
+                self.tell(">>> All nodes have their roles; the cluster is about to serve.")
                 return False
             shards = sum(bool(member.me.slots) for member in self.state.members)
-            self.tell(f"[OK] {len(self.state.members)} nodes in {shards} shards{self.reasons()}.")
+            self.tell(
+                f"[OK] {len(self.state.members)} nodes in {shards} shards{self.reasons()}.{self.removable()}"
+            )
             return True
         if isinstance(step, Wait):
             self.tell(f"*** Waiting: {step.why}{self.reasons()}")
@@ -286,15 +313,21 @@ class Agent:
         return False
 
 
+def machine_of(member: Member) -> str:
+    """The MACHINE of a node that is named POD_on_MACHINE. Without it, each address counts as a machine."""
+    reply = member.connection.call_each([["CONFIG", "GET", "cluster-announce-human-nodename"]])[0]
+    return text_of(reply[1]).partition("_on_")[2] if isinstance(reply, list) and reply else ""
+
+
 def reason_of(error: Exception) -> str:
     if isinstance(error, Unreachable):
         return error.reason
-    return refusal(error) if isinstance(error, Refused) else "gives no sense"
+    return refusal(error) if isinstance(error, Refused) else "invalid reply"
 
 
 def is_stranger_with_keys(member: Member) -> bool:
     """Whether a node belongs to no cluster but has keys: the agent must not add it on its own."""
-    return len(member.known) == 1 and not member.me.slots and "db0" in member.info("keyspace")
+    return len(member.known) == 1 and not member.me.slots and bool(member.databases())
 
 
 def run_join(session: Session, joining: Joining) -> int:

@@ -59,8 +59,7 @@ def tell_keys(session: Session, view: ClusterView) -> int:
             session.say(f"*** WARNING: {member} claims to be slave of unknown node ID {member.me.primary}.")
     total = 0
     for member in view.primaries():
-        keys = member.call("DBSIZE")
-        assert isinstance(keys, int)
+        keys = sum(member.databases().values())
         total += keys
         session.say(
             f"{member} ({member.node_id[:8]}...) -> {keys} keys | {member.me.slot_count()} slots | "
@@ -138,6 +137,10 @@ def tell_open_slots(session: Session, view: ClusterView, findings: Findings) -> 
             if slots:
                 listed = ",".join(str(slot) for slot in sorted(slots))
                 session.say(f"[WARNING] Node {member} has slots in {state} state {listed}.")
+    for member in view.primaries():
+        if fenced := member.fenced_slots():
+            findings.errors.append(f"Node {member} has {fenced} slots in an unfinished handover.")
+            session.say(f"[WARNING] {findings.errors[-1]}")
     open_slots = view.open_slots()
     if open_slots:
         text = f"The following slots are open: {','.join(map(str, open_slots))}."

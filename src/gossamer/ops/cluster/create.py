@@ -50,7 +50,7 @@ def run_create(session: Session) -> int:
                 raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
         design = design_of(begun, view)
         if design is not None:
-            session.say(f">>> Going on with what was begun at {begun.get('begun')}")
+            session.say(f">>> Resuming the run of {begun.get('begun')}")
         else:
             design = design_cluster(session, view)
             tell_design(session, view, design)
@@ -89,7 +89,7 @@ def connect_node(session: Session, view: ClusterView, place_of: str, index: int)
 
 
 def is_empty(member: Member) -> bool:
-    return len(member.known) == 1 and "db0" not in member.info("keyspace")
+    return len(member.known) == 1 and not member.databases()
 
 
 def design_of(begun: dict[str, object], view: ClusterView) -> Design | None:
@@ -142,7 +142,7 @@ def over_hosts(members: Sequence[Member]) -> list[Member]:
     """Order the nodes: first one of each host, then a second one of each host, and so on."""
     hosts: dict[str, list[Member]] = {}
     for member in members:
-        hosts.setdefault(member.address.host, []).append(member)
+        hosts.setdefault(member.machine, []).append(member)
     rounds = max(len(nodes) for nodes in hosts.values())
     return [nodes[i] for i in range(rounds) for nodes in hosts.values() if i < len(nodes)]
 
@@ -152,7 +152,7 @@ def zone_of(session: Session, member: Member) -> str:
     zones = session.options.zones
     return (
         zones.get(str(member))
-        or zones.get(member.address.host)
+        or zones.get(member.machine)
         or member.info("server").get("availability_zone", "")
     )
 
@@ -165,12 +165,12 @@ def spread(
 
     def cost(index: int, replica: Member) -> int:
         primary = places[index][1]
-        host = replica.address.host
-        near = SAME_HOST if host == primary.address.host else 0
+        host = replica.machine
+        near = SAME_HOST if host == primary.machine else 0
         zone = zones[replica.node_id]
         near += SAME_ZONE if zone and zone == zones[primary.node_id] else 0
         sisters = [r for i, (r, p) in enumerate(places) if p is primary and i != index]
-        return near + SAME_HOST_AS_SISTER * sum(sister.address.host == host for sister in sisters)
+        return near + SAME_HOST_AS_SISTER * sum(sister.machine == host for sister in sisters)
 
     for _ in range(len(places)):
         improved = False
@@ -191,8 +191,8 @@ def spread(
 def tell_spread(session: Session, attached: Sequence[tuple[Member, Member]]) -> None:
     if not attached:
         return
-    beside = sum(replica.address.host == primary.address.host for replica, primary in attached)
-    sisters = len(attached) - len({(replica.address.host, primary.node_id) for replica, primary in attached})
+    beside = sum(replica.machine == primary.machine for replica, primary in attached)
+    sisters = len(attached) - len({(replica.machine, primary.node_id) for replica, primary in attached})
     if not beside and not sisters:
         return
     session.say(f">>> Trying to optimize {session.replicas} allocation for anti-affinity")
@@ -294,7 +294,7 @@ def wait_to_join(
     if not wait_for(all_know_all, session.options.wait_s, each_second):
         lines = "\n".join(f"[ERR] {line}" for line in strangers(everybody))
         raise Stop(
-            f"\n{lines}\n[ERR] The nodes do not come together; with the way open, the same command goes on."
+            f"\n{lines}\n[ERR] The nodes cannot connect. Open their bus ports and run the same command again."
         )
 
 

@@ -34,10 +34,15 @@ class Lookup:
 
     def make_resolver(self, given: str) -> Resolver:
         try:
-            from dns.resolver import Resolver
+            from dns.resolver import NoResolverConfiguration, Resolver
         except ImportError:
             raise TargetError("SRV records and --resolver need pip install 'gossamer[ops]'") from None
-        resolver = Resolver(configure=not given)
+        try:
+            resolver = Resolver()  # --resolver replaces the servers, but not the search domains
+        except NoResolverConfiguration:
+            if not given:
+                raise TargetError("this system has no DNS server configured: pass --resolver") from None
+            resolver = Resolver(configure=False)
         resolver.lifetime = LIFETIME_S
         if given:
             place = parse_address(given, DNS_PORT)
@@ -69,17 +74,26 @@ class Lookup:
             raise NoAnswer(f"{self.place.host}: {error.strerror}") from None
         return {Address(str(answer[4][0]), self.place.port) for answer in answers}
 
+    def records(self, name: str, kind: str) -> set[str]:
+        import dns.resolver
+
+        assert self.resolver is not None
+        try:
+            answer = self.resolver.resolve(name, kind, search=True)
+        except dns.resolver.NoNameservers:  # it may refuse the search domains, and know the name itself
+            answer = self.resolver.resolve(name, kind, search=False)
+        return {record.to_text() for record in answer}
+
     def ask(self, name: str, *kinds: str) -> set[str]:
         """The records of these kinds, as texts. Some DNS servers refuse a kind that a name does not have."""
         import dns.exception
         import dns.resolver
 
-        assert self.resolver is not None
         found: set[str] = set()
         problems = []
         for kind in kinds:
             try:
-                found |= {record.to_text() for record in self.resolver.resolve(name, kind, search=True)}
+                found |= self.records(name, kind)
             except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
                 continue
             except dns.exception.DNSException as error:

@@ -2,7 +2,7 @@
 
 Owns the decisions, and prints each with its reason. No key is ever discarded: if two nodes have different
 values for a key, the owner's value stays in the cluster, and the other one is written to a file
-(`cluster_migration.keep`).
+(`key_mover.keep`).
 """
 
 from __future__ import annotations
@@ -10,12 +10,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from gossamer.ops.cluster.check import check, tell_keys
+from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.plan import Move, refusal
 from gossamer.ops.cluster.session import Session, Stop
-from gossamer.ops.cluster.slot_mover import Mover, asking, keep
+from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member, counts, ranges_of, slots_of, wait_for
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import Node
+from gossamer.ops.data.dataset import DataError
 
 HEAL_TIMEOUT_S = 15.0
 
@@ -26,14 +28,20 @@ def run_fix(session: Session) -> int:
         check(session, view)
         fixer = Fixer(session, view)
         try:
-            for slot in view.open_slots():
-                fixer.close_slot(slot)
-            fixer.view.reread()
+            if any(member.fenced_slots() for member in view.primaries()):
+                raise Stop(
+                    "[ERR] A slot handover is in progress. Bring its nodes back, or CLUSTER FORGET those that are gone."
+                )
+            # A primary that does not answer may have the keys of its open slots: cover() decides on those first.
+            lost = {slot for node in lost_primaries(view) for slot in slots_of(node)}
+            fixer.close_slots(set(view.open_slots()) - lost)
             if view.uncovered():
                 fixer.cover()
+                view.reread()
+                fixer.close_slots(lost.intersection(view.open_slots()).difference(view.uncovered()))
             if session.options.search_multiple_owners:
                 fixer.settle_owners()
-        except (Refused, Unreachable) as error:
+        except (Refused, Unreachable, DataError) as error:
             raise Stop(f"[ERR] {error}") from None
         session.document["actions"] = fixer.actions
         if session.options.dry_run:
@@ -59,6 +67,11 @@ class Fixer:
 
     # -- open slots -----------------------------------------------------------------------------------------
 
+    def close_slots(self, slots: set[int]) -> None:
+        for slot in sorted(slots):
+            self.close_slot(slot)
+        self.view.reread()
+
     def close_slot(self, slot: int) -> None:
         """Finish the interrupted move or undo it, depending on the state of the nodes."""
         session, primaries = self.session, self.view.primaries()
@@ -77,7 +90,7 @@ class Fixer:
         if migrating == [owner] and len(importing) == 1 and all(stray is importing[0] for stray in strays):
             target = importing[0]
             if owner.me.migrating[slot] == target.node_id and target.me.importing[slot] == owner.node_id:
-                reason = "both nodes still expect this move, which was broken off"
+                reason = "both nodes still expect this move, which was interrupted"
                 if self.act(f"Case 1: Moving slot {slot} from {owner} to {target}", reason):
                     Mover(session, self.view, "lines").carry_out([Move(slot, owner.node_id, target.node_id)])
                 return
@@ -85,8 +98,10 @@ class Fixer:
             total = sum(keys[member.node_id] for member in strays)
             reason = f"{owner} owns the slot, and no node is set to give it away to one that expects it"
             if self.act(f"Case 2: Moving all the {total} slot keys to its owner {owner}", reason):
-                self.bring_home(slot, owner, strays)
-                self.stabilise(slot, [*migrating, *importing, *strays])
+                self.bring_home(
+                    slot, owner, [m for m in primaries if m is not owner and m in strays + importing]
+                )
+                self.stabilise(slot, [*migrating, *importing])
             return
         reason = "no other node expects the slot or has keys of it: the move never began"
         if self.act(f"Case 4: Closing slot {slot} on {', '.join(map(str, migrating))}", reason):
@@ -129,29 +144,8 @@ class Fixer:
 
     def bring_home(self, slot: int, owner: Member, strays: Sequence[Member]) -> None:
         """Move all keys of the slot from other nodes to its owner."""
-        owner.cluster("SETSLOT", slot, "STABLE")  # else it redirects requests for missing keys
-        mover = Mover(self.session, self.view)
         for stray in strays:
-            stray.cluster("SETSLOT", slot, "IMPORTING", owner.node_id)  # else it refuses requests for it
-            while True:
-                keys = stray.cluster("GETKEYSINSLOT", slot, 100)
-                assert isinstance(keys, list)
-                if not keys:
-                    break
-                for key in keys:
-                    self.bring_key(slot, owner, stray, key, mover)
-
-    def bring_key(self, slot: int, owner: Member, stray: Member, key: bytes, mover: Mover) -> None:
-        """Move one key. If both nodes have it, the owner's copy stays: that is the one clients see."""
-        try:
-            mover.send_keys(stray, owner, [key], replaces=False)
-        except Refused as error:
-            if "BUSYKEY" not in refusal(error):
-                raise
-            ours, theirs = owner.call("DUMP", key), asking(stray.connection, "DUMP", key)
-            if isinstance(ours, bytes) and isinstance(theirs, bytes) and ours[:-10] != theirs[:-10]:
-                keep(self.session, slot, stray, key, theirs)
-            asking(stray.connection, "DEL", key)
+            KeyMover(self.session, stray, owner).return_to_owner(slot)
 
     # -- slots that nobody serves ---------------------------------------------------------------------------
 
@@ -168,7 +162,7 @@ class Fixer:
             twin = session.primaries
             raise Stop(
                 f"*** Fixing slots coverage with {len(lost)} unreachable {twin} is dangerous: they may still have the "
-                f"keys of these slots: {', '.join(str(node.address) for node in lost)}.\n*** Bring them back, or say "
+                f"keys of these slots: {', '.join(str(node.address) for node in lost)}.\n*** Bring them back, or pass "
                 f"--cluster-fix-with-unreachable-{twin} to give their slots to other nodes without their keys."
             )
         holders: dict[int, list[tuple[int, Member]]] = {slot: [] for slot in uncovered}
@@ -213,7 +207,6 @@ class Fixer:
             owner.me.slots.append((slot, slot))
             if strays:
                 self.bring_home(slot, owner, strays)
-                self.stabilise(slot, strays)
 
     def replace_lost(self, node: Node) -> None:
         """Promote a replica of a dead primary. This is the best way to cover the slots: it has the keys."""
@@ -222,7 +215,7 @@ class Fixer:
             return
         offsets = {r.node_id: int(r.info("replication").get("slave_repl_offset", 0)) for r in replicas}
         best = max(replicas, key=lambda replica: offsets[replica.node_id])
-        reason = f"{node.address} is dead by the word of the cluster, and this replica has its keys"
+        reason = f"{node.address} is marked as failed, and this replica has its keys"
         self.session.say(
             f"*** {best} replicates {node.address}, which is dead and owns {node.slot_count()} slots."
         )
@@ -255,7 +248,6 @@ class Fixer:
             if not self.session.options.dry_run:
                 strays = [member for member in owners if member is not owner and keys[member.node_id]]
                 self.bring_home(slot, owner, strays)
-                self.stabilise(slot, strays)
 
 
 def lost_primaries(view: ClusterView) -> list[Node]:

@@ -1,6 +1,6 @@
 """Finds the next step from any state of some nodes towards one healthy cluster, for `gossamer cluster join`.
 
-Owns the decisions, but makes no changes: `cluster_agent.py` does. There is no journal: the state after a
+Owns the decisions, but makes no changes: `agent.py` does. There is no journal: the state after a
 killed run is handled like any other state.
 
     nodes belong to one family if one of them knows the other; a family with slots is a cluster
@@ -13,107 +13,21 @@ killed run is handled like any other state.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.cluster.create import knows_all, over_hosts
+from gossamer.ops.cluster.placement import ordinal, release, roles_step, serving, staying
 from gossamer.ops.cluster.plan import Move
 from gossamer.ops.cluster.rebalance import Share, by_slots
+from gossamer.ops.cluster.steps import Assign, Forget, Meet, Migrate, State, Step, Wait, Wanted
 from gossamer.ops.cluster.view import Member, ranges_text
 from gossamer.ops.common.discovery import SLOTS, Node
-from gossamer.ops.common.targets import Address
 
 OPEN_FOR_S: Final = 60.0  # a slot that is open for longer was left open by a killed run
 MEETINGS_AT_ONCE: Final = 100  # gossip introduces the others
 LOST: Final = frozenset(("handshake", "noaddr"))
 MOVES_AT_ONCE: Final = 512  # then the state is examined again
-
-
-@dataclass(frozen=True)
-class Wanted:
-    """What the user asked for."""
-
-    shards: int
-    replicas: int
-    scales_in: bool = False
-    grace_s: float = 300.0
-
-    def nodes(self) -> int:
-        return self.shards * (1 + self.replicas)
-
-
-@dataclass
-class State:
-    """Everything that is known about the nodes at one moment."""
-
-    members: Sequence[Member]  # the nodes that answer
-    places: dict[Address, str] = field(default_factory=dict)  # address that answers -> id of its node
-    is_translated: bool = False  # the nodes use addresses that do not work from here
-    silent: Sequence[Address] = ()  # in DNS, but not answering yet
-    with_keys: frozenset[str] = frozenset()  # ids of nodes that know no other node, but have keys
-    has_lived: bool = False  # a cluster has been seen before
-    is_balancing: bool = False  # slots were being moved
-    astray: frozenset[str] = frozenset()  # ids of replicas that use an old address of their primary
-    absent_s: dict[str, float] = field(default_factory=dict)  # id of a node -> how long it has not answered
-    open_s: dict[int, float] = field(default_factory=dict)  # open slot -> how long it has been open
-
-
-@dataclass(frozen=True)
-class Step:
-    """One thing to do. `why` is a text for people."""
-
-    why: str
-
-
-@dataclass(frozen=True)
-class Wait(Step):
-    """Nothing can be done now. Perhaps a person has to act first."""
-
-    is_for_links: bool = False
-
-
-@dataclass(frozen=True)
-class Meet(Step):
-    """Introduce pairs of nodes, given by ids: the first node gets the address of the second."""
-
-    pairs: tuple[tuple[str, str], ...] = ()
-    is_new_cluster: bool = False
-
-
-@dataclass(frozen=True)
-class Deal(Step):
-    """Assign slots that no node has."""
-
-    slots: dict[str, list[int]] = field(default_factory=dict)  # the new slots, by node id
-
-
-@dataclass(frozen=True)
-class Carry(Step):
-    """Move slots with their keys."""
-
-    moves: tuple[Move, ...] = ()
-
-
-@dataclass(frozen=True)
-class Attach(Step):
-    """Make a node the replica of a primary, both given by id."""
-
-    replica: str = ""
-    primary: str = ""
-
-
-@dataclass(frozen=True)
-class Release(Step):
-    """Make a surplus replica an empty primary."""
-
-    replica: str = ""
-
-
-@dataclass(frozen=True)
-class Forget(Step):
-    """Make all nodes forget a dead node."""
-
-    node_id: str = ""
 
 
 def next_step(state: State, wanted: Wanted) -> Step | None:
@@ -140,7 +54,7 @@ def next_step(state: State, wanted: Wanted) -> Step | None:
         unowned(state, members, wanted)
         or left_open(state, members)
         or new_shards(state, members, wanted)
-        or replicas_step(state, members, wanted)
+        or roles_step(state, members, wanted, not absent_nodes(members))
         or long_dead(state, members, wanted)
     )
 
@@ -215,10 +129,6 @@ def absent_nodes(members: Sequence[Member]) -> dict[str, Node]:
     return found
 
 
-def serving(members: Sequence[Member]) -> list[Member]:
-    return [member for member in members if member.is_primary and member.me.slots]
-
-
 # -- slots --------------------------------------------------------------------------------------------------
 
 
@@ -234,15 +144,15 @@ def unowned(state: State, members: Sequence[Member], wanted: Wanted) -> Step | N
         if not primaries:
             return Wait("no primary of this cluster answers")
         taker = min(primaries, key=lambda member: member.me.slot_count())
-        return Deal(f"slots {ranges_text(missing)}, which nobody has", {taker.node_id: missing})
-    chosen = over_hosts(sorted((m for m in members if m.is_primary), key=lambda m: m.address))[
-        : wanted.shards
-    ]
+        return Assign(f"slots {ranges_text(missing)}, which have no owner", {taker.node_id: missing})
+    chosen = over_hosts(
+        sorted((m for m in staying(members, wanted) if m.is_primary), key=lambda m: m.address)
+    )[: wanted.shards]
     slots = {
         member.node_id: list(range(SLOTS * index // len(chosen), SLOTS * (index + 1) // len(chosen)))
         for index, member in enumerate(chosen)
     }
-    return Deal(f"all slots, to {', '.join(map(str, chosen))}", slots)
+    return Assign(f"all slots, to {', '.join(map(str, chosen))}", slots)
 
 
 def left_open(state: State, members: Sequence[Member]) -> Step | None:
@@ -261,7 +171,9 @@ def left_open(state: State, members: Sequence[Member]) -> Step | None:
     ]
     if not old:
         return None
-    return Carry(f"slots {ranges_text(move.slot for move in old)}, whose move was not ended", tuple(old))
+    return Migrate(
+        f"slots {ranges_text(move.slot for move in old)}, whose migration was interrupted", tuple(old)
+    )
 
 
 def new_shards(state: State, members: Sequence[Member], wanted: Wanted) -> Step | None:
@@ -272,19 +184,20 @@ def new_shards(state: State, members: Sequence[Member], wanted: Wanted) -> Step 
         names = ", ".join(str(node.address) for node in gone)
         return Wait(f"{names} has slots and does not answer: a replica takes over, or `gossamer cluster fix`")
     lacking = wanted.shards - len(primaries)
-    empty = [member for member in members if member.is_primary and not member.me.slots]
+    empty = [member for member in staying(members, wanted) if member.is_primary and not member.me.slots]
     takers: list[Member] = []
     if lacking > 0:
         if len(members) < wanted.nodes():
             return Wait(f"{len(members)} of {wanted.nodes()} nodes answer")
         if len(empty) < lacking:
             return release(members, wanted)
-        takers = over_hosts(sorted(empty, key=lambda member: member.address))[:lacking]
+        ordered = over_hosts([*primaries, *sorted(empty, key=lambda member: member.address)])
+        takers = [member for member in ordered if member in empty][:lacking]
     leaving = surplus(primaries, -lacking) if lacking < 0 and wanted.scales_in else []
     if lacking < 0 and not leaving:
         return None  # more shards than wanted, but the user did not allow to remove any
-    staying = len(primaries) + len(takers) - len(leaving)
-    fair = SLOTS / staying
+    count = len(primaries) + len(takers) - len(leaving)
+    fair = SLOTS / count
     is_starved = any(p.me.slot_count() < fair / 2 for p in primaries if p not in leaving)
     is_even = all(abs(primary.me.slot_count() - fair) < 2 for primary in primaries)
     if not takers and not leaving and (is_even or not (is_starved or state.is_balancing)):
@@ -296,7 +209,7 @@ def new_shards(state: State, members: Sequence[Member], wanted: Wanted) -> Step 
     moves = [move for batch in by_slots(shares) for move in batch]
     if not moves:
         return None
-    return Carry(f"{len(moves)} slots, for {staying} equal shards", tuple(moves[:MOVES_AT_ONCE]))
+    return Migrate(f"{len(moves)} slots, for {count} equal shards", tuple(moves[:MOVES_AT_ONCE]))
 
 
 def surplus(primaries: Sequence[Member], count: int) -> list[Member]:
@@ -307,64 +220,6 @@ def surplus(primaries: Sequence[Member], count: int) -> list[Member]:
     share = SLOTS // len(primaries)
     ordered = sorted(primaries, key=lambda m: (m.me.slot_count() < share, ordinal(m), m.address))
     return ordered[-count:]
-
-
-def ordinal(member: Member) -> int:
-    """The number at the end of the pod's name, if the node knows that name; else 0."""
-    name = member.me.hostname.partition(".")[0].rpartition("-")[2]
-    return int(name) if name.isascii() and name.isdigit() and len(name) < 9 else 0
-
-
-# -- replicas -----------------------------------------------------------------------------------------------
-
-
-def followers(members: Sequence[Member]) -> dict[str, list[Member]]:
-    """The replicas of each primary with slots, by its id."""
-    return {
-        primary.node_id: [m for m in members if not m.is_primary and m.me.primary == primary.node_id]
-        for primary in serving(members)
-    }
-
-
-def release(members: Sequence[Member], wanted: Wanted) -> Step | None:
-    """Take a replica from the shard with the most replicas, so that it can become a primary."""
-    shards = followers(members)
-    richest = max(shards.values(), key=len, default=[])
-    if len(richest) <= wanted.replicas:
-        return None
-    replica = max(richest, key=lambda member: (ordinal(member), member.address))
-    return Release(f"{replica}, for a new shard", replica.node_id)
-
-
-def replicas_step(state: State, members: Sequence[Member], wanted: Wanted) -> Step | None:
-    """Attach a node without a primary, or move a replica from a shard with too many to one with too few."""
-    shards = followers(members)
-    if not shards:
-        return None
-    for primary_id, replicas in shards.items():
-        for replica in replicas:
-            if replica.node_id in state.astray:
-                return Attach(
-                    f"{replica}, which looks for its primary elsewhere", replica.node_id, primary_id
-                )
-    attached = {member.node_id for replicas in shards.values() for member in replicas}
-    free = [m for m in members if m.node_id not in shards and m.node_id not in attached]
-    poorest = min(shards, key=lambda primary: len(shards[primary]))
-    richest = max(shards, key=lambda primary: len(shards[primary]))
-    if (
-        not free
-        and not absent_nodes(members)
-        and len(shards[poorest]) < wanted.replicas < len(shards[richest])
-    ):
-        free = shards[richest][-1:]
-    if not free:
-        return None
-    fewest = len(shards[poorest])
-    able = [m for m in serving(members) if len(shards[m.node_id]) == fewest]
-    replica, primary = min(
-        ((r, p) for r in free for p in able), key=lambda pair: pair[0].address.host == pair[1].address.host
-    )
-    return Attach(f"{replica} to {primary}", replica.node_id, primary.node_id)
 
 
 # -- the dead -----------------------------------------------------------------------------------------------

@@ -12,13 +12,14 @@ from typing import Final
 
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.create import NOT_EMPTY, is_empty, knows_all, replicate, wait_to_join
+from gossamer.ops.cluster.move_checks import copy_functions
 from gossamer.ops.cluster.plan import Journal, refusal
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, address_at, join_member, place
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import Node
 from gossamer.ops.common.targets import Address
-from gossamer.resp.reply_reader import ErrorReply
+from gossamer.ops.data.server_facts import libraries_of
 
 BANISHED_S: Final = 60.0  # how long nodes do not accept a forgotten node again
 QUIET_S: Final = 2.0  # long enough for gossip that was already on its way
@@ -105,17 +106,14 @@ def take_in(session: Session, others: list[Member], new: Member, primary: Member
 
 def give_functions(session: Session, member: Member, new: Member) -> None:
     """Copy the functions to a new primary: all primaries need the same ones. Older servers have none."""
-    dump, listed = member.connection.call_each([["FUNCTION", "DUMP"], ["FUNCTION", "LIST"]])
-    if isinstance(dump, ErrorReply):
+    if "number_of_libraries" not in member.info("memory"):
         return
     session.say(">>> Getting functions from cluster")
     session.say(f">>> Send FUNCTION LIST to {new} to verify there is no functions in it")
-    there = new.call("FUNCTION", "LIST")
-    if there and there != listed:
-        raise Stop(f"[ERR] Node {new} has functions of its own; FUNCTION FLUSH removes them.")
+    if not set(libraries_of(new)) <= set(libraries_of(member)):
+        raise Stop(f"[ERR] Node {new} has other function libraries; FUNCTION FLUSH removes them.")
     session.say(f">>> Send FUNCTION RESTORE to {new}")
-    assert isinstance(dump, bytes)
-    new.call("FUNCTION", "RESTORE", dump, "REPLACE")
+    copy_functions(session, member, new)
 
 
 # -- del-node -----------------------------------------------------------------------------------------------
@@ -134,6 +132,10 @@ def run_del_node(session: Session, node_id: str) -> int:
         if (member is not None and member.me.slots) or (absent is not None and absent.slots):
             name = str(member) if member is not None else place(absent.address) if absent else node_id
             raise Stop(f"[ERR] Node {name} is not empty! Reshard data away and try again.")
+        if member is not None and member.is_primary and member.databases():
+            raise Stop(
+                f"[ERR] Node {member} has no slots but still has keys: run gossamer cluster fix first."
+            )
         session.document["removed"] = node_id
         if options.dry_run:
             return 0
@@ -271,9 +273,7 @@ def stay_away(session: Session, view: ClusterView, node_ids: list[str]) -> bool:
         watch_s = BANISHED_S + QUIET_S if untold else QUIET_S
     if untold and watch_s > QUIET_S:
         names = ", ".join(place(node.address) for node in untold)
-        session.say(
-            f"*** {names} could not be told and may bring the node back: watching for {watch_s:.0f} s"
-        )
+        session.say(f"*** {names} is unreachable and may bring the node back: watching for {watch_s:.0f} s")
     end_s = time.monotonic() + watch_s
     is_gone = False
     while time.monotonic() < end_s or not is_gone:
@@ -283,7 +283,9 @@ def stay_away(session: Session, view: ClusterView, node_ids: list[str]) -> bool:
             for node in member.known:
                 if node.node_id in gone:
                     is_gone = False
-                    session.say(f"*** {member} heard of {node.node_id} again by gossip; it is told once more")
+                    session.say(
+                        f"*** {member} heard of {node.node_id} again by gossip; repeating CLUSTER FORGET"
+                    )
                     forget_everywhere(view, node.node_id)
         if time.monotonic() > end_s + BANISHED_S:
             return False

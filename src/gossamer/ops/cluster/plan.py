@@ -1,6 +1,6 @@
 """A plan of slots to move, its cost, and the journal with which a command continues after a killed run.
 
-Owns the format of plan and journal. Must not know how a slot moves (`cluster_migration.py`), nor why.
+Owns the format of plan and journal. Must not know how a slot moves (`slot_mover.py`), nor why.
 
 A journal is one small file for each command line: the same command line finds it again. It is written before
 the first change, and removed after the last one. If it cannot be written, the work is done without it.
@@ -18,7 +18,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
 
-from gossamer.ops.cluster.view import ClusterView, Member, counts, ranges_text
+from gossamer.ops.cluster.view import ClusterView, Member, counts_by_database, ranges_text
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.progress import duration_text, size_text
@@ -61,12 +61,17 @@ def cost_of(view: ClusterView, moves: Sequence[Move]) -> Cost:
     looked_at = looked_bytes = 0
     for source in view.primaries():
         slots = [move.slot for move in moves if move.source == source.node_id]
-        found = counts(source, slots)
-        total = sum(found.values())
+        found = counts_by_database(source, slots)
+        total = sum(sum(by_slot.values()) for by_slot in found.values())
         cost.keys += total
         share = SAMPLE_KEYS / total if total > SAMPLE_KEYS else 1.0
-        for slot, count in found.items():
-            sizes = key_sizes(source, slot, max(1, int(count * share)))
+        for database, by_slot in found.items():
+            with source.selected(database):
+                sizes = [
+                    size
+                    for slot, count in by_slot.items()
+                    for size in key_sizes(source, slot, max(1, int(count * share)))
+                ]
             looked_at += len(sizes)
             looked_bytes += sum(size for _, size in sizes)
             cost.huge += [(name, size) for name, size in sizes if size >= HUGE_BYTES]
@@ -78,8 +83,7 @@ def cost_of(view: ClusterView, moves: Sequence[Move]) -> Cost:
 
 def key_sizes(member: Member, slot: int, limit: int) -> list[tuple[str, int]]:
     """Names and sizes in bytes of some keys of a slot. Omits keys whose size the user may not ask for."""
-    keys = member.cluster("GETKEYSINSLOT", slot, limit)
-    assert isinstance(keys, list)
+    keys = member.keys_in_slot(slot, limit)
     sizes = member.connection.call_each([["MEMORY", "USAGE", key] for key in keys])
     return [(text_of(key), size) for key, size in zip(keys, sizes, strict=True) if isinstance(size, int)]
 
@@ -133,7 +137,7 @@ class Journal:
                 os.fsync(file.fileno())
             new.replace(self.path)
         except OSError as error:
-            return f"no journal in {self.path.parent}: {error.strerror}; if this is killed it does not go on"
+            return f"no journal in {self.path.parent}: {error.strerror}; an interrupted run cannot resume"
         return ""
 
     def end(self) -> None:

@@ -1,7 +1,7 @@
-"""`rebalance`: gives each primary its share of the slots, keys, bytes or processor time.
+"""`rebalance`: gives each primary its share of the slots, keys, bytes or CPU time.
 
 Owns the shares and the choice of slots. With `--by slots` (the default) the moves are the same as
-redis-cli's. With another measure, the weight of a slot is what it holds, or the processor time that it used.
+redis-cli's. With another measure, the weight of a slot is what it holds, or the CPU time that it used.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from gossamer.ops.cluster.plan import Journal, Move, cost_of, key_sizes, moves_j
 from gossamer.ops.cluster.reshard import carry_out, moves_left, tell_cost
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.slot_mover import Mover
-from gossamer.ops.cluster.view import ClusterView, Member, counts
+from gossamer.ops.cluster.view import ClusterView, Member, counts_by_database
 from gossamer.ops.common.client import Refused, pairs
 from gossamer.ops.common.discovery import SLOTS
 from gossamer.resp.reply_reader import ErrorReply
@@ -187,30 +187,30 @@ def measure(session: Session, view: ClusterView) -> dict[int, float]:
         if by == "cpu":
             loads.update(cpu_of(member, slots))
             continue
-        for slot, count in counts(member, slots).items():
-            loads[slot] = float(count)
-            if by == "bytes":
-                sizes = [size for _, size in key_sizes(member, slot, SAMPLE_OF_SLOT)]
-                loads[slot] = count * sum(sizes) / len(sizes) if sizes else 0.0
+        for database, found in counts_by_database(member, slots).items():
+            with member.selected(database):
+                for slot, count in found.items():
+                    sizes = (
+                        [size for _, size in key_sizes(member, slot, SAMPLE_OF_SLOT)]
+                        if by == "bytes"
+                        else [1]
+                    )
+                    loads[slot] = loads.get(slot, 0.0) + count * sum(sizes) / max(len(sizes), 1)
     if not any(loads.values()):
-        raise Stop(f"*** No slot has any {by} yet: there is nothing to go by.")
+        raise Stop(f"*** No slot has any {by} yet: there is nothing to balance.")
     return loads
 
 
 def cpu_of(member: Member, slots: Sequence[int]) -> dict[int, float]:
-    """The processor time that each slot used, in µs. Raises Stop if the server does not count it."""
+    """The CPU time that each slot used, in µs. Raises Stop if the server does not count it."""
     if not slots:
         return {}
     try:
         reply = member.cluster("SLOT-STATS", "SLOTSRANGE", slots[0], slots[-1])
     except Refused as error:
-        raise Stop(
-            f"*** {member} does not count what its slots cost: {error.error.message.decode()}"
-        ) from None
+        raise Stop(f"*** {member} has no per-slot CPU statistics: {error.error.message.decode()}") from None
     assert not isinstance(reply, ErrorReply) and isinstance(reply, list)
     loads = {int(slot): pairs(fields).get("cpu-usec") for slot, fields in reply}
     if any(value is None for value in loads.values()):
-        raise Stop(
-            f"*** {member} does not count what its slots cost: CONFIG SET cluster-slot-stats-enabled yes"
-        )
+        raise Stop(f"*** {member} has no per-slot CPU statistics: CONFIG SET cluster-slot-stats-enabled yes")
     return {slot: float(str(value)) for slot, value in loads.items()}

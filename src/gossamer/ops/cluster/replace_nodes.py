@@ -26,17 +26,19 @@ from gossamer.ops.cluster.create import (
     zone_of,
 )
 from gossamer.ops.cluster.members import connect_new, forget_everywhere, reset_removed, stay_away
+from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.rolling import hand_over
 from gossamer.ops.cluster.session import Session, Stop
-from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, place, wait_for
+from gossamer.ops.cluster.view import POLL_S, ClusterView, Member, NoCluster, join_member, place
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.targets import Address
-from gossamer.ops.files.rdb_files import TARGETS
+from gossamer.ops.data.server_facts import expiring_hashes, number_in
 
-MAKES_OF_ONE_LINE: Final = 11  # the version that Valkey sends to older replicas and to Redis
-READS_ALL: Final = 1000
+COMMON_RDB_VERSION: Final = 11  # the version that Valkey sends to older replicas and to Redis
+SYNC_ATTEMPTS: Final = 5
+REPORT_S: Final = 10.0
 
 
 @dataclass
@@ -74,10 +76,10 @@ def run_move(session: Session, addresses: Sequence[Address]) -> int:
                     session.complain(problem)
                 begun = {"old": ids}
             else:
-                session.say(">>> Going on with the move that was begun")
+                session.say(">>> Resuming the interrupted move")
             carry_out(session, view, new, shards, begun)
         except (Refused, Unreachable) as error:
-            raise Stop(f"[ERR] {error}; the same command, given again, goes on from here") from None
+            raise Stop(f"[ERR] {error}; run the same command again to resume") from None
         finally:
             for member in new:
                 member.connection.close()
@@ -103,7 +105,7 @@ def living_seed(session: Session, seeds: Sequence[Address]) -> Address:
 def refuse_absent(view: ClusterView) -> None:
     if view.absent:
         absent = ", ".join(str(node.address) for node in view.absent)
-        raise Stop(f"[ERR] {absent} does not answer: mend or forget it first.")
+        raise Stop(f"[ERR] {absent} does not answer: restart or forget it first.")
 
 
 def shards_from(begun: dict[str, object]) -> list[Shard]:
@@ -140,37 +142,23 @@ def plan(session: Session, view: ClusterView, new: Sequence[Member]) -> list[Sha
     return shards
 
 
-def make_of(member: Member) -> tuple[str, str, int]:
-    """The kind of a server, its version, and the newest RDB version that it can load."""
-    fields = member.info("server")
-    if "gossamer_version" in fields:
-        return "gossamer", fields["gossamer_version"], READS_ALL
-    make = "valkey" if "valkey_version" in fields else "redis"
-    version = fields.get(f"{make}_version", "0")
-    major, minor = (version.split(".") + ["0"])[:2]
-    known = TARGETS.get(f"{make}-{major}.{minor}") or TARGETS.get(f"{make}-{major}")
-    return make, version, known or max(TARGETS[name] for name in TARGETS if name.startswith(make))
-
-
 def cannot_load(old: Member, new: Member) -> str:
     """Why a replica could not load its primary's snapshot; else empty. Gossamer adapts to each replica."""
-    make, version, sent = make_of(old)
-    new_make, new_version, reads = make_of(new)
-    if make == "gossamer" or new_make == "gossamer":
+    product, version, sent = product_of(old)
+    new_product, new_version, reads = product_of(new)
+    if product == "gossamer" or new_product == "gossamer":
         return ""
-    if make == "valkey":
-        expiring = (
-            old.info("keyspace").get("db0", "").partition("keys_with_volatile_items=")[2].partition(",")[0]
-        )
-        if expiring not in ("", "0") and (new_make != "valkey" or reads < sent):
-            return f"{old} has {expiring} hashes whose fields expire, which {new_make} {new_version} does not know"
-        sent = min(sent, MAKES_OF_ONE_LINE)
-    if new_make == "valkey":
-        reads = min(reads, MAKES_OF_ONE_LINE)
+    if product == "valkey":
+        expiring = expiring_hashes(old.info("keyspace"))
+        if expiring and (new_product != "valkey" or reads < sent):
+            return f"{old} has {expiring} hashes whose fields expire, which {new_product} {new_version} does not know"
+        sent = min(sent, COMMON_RDB_VERSION)
+    if new_product == "valkey":
+        reads = min(reads, COMMON_RDB_VERSION)
     if sent <= reads:
         return ""
     return (
-        f"{new_make} {new_version} reads snapshots up to version {reads}, and {make} {version} sends {sent}. "
+        f"{new_product} {new_version} reads snapshots up to version {reads}, and {product} {version} sends {sent}. "
         "`gossamer restore --follow` copies into another cluster what both know."
     )
 
@@ -204,48 +192,54 @@ def carry_out(
         heir = by_id[shard.heir]
         if not heir.me.slots:
             for node_id in shard.replicas:  # one that still loads could not be told to follow the heir
-                wait_for_data(session, by_id[node_id])
+                wait_for_data(session, by_id[node_id], by_id[shard.old])
             replace_primary(session, view, by_id[shard.old], heir)
         for node_id in shard.replicas:
             replicate(session, by_id[node_id], heir.node_id)
     for shard in shards:
         for node_id in shard.replicas:
-            wait_for_data(session, by_id[node_id])
+            wait_for_data(session, by_id[node_id], by_id[shard.heir])
     retire(session, view, begun, {member.node_id for member in new})
 
 
 def replace_primary(session: Session, view: ClusterView, old: Member, heir: Member) -> None:
     """The old primary serves until the new one has all data, then hands over."""
-    wait_for_data(session, heir)
+    wait_for_data(session, heir, old)
     begun_s = time.monotonic()
     hand_over(session, view, old, heir)
     session.say(f">>> {heir} has taken over from {old}, in {time.monotonic() - begun_s:.1f} s")
 
 
-def wait_for_data(session: Session, replica: Member) -> None:
-    """Wait until a replica has caught up. There is no time limit while data arrives."""
-    before: tuple[str | None, ...] = ()
-    changed_s = time.monotonic()
-
-    def is_in_step() -> bool:
-        nonlocal before, changed_s
-        try:
-            fields = replica.info("replication")
-        except Refused:  # it is loading its data
-            changed_s = time.monotonic()
-            return False
-        now = tuple(
-            fields.get(name)
-            for name in ("master_sync_read_bytes", "master_sync_left_bytes", "slave_repl_offset")
+def wait_for_data(session: Session, replica: Member, primary: Member) -> None:
+    """Wait until a replica is in sync. Raises Stop if no data arrives for --wait, or its full syncs keep failing."""
+    primary.read()
+    syncs = number_in(primary.info("stats"), "sync_full")
+    most_syncs = syncs + SYNC_ATTEMPTS * max(
+        1, sum(node.primary == primary.node_id for node in primary.known)
+    )
+    before: tuple[int, int] | None = None
+    changed_s = reported_s = time.monotonic()
+    while (fields := replica.info("default")).get("master_link_status") != "up":
+        now_s = time.monotonic()
+        progress = (number_in(fields, "master_sync_read_bytes"), number_in(fields, "loading_loaded_bytes"))
+        if progress != before:
+            before, changed_s = progress, now_s
+        if (
+            now_s - changed_s > session.options.wait_s
+            or number_in(primary.info("stats"), "sync_full") > most_syncs
+        ):
+            raise Stop(
+                f"[ERR] {replica} cannot synchronize with {primary}: "
+                f"{fields.get('master_sync_last_error', 'see its log')}. Run the same command again to resume."
+            )
+        if now_s - reported_s > REPORT_S:
+            reported_s = now_s
+            session.say(f"*** Waiting for {replica} to synchronize: {size_text(max(progress))} so far")
+        time.sleep(POLL_S)
+    if "replica_diverged" in fields:
+        raise Stop(
+            f"[ERR] {replica} could not apply a write of {primary}: {fields.get('replica_diverged_reason')}"
         )
-        if now != before:
-            before, changed_s = now, time.monotonic()
-        if time.monotonic() - changed_s > session.options.wait_s:
-            raise Stop(f"[ERR] {replica} gets no data: its log says why. The same command goes on.")
-        return fields.get("master_link_status") == "up"
-
-    while not wait_for(is_in_step, session.options.wait_s):
-        pass
 
 
 def retire(session: Session, view: ClusterView, begun: dict[str, object], new_ids: set[str]) -> None:

@@ -62,16 +62,25 @@ def moves_left(session: Session, view: ClusterView, journal: Journal) -> list[Mo
         return None
     known = {node.node_id for node in view.members[0].known}
     if not all(move.source in known and move.target in known for move in moves):
-        session.say("*** An earlier run left a journal about nodes that are gone; beginning anew.")
+        session.say("*** An earlier run left a journal about nodes that are gone; starting over.")
         return None
     owners = view.owners()
+    moves = [after_failovers(view, owners, move) for move in moves]
     left = [m for m in moves if [o.node_id for o in owners.get(m.slot, [])] != [m.target]]
     open_slots = set(view.open_slots())
     left += [m for m in moves if m.slot in open_slots and m not in left]
     session.say(
-        f">>> Going on with what was begun at {content.get('begun')}: {len(left)} of {len(moves)} slots are left."
+        f">>> Resuming the run of {content.get('begun')}: {len(left)} of {len(moves)} slots are left."
     )
     return left
+
+
+def after_failovers(view: ClusterView, owners: dict[int, list[Member]], move: Move) -> Move:
+    """A planned move between the nodes that have the roles now."""
+    target = view.find(move.target)
+    target_id = move.target if target is None or target.is_primary else target.me.primary
+    others = [owner.node_id for owner in owners.get(move.slot, []) if owner.node_id != target_id]
+    return Move(move.slot, others[0] if others else move.source, target_id)
 
 
 def carry_out(
@@ -99,7 +108,7 @@ def ask_count(session: Session) -> int:
         if answer is None:
             break
         count = int(answer) if answer.isascii() and answer.isdigit() and len(answer) < 6 else 0
-    raise Stop("\n[ERR] It is not said how many slots to move (--cluster-slots).")
+    raise Stop("\n[ERR] The number of slots is missing (--cluster-slots).")
 
 
 def primary_named(session: Session, view: ClusterView, name: str) -> Member | None:
@@ -124,7 +133,7 @@ def ask_target(session: Session, view: ClusterView) -> Member:
         member = primary_named(session, view, answer)
         if member is not None:
             return member
-    raise Stop("\n[ERR] It is not said which node gets the slots (--cluster-to).")
+    raise Stop("\n[ERR] The receiving node is missing (--cluster-to).")
 
 
 def ask_sources(session: Session, view: ClusterView, target: Member) -> list[Member]:
@@ -197,7 +206,7 @@ def tell_cost(session: Session, cost: Cost) -> None:
     """Print how much data has to be moved, and which keys will block their server."""
     session.say(f"  Cost: {cost.text()}")
     for name, size_bytes in cost.huge[:10]:
-        session.say(f"  Huge key: {name} ({size_text(size_bytes)}): its server stands still while it moves")
+        session.say(f"  Huge key: {name} ({size_text(size_bytes)}): its server blocks while it moves")
     session.document["cost"] = {
         "keys": cost.keys,
         "bytes": cost.size_bytes,

@@ -29,7 +29,7 @@ def run_rolling(session: Session) -> int:
     with session.view() as view:
         if view.absent:
             absent = ", ".join(str(node.address) for node in view.absent)
-            raise Stop(f"[ERR] {absent} does not answer: mend or forget it first.")
+            raise Stop(f"[ERR] {absent} does not answer: restart or forget it first.")
         begun = journal.read().get("done")
         done = [str(node_id) for node_id in begun] if isinstance(begun, list) else []
         if not done and not check(session, view, quiet=True).is_healthy():
@@ -44,7 +44,7 @@ def run_rolling(session: Session) -> int:
                 step_down(session, view, member)
                 restart(session, view, member)
             except (Refused, Unreachable) as error:
-                raise Stop(f"[ERR] {error}; the same command, given again, goes on from here") from None
+                raise Stop(f"[ERR] {error}; run the same command again to resume") from None
             done.append(member.node_id)
             journal.write({"done": done})
         journal.end()
@@ -54,7 +54,7 @@ def run_rolling(session: Session) -> int:
 
 def tell_order(session: Session, view: ClusterView, order: list[Member], done: int) -> None:
     if done:
-        session.say(f">>> Going on: {done} nodes are restarted already.")
+        session.say(f">>> Resuming: {done} nodes are restarted already.")
     for number, member in enumerate(order, 1):
         how = "replica"
         if member.is_primary:
@@ -98,7 +98,7 @@ def hand_over(
             asked_s = time.monotonic()
             try:
                 heir.cluster("FAILOVER", *(["FORCE"] if without_primary else []))
-                problem = ": its log says why"
+                problem = ": see its log"
             except Refused as error:  # a replica that has just restarted has no link yet
                 asked_s -= MANUAL_FAILOVER_S - ASK_AGAIN_S
                 problem = f": {refusal(error)}"

@@ -57,7 +57,8 @@ class Options:
     timeout_ms: int = 60000
     pipeline: int = 0  # keys in one MIGRATE; 0: chosen by the time that they take
     max_latency_ms: float = 0.0
-    atomic: bool = True
+    atomic: bool | None = None  # None: only where it cannot lose writes
+    allows_eviction: bool = False
     copy: bool = False
     replace: bool = False
     as_replica: bool = False

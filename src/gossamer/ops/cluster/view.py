@@ -10,13 +10,16 @@ from __future__ import annotations
 import ipaddress
 import socket
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, info_fields, text_of
 from gossamer.ops.common.discovery import SLOTS, Connect, Node, parse_nodes
 from gossamer.ops.common.targets import Access, Address
+from gossamer.ops.data.server_facts import databases_of, number_in
 from gossamer.resp.reply_reader import ErrorReply
 
 POLL_S: Final = 0.05
@@ -78,6 +81,12 @@ class Member:
     connection: Connection
     me: Node
     known: list[Node] = field(default_factory=list)  # all nodes as this one sees them, itself included
+    database: int = 0  # that the connection has selected
+    named_machine: str = ""  # where its pod runs, if the node says so
+
+    @property
+    def machine(self) -> str:
+        return self.named_machine or self.address.host
 
     @property
     def node_id(self) -> str:
@@ -98,6 +107,34 @@ class Member:
 
     def info(self, section: str) -> dict[str, str]:
         return info_fields(text_of(self.call("INFO", section)))
+
+    def databases(self) -> dict[int, int]:
+        """The number of keys in each database that has any."""
+        return databases_of(self)
+
+    @contextmanager
+    def selected(self, database: int) -> Iterator[None]:
+        """Work in a database. SELECT is not sent for number 0, so most clusters need no permission for it."""
+        if not database:
+            yield
+            return
+        self.call("SELECT", database)
+        self.database = database
+        try:
+            yield
+        finally:
+            self.database = 0
+            with suppress(Unreachable):  # the next request reports it
+                self.call("SELECT", 0)
+
+    def keys_in_slot(self, slot: int, limit: int) -> list[bytes]:
+        keys = self.cluster("GETKEYSINSLOT", slot, limit)
+        assert isinstance(keys, list)
+        return keys
+
+    def fenced_slots(self) -> int:
+        """How many slots wait for the end of a handover."""
+        return number_in(info_fields(text_of(self.cluster("INFO"))), "cluster_slots_fenced")
 
     def read(self) -> None:
         """Ask the node again how it sees the cluster, and keep the answer."""
@@ -255,7 +292,24 @@ def wait_for(condition: Callable[[], bool], timeout_s: float, each: Callable[[],
 
 
 def counts(member: Member, slots: Sequence[int]) -> dict[int, int]:
-    """How many keys a node has in each of the slots, even if it does not own them."""
+    """How many keys a node has in each of the slots, in all databases, even if it does not own them."""
+    total: Counter[int] = Counter()
+    for found in counts_by_database(member, slots).values():
+        total.update(found)
+    return dict(total)
+
+
+def counts_by_database(member: Member, slots: Sequence[int]) -> dict[int, dict[int, int]]:
+    """`counts` for each database that has keys in the slots."""
+    databases = {}
+    for database in sorted({0, *member.databases()}):
+        with member.selected(database):
+            if found := counts_in_selected(member, slots):
+                databases[database] = found
+    return databases
+
+
+def counts_in_selected(member: Member, slots: Sequence[int]) -> dict[int, int]:
     found: dict[int, int] = {}
     for begin in range(0, len(slots), 1000):
         part = slots[begin : begin + 1000]

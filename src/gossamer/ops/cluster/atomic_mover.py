@@ -1,0 +1,95 @@
+"""Lets two nodes move whole slots by themselves (CLUSTER MIGRATESLOTS), and decides when that is safe."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from typing import Final
+
+from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.view import ClusterView, Member, ranges_of
+from gossamer.ops.common.client import pairs, text_of
+from gossamer.ops.common.discovery import as_list
+
+POLL_S: Final = 0.02
+REPORT_S: Final = 5.0
+ATTEMPTS: Final = 3
+ENDED: Final = ("success", "failed", "cancelled")
+TRANSIENT: Final = ("cluster bus", "handover was aborted", "does not agree")
+HANDOVER: Final = "slot handover"
+
+
+def uses_atomic(session: Session, view: ClusterView, source: Member, target: Member) -> bool:
+    """By default only if every node of both shards fences its slots. Others resume writes after a timeout."""
+    wanted = session.options.atomic
+    if wanted is False or (wanted is None and session.options.pipeline):
+        return False
+    replicas = [*view.replicas_of(source.node_id), *view.replicas_of(target.node_id)]
+    if all(fences_slots(member) for member in [source, target, *replicas]):
+        return True
+    if not wanted:
+        return False
+    if not (has_migrateslots(source) and has_migrateslots(target)):
+        session.complain(f"*** {source} or {target} lacks CLUSTER MIGRATESLOTS: moving key by key.")
+        return False
+    session.complain(
+        f"*** Atomic migration from {source} to {target} can lose writes if the cluster bus stalls."
+    )
+    return True
+
+
+def fences_slots(member: Member) -> bool:
+    if "gossamer_version" not in member.info("server"):  # Valkey would not reply to the question
+        return False
+    reply = member.connection.call_each([["CLUSTER", "SYNCSLOTS", "CAPA"]])[0]
+    return isinstance(reply, list) and b"handover" in reply
+
+
+def has_migrateslots(member: Member) -> bool:
+    return isinstance(member.connection.call_each([["CLUSTER", "GETSLOTMIGRATIONS"]])[0], list)
+
+
+def move_atomically(session: Session, slots: Sequence[int], source: Member, target: Member) -> None:
+    """Raises Stop unless the migration succeeds."""
+    bounds = [bound for pair in ranges_of(slots) for bound in pair]
+    for attempt in range(1, ATTEMPTS + 1):
+        source.cluster("MIGRATESLOTS", "SLOTSRANGE", *bounds, "NODE", target.node_id)
+        wait_until_idle(session, source, target)
+        target.read()
+        if target.slots().issuperset(slots):
+            return
+        reasons = [text_of(job["message"]) for member in (source, target) for job in jobs_of(member)[:1]]
+        reason = "; ".join(dict.fromkeys(filter(None, reasons))) or "the migration was cancelled"
+        if attempt == ATTEMPTS or not any(part in reason for part in TRANSIENT):
+            raise Stop(f"[ERR] {source} did not move its slots: {reason}")
+        session.complain(f"*** Retrying: {reason}")
+
+
+def jobs_of(member: Member) -> list[dict[str, object]]:
+    return [dict(pairs(job)) for job in as_list(member.cluster("GETSLOTMIGRATIONS"))]
+
+
+def activity(member: Member) -> str:
+    """What a node's migrations are doing; empty if there is none."""
+    if member.fenced_slots():
+        return HANDOVER
+    return ", ".join(sorted({text_of(job["state"]) for job in jobs_of(member)}.difference(ENDED)))
+
+
+def wait_until_idle(session: Session, *members: Member) -> None:
+    """The servers end a stalled transfer after repl-timeout. A handover has no timeout, so it gets --timeout here."""
+    for member in members:
+        reported_s = transferred_s = time.monotonic()
+        while doing := activity(member):
+            now_s = time.monotonic()
+            if doing != HANDOVER:
+                transferred_s = now_s
+            elif now_s - transferred_s > session.options.timeout_ms / 1000:
+                raise Stop(
+                    f"[ERR] The slot handover at {member} waits for a node on the cluster bus. The slots refuse "
+                    "writes until it answers or is marked as failed. Then run the same command again."
+                )
+            if now_s - reported_s > REPORT_S:
+                reported_s = now_s
+                session.complain(f"*** Waiting for {member}: {doing}")
+            time.sleep(POLL_S)

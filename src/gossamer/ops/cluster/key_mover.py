@@ -1,0 +1,226 @@
+"""Moves the keys of one open slot, in every database, from node to node.
+
+Owns the batch size, and what happens if both nodes have a key: the copy that clients see stays, and a different
+one is written to a file first. Must not know who owns the slot afterwards.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import os
+import time
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from gossamer.ops.cluster.plan import journal_directory, refusal
+from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.view import Member
+from gossamer.ops.common.client import Connection, Refused, Word, text_of
+from gossamer.ops.common.targets import Access
+from gossamer.ops.data.dataset import DataError
+from gossamer.ops.data.digest import same_payload
+from gossamer.ops.data.key_copy import copy_keys
+from gossamer.resp.reply_reader import ErrorReply
+
+BATCH_S: Final = 0.02  # how long one MIGRATE may block its server at full speed
+BATCH_KEYS_MAX: Final = 1000
+BATCH_KEYS_MIN: Final = 10  # at full speed, however busy the machine is
+REST_MAX_S: Final = 0.1
+CONVERTED_AT_ONCE: Final = 50
+CONVERSION_PAUSE_MS: Final = 5000  # ends by itself if the tool is killed
+CONVERSION_TRIES: Final = 10
+NOT_LOADED: Final = ("payload version", "Bad data format")
+KEPT_FILE: Final = "kept-keys.jsonl"
+
+
+class Pace:
+    """Chooses how many keys to move at once, from the time that the last batch took."""
+
+    def __init__(self, fixed_keys: int, max_latency_ms: float) -> None:
+        self.is_fixed = fixed_keys > 0
+        self.rests = max_latency_ms > 0
+        self.bound_s = max_latency_ms / 2000 if self.rests else BATCH_S
+        self.least = 1 if self.rests else BATCH_KEYS_MIN
+        self.keys = fixed_keys or self.least
+
+    def note(self, keys: int, took_s: float) -> None:
+        """Adapt to a batch that has been moved, and rest if a latency limit is set."""
+        if not self.is_fixed:
+            if took_s > self.bound_s:
+                self.keys = max(self.least, int(keys * self.bound_s / took_s * 0.8))
+            elif keys >= self.keys and took_s < self.bound_s / 2:
+                self.keys = min(self.keys * 2, BATCH_KEYS_MAX)
+        if self.rests:
+            time.sleep(min(took_s, REST_MAX_S))  # clients get as much time as the keys took
+
+
+class KeyMover:
+    """Moves keys from `source` to `target`. Methods raise Refused, Unreachable, Stop, and DataError for a key that the
+    target cannot load."""
+
+    def __init__(self, session: Session, source: Member, target: Member) -> None:
+        self.session = session
+        self.source = source
+        self.target = target
+        self.pace = Pace(session.options.pipeline, session.options.max_latency_ms)
+        self.source_wins = session.options.replace  # whether different copies at the target are replaced
+        self.duplicates = 0  # keys that both nodes had
+
+    def drain(self, slot: int, database: int, on_batch: Callable[[], None]) -> None:
+        """Move the keys that a migrating slot has in one database."""
+        with self.source.selected(database), self.target.selected(database):
+            while keys := self.source.keys_in_slot(slot, self.pace.keys):
+                begun_s = time.monotonic()
+                self.move(slot, keys)
+                self.pace.note(len(keys), time.monotonic() - begun_s)
+                on_batch()
+
+    def move(self, slot: int, keys: Sequence[bytes]) -> None:
+        if self.migrate(keys, replaces=False):
+            return
+        self.keep_other_copies(slot, keys)
+        if not self.migrate(keys, replaces=True):
+            for begin in range(0, len(keys), CONVERTED_AT_ONCE):
+                self.convert(keys[begin : begin + CONVERTED_AT_ONCE])
+
+    def migrate(self, keys: Sequence[bytes], replaces: bool) -> bool:
+        """MIGRATE. False if some keys stay because the target has them, or cannot read their format."""
+        source, options = self.source, self.session.options
+        place = next(
+            (n.address for n in source.known if n.node_id == self.target.node_id), self.target.address
+        )
+        words = migrate_words(
+            place.host, place.port, options.timeout_ms, options.access, replaces, database=source.database
+        )
+        source.connection.set_timeout(options.timeout_ms / 1000 * 2 + 5)
+        try:
+            source.call(*words, "KEYS", *keys)
+        except Refused as error:
+            if not any(part in refusal(error) for part in ("BUSYKEY", *NOT_LOADED)):
+                raise
+            return False
+        return True
+
+    def convert(self, keys: Sequence[bytes]) -> None:
+        """Copy keys in a format that the target reads, then delete them. Writes to the source wait meanwhile."""
+        source = self.source
+        for _ in range(CONVERSION_TRIES):
+            source.call("CLIENT", "PAUSE", CONVERSION_PAUSE_MS, "WRITE")
+            try:
+                present = [key for key in keys if call_here(source.connection, "EXISTS", key)]
+                for key in present:
+                    call_here(source.connection, "WATCH", key)  # in case the pause ends early
+                copy_keys(source.connection, self.target.connection, source.database, present, True)
+            except (Refused, DataError):
+                source.connection.call_each([["CLIENT", "UNPAUSE"], ["UNWATCH"]])
+                raise
+            deletions: list[list[Word]] = [["DEL", key] for key in present]
+            replies = source.connection.call_each([["CLIENT", "UNPAUSE"], ["MULTI"], *deletions, ["EXEC"]])
+            for reply in replies:
+                if isinstance(reply, ErrorReply) and reply.code() not in (b"ASK", b"TRYAGAIN", b"EXECABORT"):
+                    raise Refused(source.address, reply)
+            if isinstance(replies[-1], list):
+                return
+        raise DataError(f"{text_of(keys[0])} or a key beside it keeps changing while it is converted")
+
+    def copies(self, key: bytes) -> tuple[bytes, bytes] | None:
+        """The DUMP payloads at the source and at the target, if both have the key."""
+        theirs = call_here(self.target.connection, "DUMP", key)
+        ours = call_here(self.source.connection, "DUMP", key) if theirs else None
+        return (ours, theirs) if isinstance(ours, bytes) and isinstance(theirs, bytes) else None
+
+    def keep_other_copies(self, slot: int, keys: Sequence[bytes]) -> None:
+        """Before copies at the target are replaced, write those that differ to a file, or raise Stop."""
+        doubled = {key: copies for key in keys if (copies := self.copies(key))}
+        self.duplicates += len(doubled)
+        differing = [key for key, copies in doubled.items() if not same_payload(*copies)]
+        if differing and not self.source_wins:
+            names = ", ".join(map(text_of, differing[:5]))
+            raise Stop(
+                f"\n*** Target key exists\n*** {len(differing)} key(s) of slot {slot} are at {self.source} and at "
+                f"{self.target} with different values: {names}\n*** With --cluster-replace those of {self.source} win."
+            )
+        for key in differing:
+            keep(self.session, slot, self.target, key, doubled[key][1])
+
+    def return_to_owner(self, slot: int) -> None:
+        """Move stray keys to the target, which owns the slot, and close it. Here the target's copies win."""
+        stray, owner = self.source, self.target
+        owner.cluster("SETSLOT", slot, "STABLE")  # else it redirects requests for missing keys
+        stray.cluster("SETSLOT", slot, "IMPORTING", owner.node_id)  # else it refuses requests for the slot
+        for database in stray.databases():
+            with stray.selected(database), owner.selected(database):
+                while keys := stray.keys_in_slot(slot, BATCH_KEYS_MAX):
+                    if not self.migrate(keys, replaces=False):
+                        for key in keys:
+                            self.return_key(slot, key)
+        stray.cluster("SETSLOT", slot, "STABLE")
+
+    def return_key(self, slot: int, key: bytes) -> None:
+        stray = self.source
+        copies = self.copies(key)
+        if copies is not None and not same_payload(*copies):
+            keep(self.session, slot, stray, key, copies[0])
+        elif copies is None and call_here(stray.connection, "EXISTS", key):
+            copy_keys(stray.connection, self.target.connection, stray.database, [key], False)
+        call_here(stray.connection, "DEL", key)
+
+
+def call_here(connection: Connection, command: str, key: bytes) -> object:
+    """Run a command on this node's own copy of a key of an open slot. None if the key has left the node."""
+    reply = connection.call_each([["ASKING"], [command, key]])[1]
+    if not isinstance(reply, ErrorReply):
+        return reply
+    if reply.code() != b"ASK":
+        raise Refused(connection.address, reply)
+    return None
+
+
+def migrate_words(
+    host: str,
+    port: int,
+    timeout_ms: int,
+    access: Access,
+    replaces: bool,
+    copies: bool = False,
+    database: int = 0,
+) -> list[Word]:
+    """The words of a MIGRATE, without the keys."""
+    words: list[Word] = ["MIGRATE", host, port, "", database, timeout_ms]
+    if copies:
+        words.append("COPY")
+    if replaces:
+        words.append("REPLACE")
+    if access.user:
+        words += ["AUTH2", access.user, access.password]
+    elif access.password:
+        words += ["AUTH", access.password]
+    return words
+
+
+def keep(session: Session, slot: int, member: Member, key: bytes, payload: bytes) -> None:
+    """Write a copy to a file, for RESTORE, before it is replaced. Raises Stop on failure: no key is lost."""
+    given = session.options.journal
+    path = journal_directory("" if given == "none" else given) / KEPT_FILE
+    entry = {
+        "time": time.strftime("%Y-%m-%d %H:%M:%S"),
+        "node": str(member),
+        "slot": slot,
+        "db": member.database,
+        "key": text_of(key).encode("utf-8", "backslashreplace").decode(),
+        "key-base64": base64.b64encode(key).decode(),
+        "dump-base64": base64.b64encode(payload).decode(),
+    }
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.touch(0o600)
+        with path.open("a", encoding="utf-8") as file:
+            file.write(json.dumps(entry) + "\n")
+            file.flush()
+            os.fsync(file.fileno())
+    except OSError as error:
+        raise Stop(
+            f"[ERR] A second copy of {text_of(key)} cannot be kept in {path}: {error.strerror}"
+        ) from None
+    session.say(f"*** {text_of(key)} had another value at {member}; that one is kept in {path}")

@@ -1,0 +1,138 @@
+"""Checks around a slot move: beforehand that the target can hold the data, afterwards that it has the keys."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from gossamer.ops.cluster.key_mover import call_here
+from gossamer.ops.cluster.plan import Move, cost_of
+from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.view import ClusterView, Member, counts, counts_by_database, ranges_text
+from gossamer.ops.common.client import Refused, text_of
+from gossamer.ops.common.progress import size_text
+from gossamer.ops.data.dataset import library_name
+from gossamer.ops.data.key_reader import entry_of_payload
+from gossamer.ops.data.server_facts import libraries_of, number_in, subfields
+from gossamer.ops.data.writer import encoded_for
+from gossamer.ops.files.rdb_files import TARGETS
+
+MEMORY_MARGIN: Final = 1.25  # sizes are estimates, and an eviction cannot be undone
+BUFFER_BYTES: Final = 1 << 20
+READS_ALL: Final = 1000
+# What a move itself sends, and common commands that cannot remove a key.
+KEEPS_KEYS: Final = frozenset((
+    "asking", "auth", "client", "cluster", "dump", "exists", "get", "hello", "hset", "incr", "info", "migrate", "ping",
+    "replconf", "restore", "restore-asking", "rpush", "sadd", "select", "set", "wait", "xadd", "zadd",
+))  # fmt: skip
+
+
+def product_of(member: Member) -> tuple[str, str, int]:
+    """The kind of a server, its version, and the newest RDB version that it can load."""
+    fields = member.info("server")
+    if "gossamer_version" in fields:
+        return "gossamer", fields["gossamer_version"], READS_ALL
+    product = "valkey" if "valkey_version" in fields else "redis"
+    version = fields.get(f"{product}_version", "0")
+    major, minor = (version.split(".") + ["0"])[:2]
+    known = TARGETS.get(f"{product}-{major}.{minor}") or TARGETS.get(f"{product}-{major}")
+    return product, version, known or max(TARGETS[name] for name in TARGETS if name.startswith(product))
+
+
+def copy_functions(session: Session, source: Member, target: Member) -> None:
+    """Load the libraries that the target lacks. They go as source code, which every version reads."""
+    there = {library_name(code): code for code in libraries_of(target)}
+    for code in libraries_of(source):
+        name = library_name(code)
+        if name not in there:
+            target.call("FUNCTION", "LOAD", code)
+        elif there[name] != code:
+            session.complain(
+                f"*** {source} and {target} have different versions of the library {text_of(name)}."
+            )
+
+
+def check_memory(session: Session, view: ClusterView, moves: Sequence[Move], target: Member) -> None:
+    """Raise Stop if the keys do not fit under the target's maxmemory."""
+    fields = target.info("memory")
+    limit = number_in(fields, "maxmemory")
+    evicts = fields.get("maxmemory_policy") != "noeviction"
+    if not limit or (evicts and session.options.allows_eviction):
+        return
+    free = max(0, limit - number_in(fields, "used_memory") + number_in(fields, "mem_not_counted_for_evict"))
+    cost = cost_of(view, moves)
+    needed = int(cost.size_bytes * MEMORY_MARGIN) + BUFFER_BYTES if evicts else cost.size_bytes
+    if cost.keys and needed > free:
+        raise Stop(
+            f"\n[ERR] {cost.keys} keys need about {size_text(needed)}, but {target} has {size_text(free)} left "
+            f"below its maxmemory. Raise that{', or pass --allow-eviction' if evicts else ''}."
+        )
+
+
+def check_target(slots: Sequence[int], source: Member, target: Member) -> None:
+    """Raise Stop if the target lacks a database, or would lose a part of a value."""
+    product, _, writes = product_of(source)
+    target_product, version, reads = product_of(target)
+    reads_all = reads == READS_ALL or (product == target_product and writes <= reads)
+    for database, found in counts_by_database(source, slots).items():
+        try:
+            with target.selected(database):
+                pass
+        except Refused as error:
+            raise Stop(f"\n[ERR] The slots have keys in database {database}, but {error}") from None
+        if reads_all:
+            continue
+        with source.selected(database):
+            for slot, count in found.items():
+                for key in source.keys_in_slot(slot, count):
+                    payload = call_here(source.connection, "DUMP", key)
+                    lost = (
+                        encoded_for(entry_of_payload((database, key), payload), reads).lost
+                        if isinstance(payload, bytes)
+                        else ()
+                    )
+                    if lost:
+                        raise Stop(
+                            f"\n[ERR] {target} ({target_product} {version}) cannot hold the key {text_of(key)}: "
+                            f"{'; '.join(lost)}. Slot {slot} stays at {source}."
+                        )
+
+
+class Balance:
+    """The key counts of some slots before their move, to compare with those after it."""
+
+    def __init__(self, slots: Sequence[int], source: Member, target: Member, merges: bool) -> None:
+        """`merges`: keys that the target already has in these slots stay."""
+        self.slots = slots
+        self.source = source
+        self.target = target
+        self.before = self.removals()
+        self.keys = sum(counts(source, slots).values())
+        self.expected = self.keys + (sum(counts(target, slots).values()) if merges else 0)
+
+    def removals(self) -> tuple[int, int, int]:
+        """Expired keys, keys evicted by the target, and calls of commands that may have deleted some."""
+        source, target = self.source.info("all"), self.target.info("all")
+        expired = calls = 0
+        for fields in (source, target):
+            expired += sum(number_in(fields, f"expired_{what}") for what in ("keys", "subkeys", "fields"))
+            for name, text in fields.items():
+                if name.startswith("cmdstat_") and name[8:].partition("|")[0] not in KEEPS_KEYS:
+                    calls += number_in(subfields(text), "calls")
+        return expired + number_in(source, "evicted_keys"), number_in(target, "evicted_keys"), calls
+
+    def check(self, session: Session, duplicates: int) -> None:
+        """Raise Stop if the target evicted keys, or lacks some that neither expired nor were deleted by clients."""
+        found = sum(counts(self.target, self.slots).values())
+        expired, evicted, calls = (now - then for now, then in zip(self.removals(), self.before, strict=True))
+        missing = self.expected - duplicates - expired - evicted - found
+        slots = ranges_text(self.slots)
+        if evicted > 0 and not session.options.allows_eviction:
+            raise Stop(
+                f"\n[ERR] {self.target} evicted {evicted} keys while slots {slots} moved there: it is at its "
+                "maxmemory. Raise that and run the same command again, or pass --allow-eviction."
+            )
+        if missing > 0 and not calls:
+            raise Stop(
+                f"\n[ERR] Slots {slots} had {self.expected} keys, but {self.target} has only {found} now."
+            )

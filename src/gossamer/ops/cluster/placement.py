@@ -1,0 +1,131 @@
+"""Decides which node has which role, for `gossamer cluster join`: replicas, machines, and pods that will be removed.
+
+A StatefulSet removes the pods with the highest ordinals. With --scale-in, every role is moved off the pods beyond
+the wanted number, until they are empty primaries.
+
+Invariant: a replica leaves its shard, and a primary is switched, only while all nodes answer and all replicas are
+in sync.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+
+from gossamer.ops.cluster.create import spread
+from gossamer.ops.cluster.steps import Attach, Promote, Release, State, Step, Wait, Wanted
+from gossamer.ops.cluster.view import Member
+
+Shards = list[tuple[Member, list[Member]]]  # each primary with slots, and its replicas that stay
+
+
+def serving(members: Sequence[Member]) -> list[Member]:
+    return [member for member in members if member.is_primary and member.me.slots]
+
+
+def ordinal(member: Member) -> int:
+    """The number at the end of the pod's name, if the node announces that name; else -1."""
+    name = member.me.hostname.partition(".")[0]
+    prefix, _, number = name.rpartition("-")
+    return int(number) if prefix and number.isascii() and number.isdigit() and len(number) < 9 else -1
+
+
+def staying(members: Sequence[Member], wanted: Wanted) -> list[Member]:
+    """The nodes that remain after a scale-down: all, unless they are numbered as the pods of a StatefulSet."""
+    if wanted.scales_in and are_numbered(members):
+        return [member for member in members if ordinal(member) < wanted.nodes()]
+    return list(members)
+
+
+def are_numbered(members: Sequence[Member]) -> bool:
+    ordinals = set(map(ordinal, members))
+    return len(ordinals) == len(members) and min(ordinals, default=-1) == 0
+
+
+def shards_of(members: Sequence[Member], kept: Sequence[Member]) -> Shards:
+    return [
+        (primary, [m for m in kept if not m.is_primary and m.me.primary == primary.node_id])
+        for primary in serving(members)
+    ]
+
+
+def release(members: Sequence[Member], wanted: Wanted) -> Step | None:
+    """Take a replica from the shard with the most replicas, so that it can become a primary."""
+    shards = shards_of(members, staying(members, wanted))
+    richest = max((replicas for _, replicas in shards), key=len, default=[])
+    if len(richest) <= wanted.replicas:
+        return None
+    replica = max(richest, key=lambda member: (ordinal(member), member.address))
+    return Release(f"{replica}, for a new shard", replica.node_id)
+
+
+def attach(replica: Member, primary: Member) -> Attach:
+    return Attach(f"{replica} to {primary}", replica.node_id, primary.node_id)
+
+
+def roles_step(state: State, members: Sequence[Member], wanted: Wanted, all_answer: bool) -> Step | None:
+    """The next change of a role."""
+    kept = staying(members, wanted)
+    shards = shards_of(members, kept)
+    if not shards:
+        return None
+    for primary, replicas in shards:
+        for replica in replicas:
+            if replica.node_id in state.astray:
+                why = f"{replica}, which uses an old address of its primary"
+                return Attach(why, replica.node_id, primary.node_id)
+    sizes = [len(replicas) + (primary in kept) for primary, replicas in shards]
+    poorest = [primary for (primary, _), size in zip(shards, sizes, strict=True) if size == min(sizes)]
+    placed = {member.node_id for primary, replicas in shards for member in [primary, *replicas]}
+    free = [member for member in kept if member.node_id not in placed]
+    if len(free) >= len(poorest):
+        return attach(*spread(poorest, free, defaultdict(str))[0])
+    if free:
+        return attach_apart(free, poorest)
+    if not all_answer:
+        return None
+    step: Step | None
+    if min(sizes) <= wanted.replicas < max(sizes) - 1:
+        step = attach_apart(shards[sizes.index(max(sizes))][1], poorest)
+    else:
+        step = vacate(members, kept, shards) or (spread_step(shards) if state.is_calm else None)
+    if step is not None and state.syncing:
+        return Wait(f"{', '.join(str(m) for m in members if m.node_id in state.syncing)} is not in sync yet")
+    return step
+
+
+def attach_apart(replicas: Sequence[Member], primaries: Sequence[Member]) -> Attach:
+    pairs = [(replica, primary) for replica in replicas for primary in primaries]
+    return attach(*min(pairs, key=lambda pair: pair[0].machine == pair[1].machine))
+
+
+def vacate(members: Sequence[Member], kept: Sequence[Member], shards: Shards) -> Step | None:
+    """Move the roles off the pods that will be removed: first the primaries."""
+    for primary, replicas in shards:
+        if primary not in kept:
+            if not replicas:
+                return Wait(f"{primary} will be removed, and no remaining node replicates it")
+            return Promote(f"{replicas[0]}, because {primary} will be removed", replicas[0].node_id)
+    for member in members:
+        if member not in kept and not member.is_primary:
+            return Release(f"{member}, which will be removed", member.node_id)
+    return None
+
+
+def spread_step(shards: Shards) -> Step | None:
+    """Undo what failovers and rescheduling pile up on one machine. Only for nodes that name their machine."""
+    if not all(member.named_machine for primary, replicas in shards for member in [primary, *replicas]):
+        return None
+    for primary, replicas in shards:
+        if {replica.machine for replica in replicas} == {primary.machine}:
+            for other, theirs in shards:  # one of `theirs` comes over in the next step
+                if other.machine != primary.machine and any(m.machine != primary.machine for m in theirs):
+                    return attach(replicas[0], other)
+    load = Counter(primary.machine for primary, _ in shards)
+    for primary, replicas in shards:
+        for replica in replicas:
+            if load[primary.machine] - load[replica.machine] > 1:
+                return Promote(
+                    f"{replica}, because {primary.machine} has too many primaries", replica.node_id
+                )
+    return None

@@ -1,0 +1,106 @@
+"""The inputs and results of the decisions of `gossamer cluster join` (joining.py, placement.py)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from gossamer.ops.cluster.plan import Move
+from gossamer.ops.cluster.view import Member
+from gossamer.ops.common.targets import Address
+
+
+@dataclass(frozen=True)
+class Wanted:
+    """What the user asked for."""
+
+    shards: int
+    replicas: int
+    scales_in: bool = False
+    grace_s: float = 300.0
+
+    def nodes(self) -> int:
+        return self.shards * (1 + self.replicas)
+
+
+@dataclass
+class State:
+    """Everything that is known about the nodes at one moment."""
+
+    members: Sequence[Member]  # the nodes that answer
+    places: dict[Address, str] = field(default_factory=dict)  # address that answers -> id of its node
+    is_translated: bool = False  # the nodes use addresses that do not work from here
+    silent: Sequence[Address] = ()  # in DNS, but not answering yet
+    with_keys: frozenset[str] = frozenset()  # ids of nodes that know no other node, but have keys
+    has_lived: bool = False  # a cluster has been seen before
+    is_balancing: bool = False  # slots were being moved
+    astray: frozenset[str] = frozenset()  # ids of replicas that use an old address of their primary
+    syncing: frozenset[str] = frozenset()  # ids of replicas without a working link to their primary
+    is_calm: bool = False  # no role has changed lately, so no pod is stepping down
+    absent_s: dict[str, float] = field(default_factory=dict)  # id of a node -> how long it has not answered
+    open_s: dict[int, float] = field(default_factory=dict)  # open slot -> how long it has been open
+
+
+@dataclass(frozen=True)
+class Step:
+    """One thing to do. `why` is a text for people."""
+
+    why: str
+
+
+@dataclass(frozen=True)
+class Wait(Step):
+    """Nothing can be done now. Perhaps a person has to act first."""
+
+    is_for_links: bool = False
+
+
+@dataclass(frozen=True)
+class Meet(Step):
+    """Introduce pairs of nodes, given by ids: the first node gets the address of the second."""
+
+    pairs: tuple[tuple[str, str], ...] = ()
+    is_new_cluster: bool = False
+
+
+@dataclass(frozen=True)
+class Assign(Step):
+    """Assign slots that no node has."""
+
+    slots: dict[str, list[int]] = field(default_factory=dict)  # the new slots, by node id
+
+
+@dataclass(frozen=True)
+class Migrate(Step):
+    """Move slots with their keys."""
+
+    moves: tuple[Move, ...] = ()
+
+
+@dataclass(frozen=True)
+class Attach(Step):
+    """Make a node the replica of a primary, both given by id."""
+
+    replica: str = ""
+    primary: str = ""
+
+
+@dataclass(frozen=True)
+class Release(Step):
+    """Make a surplus replica an empty primary."""
+
+    replica: str = ""
+
+
+@dataclass(frozen=True)
+class Forget(Step):
+    """Make all nodes forget a dead node."""
+
+    node_id: str = ""
+
+
+@dataclass(frozen=True)
+class Promote(Step):
+    """Fail over to a replica."""
+
+    replica: str = ""
