@@ -20,6 +20,7 @@ from gossamer.cluster.nodes import Link, Node, State
 from gossamer.cluster.wire import (
     HANDSHAKE,
     HAS_EXTENSIONS,
+    HAS_HANDOVERS,
     MEET,
     MEETING,
     PAUSED,
@@ -235,6 +236,8 @@ class Core:
             message.primary = myself.primary.node_id
         message.voters = state.settings.voters_mark
         message.features = SPEAKS_HANDOVER
+        if state.handovers:
+            message.features |= HAS_HANDOVERS
         message.message_flags = HAS_EXTENSIONS
         if myself.is_primary() and self.manual.end_ms:
             message.message_flags |= PAUSED

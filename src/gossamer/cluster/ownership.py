@@ -97,6 +97,11 @@ def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> Non
             from_us += 1
         if state.handover_of(slot) is not None:
             continue
+        if owner is my_primary and node.slot_count == 0 and slot not in state.migrating:
+            for (
+                record
+            ) in state.handovers.values():  # a successor, even if it was last seen in the other shard
+                record.peers.discard(node.node_id)
         if owner is my_primary and has_only_copy(core, node, slot):
             if owner is myself:
                 reopened = True

@@ -67,6 +67,9 @@ def follow(core: Core, primary: Node) -> None:
         myself.flags = myself.flags & ~(PRIMARY | MIGRATE_TO) | REPLICA
         if not state.settings.compat.replicates_setslot or not is_same_shard:
             state.close_slots()
+    if state.handovers and primary.shard_id and not is_same_shard:
+        state.handovers = {}
+        core.door.handovers_changed()
     for record in state.handovers.values():
         record.abort()  # until the new primary sends its records
     state.attach(myself, primary)

@@ -101,6 +101,7 @@ HAS_EXTENSIONS: Final = 4  # the sender understands extensions
 FEATURES_AT: Final = 2224
 SPEAKS_HANDOVER: Final = 1
 LISTS_HANDOVERS: Final = 2  # this packet carries all handover records of its sender
+HAS_HANDOVERS: Final = 4
 
 # Extensions.
 EXT_HOSTNAME: Final = 0

@@ -56,11 +56,13 @@ def content(cluster, index, database=0):
     )
     with cluster.nodes[index].client() as client:
         client.call("SELECT", database)
-        return [
+        replies = [
             client.call(*read.replace("@", f"{{{tag_of(slot)}}}").split()).raw
             for slot in (0, 1)
             for read in reads.split(",")
         ]
+    # MIGRATE sends the remaining time, so a deadline shifts by the time in transit.
+    return [round(int(raw[1:]), -5) if raw.startswith(b":") else raw for raw in replies]
 
 
 @pytest.mark.parametrize("kind", KINDS)

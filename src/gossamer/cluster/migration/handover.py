@@ -34,7 +34,7 @@ from gossamer.cluster.migration.record import (
     Handover,
 )
 from gossamer.cluster.nodes import Link, Node, bitmap_of, without
-from gossamer.cluster.wire import NO_ID, NO_SLOTS, PING, PONG, Message
+from gossamer.cluster.wire import HAS_HANDOVERS, NO_ID, NO_SLOTS, PING, PONG, Message
 
 ASK_AGAIN_MS: Final = 500
 QUICK_REPEATS: Final = 5  # rounds that follow at once; later ones wait for a tick
@@ -74,6 +74,9 @@ def on_heartbeat(core: Core, link: Link, message: Message, sender: Node) -> None
         rounds.answer(core, link, message, sender)
     elif message.kind == PONG and not link.is_inbound and core.state.handovers:
         rounds.read_answers(core, message, sender)
+    if message.features & HAS_HANDOVERS and sender.primary is core.state.myself and not core.state.handovers:
+        if sender.link is not None and core.now_ms - sender.link.pinged_ms >= ASK_AGAIN_MS:
+            gossip.send_heartbeat(core, sender.link, PING)  # the replica has missed the end of a handover
     advance(core, False)
 
 
@@ -104,10 +107,11 @@ def decide(core: Core, record: Handover) -> None:
     """Take the step that the answers of a complete round allow."""
     stage = record.stage
     is_agreed = all([answer.agrees for answer in record.answers.values()])
+    owns_all = without(record.bitmap, core.state.myself.slots) == NO_SLOTS
     if stage == RELEASED:
         delete_copy(core, record)
     elif stage == CLAIMED or stage == CONFIRMED:
-        if without(record.bitmap, core.state.myself.slots) != NO_SLOTS:
+        if not owns_all:
             enter(core, record, record.fallback)
         elif is_agreed and stage == CONFIRMED:
             end(core, record)
@@ -120,6 +124,8 @@ def decide(core: Core, record: Handover) -> None:
             claim(core, record)
         else:
             enter(core, record, record.fallback)
+    elif stage == ABORTED and not record.is_source and owns_all and is_last_copy(core, record):
+        enter(core, record, CLAIMED)  # the former primary had finished, out of this node's reach
     elif is_agreed and may_claim(core, record):
         state = core.state
         record.epoch = epochs.greatest(core) + 1

@@ -24,6 +24,10 @@ def uses_atomic(session: Session, view: ClusterView, source: Member, target: Mem
     wanted = session.options.atomic
     if wanted is False or (wanted is None and session.options.pipeline):
         return False
+    down = [node for node in target.known if node.primary == target.node_id and node.is_failing()]
+    if down and wanted is None:  # the target would refuse
+        session.complain(f"*** {down[0].address}, a replica of {target}, is down and does not get the keys.")
+        return False
     replicas = [*view.replicas_of(source.node_id), *view.replicas_of(target.node_id)]
     if all(fences_slots(member) for member in [source, target, *replicas]):
         return True

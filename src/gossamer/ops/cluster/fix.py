@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from gossamer.ops.cluster.check import check, tell_keys
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.plan import Move, refusal
+from gossamer.ops.cluster.rolling import best_replica, refuse_diverged
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member, counts, ranges_of, slots_of, wait_for
@@ -210,11 +211,10 @@ class Fixer:
 
     def replace_lost(self, node: Node) -> None:
         """Promote a replica of a dead primary. This is the best way to cover the slots: it has the keys."""
-        replicas = self.view.replicas_of(node.node_id)
-        if not replicas:
+        best = best_replica(self.view, node.node_id)
+        if best is None:
             return
-        offsets = {r.node_id: int(r.info("replication").get("slave_repl_offset", 0)) for r in replicas}
-        best = max(replicas, key=lambda replica: offsets[replica.node_id])
+        refuse_diverged(best)
         reason = f"{node.address} is marked as failed, and this replica has its keys"
         self.session.say(
             f"*** {best} replicates {node.address}, which is dead and owns {node.slot_count()} slots."

@@ -17,7 +17,7 @@ from gossamer.ops.cluster.plan import journal_directory, refusal
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.client import Connection, Refused, Word, text_of
-from gossamer.ops.common.targets import Access
+from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.digest import same_payload
 from gossamer.ops.data.key_copy import copy_keys
@@ -90,9 +90,7 @@ class KeyMover:
         place = next(
             (n.address for n in source.known if n.node_id == self.target.node_id), self.target.address
         )
-        words = migrate_words(
-            place.host, place.port, options.timeout_ms, options.access, replaces, database=source.database
-        )
+        words = migrate_words(place, source.database, options.timeout_ms, options.access, replaces)
         source.connection.set_timeout(options.timeout_ms / 1000 * 2 + 5)
         try:
             source.call(*words, "KEYS", *keys)
@@ -178,18 +176,10 @@ def call_here(connection: Connection, command: str, key: bytes) -> object:
 
 
 def migrate_words(
-    host: str,
-    port: int,
-    timeout_ms: int,
-    access: Access,
-    replaces: bool,
-    copies: bool = False,
-    database: int = 0,
+    place: Address, database: int, timeout_ms: int, access: Access, replaces: bool
 ) -> list[Word]:
-    """The words of a MIGRATE, without the keys."""
-    words: list[Word] = ["MIGRATE", host, port, "", database, timeout_ms]
-    if copies:
-        words.append("COPY")
+    """The arguments of a MIGRATE, without the keys."""
+    words: list[Word] = ["MIGRATE", place.host, place.port, "", database, timeout_ms]
     if replaces:
         words.append("REPLACE")
     if access.user:

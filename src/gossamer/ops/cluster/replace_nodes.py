@@ -28,7 +28,7 @@ from gossamer.ops.cluster.create import (
 from gossamer.ops.cluster.members import connect_new, forget_everywhere, reset_removed, stay_away
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import Journal
-from gossamer.ops.cluster.rolling import hand_over
+from gossamer.ops.cluster.rolling import hand_over, refuse_diverged
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.view import POLL_S, ClusterView, Member, NoCluster, join_member, place
 from gossamer.ops.common.client import Refused, Unreachable
@@ -236,10 +236,7 @@ def wait_for_data(session: Session, replica: Member, primary: Member) -> None:
             reported_s = now_s
             session.say(f"*** Waiting for {replica} to synchronize: {size_text(max(progress))} so far")
         time.sleep(POLL_S)
-    if "replica_diverged" in fields:
-        raise Stop(
-            f"[ERR] {replica} could not apply a write of {primary}: {fields.get('replica_diverged_reason')}"
-        )
+    refuse_diverged(replica)
 
 
 def retire(session: Session, view: ClusterView, begun: dict[str, object], new_ids: set[str]) -> None:

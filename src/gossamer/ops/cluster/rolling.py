@@ -17,6 +17,7 @@ from gossamer.ops.cluster.plan import Journal, refusal
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, wait_for
 from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.discovery import divergence_in
 from gossamer.ops.common.guard import check_change
 
 MANUAL_FAILOVER_S: Final = 6.0  # nodes give up a manual failover after 5 s
@@ -68,17 +69,25 @@ def tell_order(session: Session, view: ClusterView, order: list[Member], done: i
     session.document["order"] = [str(member) for member in order]
 
 
-def best_replica(view: ClusterView, member: Member) -> Member | None:
-    """The replica that has received most of the replication stream."""
-    replicas = view.replicas_of(member.node_id)
-    offsets = {r.node_id: int(r.info("replication").get("slave_repl_offset", 0)) for r in replicas}
-    return max(replicas, key=lambda replica: offsets[replica.node_id], default=None)
+def best_replica(view: ClusterView, primary_id: str) -> Member | None:
+    """The replica that has received most of the replication stream. One that has diverged comes last."""
+
+    def rank(replica: Member) -> tuple[bool, int]:
+        fields = replica.info("replication")
+        return not divergence_in(fields), int(fields.get("slave_repl_offset", 0))
+
+    return max(view.replicas_of(primary_id), key=rank, default=None)
+
+
+def refuse_diverged(replica: Member) -> None:
+    if reason := divergence_in(replica.info("replication")):
+        raise Stop(f"[ERR] {replica} has diverged from its primary: {reason}")
 
 
 def step_down(session: Session, view: ClusterView, member: Member) -> None:
     """Let the best replica take over from a primary, without losing a write."""
     view.reread()
-    heir = best_replica(view, member)
+    heir = best_replica(view, member.node_id)
     if not member.is_primary or heir is None:
         return
     session.say(f">>> {heir} takes over from {member}")
@@ -89,6 +98,8 @@ def hand_over(
     session: Session, view: ClusterView, member: Member, heir: Member, without_primary: bool = False
 ) -> None:
     """Make a replica the primary. `without_primary`: what the old primary had not sent yet is lost."""
+    if not without_primary:
+        refuse_diverged(heir)
     asked_s = -MANUAL_FAILOVER_S
     problem = ""
 
