@@ -91,3 +91,19 @@ def test_the_only_copy_stays_after_a_restart_or_a_failover(fails_over: bool) -> 
     epochs.take_without_vote(source.machine.core)
     world.run_until(world.now + 8000)
     assert source.state.myself.owns(SLOT) and holds(keeper, SLOT) and SLOT in keeper.state.importing
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_an_unheard_setslot_does_not_undo_a_failover(seed: int) -> None:
+    world = World(seed, Observer(), shards=3, replicas=1)
+    world.start_whole()
+    source, target, _, _, replica = world.processes[:5]
+    world.run_until(world.now + 4000)
+    target.bus_stalled_until_ms = world.now + 4 * world.node_timeout_ms
+    moves = Moves(world)
+    assert moves.order(target, SLOT, b"importing", source) and moves.order(target, SLOT, b"node", target)
+    world.run_until(target.bus_stalled_until_ms)
+    assert replica.serves(8000)
+    replica.write(8000, 1)
+    world.run_until(world.now + 4 * world.node_timeout_ms)
+    assert replica.serves(8000) and holds(replica, 8000)

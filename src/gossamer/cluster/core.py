@@ -27,6 +27,7 @@ from gossamer.cluster.wire import (
     PING,
     SPEAKS_HANDOVER,
     TYPE_COUNT,
+    WAS_ELECTED,
     Message,
 )
 
@@ -236,6 +237,8 @@ class Core:
             message.primary = myself.primary.node_id
         message.voters = state.settings.voters_mark
         message.features = SPEAKS_HANDOVER
+        if myself.elected_epoch == message.config_epoch:
+            message.features |= WAS_ELECTED
         if state.handovers:
             message.features |= HAS_HANDOVERS
         message.message_flags = HAS_EXTENSIONS

@@ -254,7 +254,7 @@ def win(core: Core) -> None:
     core.log(LOG_WARNING, b"Failover election won: I'm the new master.")
     myself = core.state.myself
     if myself.config_epoch < core.election.epoch:
-        myself.config_epoch = core.election.epoch
+        myself.config_epoch = myself.elected_epoch = core.election.epoch
         text = b"configEpoch set to %d after successful failover"
         core.log(LOG_WARNING, text % myself.config_epoch)
     replace_primary(core)

@@ -4,7 +4,7 @@
     config epoch    the epoch of a primary's last election. Of two claims to a slot, the greater epoch wins
 
 Two primaries can get the same config epoch, since some changes are made without a vote (CLUSTER SETSLOT,
-TAKEOVER). Then only the primary with the smaller id takes a new epoch, so that they do not collide again.
+TAKEOVER). Then only one of them takes a new epoch, so that they do not collide again.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from mypy_extensions import i64
 from gossamer.base.event_log import LOG_VERBOSE, LOG_WARNING
 from gossamer.cluster import gossip
 from gossamer.cluster.core import Core
-from gossamer.cluster.nodes import Node
+from gossamer.cluster.nodes import Node, without
 
 
 def greatest(core: Core) -> i64:
@@ -44,8 +44,8 @@ def take_without_vote(core: Core) -> None:
     """Give this node a new greatest config epoch.
 
     This node sends the epoch to all before a claim with it is saved. Else, after a crash, a replica would be elected in
-    the same epoch, and this node could come back and win its slots with old data. That can still happen where
-    none of these packets arrives. In an atomic migration unheard.py guards the first second.
+    the same epoch, and this node could come back and win its slots with old data. If none of these packets
+    arrives, wins_collision() decides for the replica.
     """
     state = core.state
     state.current_epoch = greatest(core) + 1
@@ -65,12 +65,21 @@ def bump(core: Core) -> bool:
     return True
 
 
-def resolve_collision(core: Core, sender: Node) -> None:
-    """If another primary has the same config epoch, the one with the smaller id takes a new epoch."""
+def wins_collision(myself: Node, sender: Node, claimed: bytes) -> bool:
+    """An elected successor beats the primary that it replaced, which has older data. Else the smaller id wins."""
+    is_elected: bool = myself.elected_epoch == myself.config_epoch
+    if sender.speaks_handover and is_elected != (sender.elected_epoch == sender.config_epoch):
+        if without(claimed, myself.slots) != claimed:
+            return is_elected
+    return myself.node_id < sender.node_id
+
+
+def resolve_collision(core: Core, sender: Node, claimed: bytes) -> None:
+    """If another primary has the same config epoch, one of the two takes a new epoch."""
     myself = core.state.myself
     if not (myself.is_primary() and sender.is_primary()) or sender.config_epoch != myself.config_epoch:
         return
-    if sender.node_id <= myself.node_id or core.state.is_in_doubt():
+    if not wins_collision(myself, sender, claimed) or core.state.is_in_doubt():
         return
     next_for_me(core)
     core.save_now()

@@ -383,7 +383,7 @@ class Cluster:
             membership.read_address(core, link, message, sender)
         roles.read_role(core, message, sender)
         ownership.read_claim(core, message, sender)
-        epochs.resolve_collision(core, sender)
+        epochs.resolve_collision(core, sender, message.slots)
         gossip.read_gossip(core, message, sender)
         gossip.read_extensions(core, message, sender)
 

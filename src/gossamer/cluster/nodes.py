@@ -137,6 +137,7 @@ class Node:
         self.voters_mark: bytes = b""  # which cluster-voters it has, as it last told
         self.speaks_extensions: bool = False
         self.speaks_handover: bool = False
+        self.elected_epoch: i64 = -1  # the last config epoch that it is known to have won in a failover
         self.sent_extensions: i64 = 0  # a bit for each kind that it has sent
 
     def ip_for(self, over_ipv6: bool) -> bytes:

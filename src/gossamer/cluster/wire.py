@@ -102,6 +102,7 @@ FEATURES_AT: Final = 2224
 SPEAKS_HANDOVER: Final = 1
 LISTS_HANDOVERS: Final = 2  # this packet carries all handover records of its sender
 HAS_HANDOVERS: Final = 4
+WAS_ELECTED: Final = 8  # its config epoch is that of a failover election
 
 # Extensions.
 EXT_HOSTNAME: Final = 0

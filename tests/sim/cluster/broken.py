@@ -148,7 +148,7 @@ def keeps_no_own_vote(original: Original) -> Original:
 
 
 def larger_bumps_too(original: Original) -> Original:
-    def resolve_collision(core: Core, sender: Node) -> None:
+    def resolve_collision(core: Core, sender: Node, claimed: bytes) -> None:
         myself = core.state.myself
         if myself.is_primary() and sender.is_primary() and sender.config_epoch == myself.config_epoch:
             myself.config_epoch += 1
