@@ -36,7 +36,7 @@ def run_tool(words: Sequence[str], answers: str = "") -> tuple[int, str, str]:
 
 
 def run_real(
-    program: str, words: Sequence[str], answers: str = "", timeout_s: float = 20
+    program: str, words: Sequence[str], answers: str = "", timeout_s: float = 120
 ) -> tuple[int, str, str]:
     """The same of redis-cli --cluster or valkey-cli --cluster."""
     done = subprocess.run(

@@ -17,6 +17,7 @@ from gossamer.ops.cluster.plan import journal_directory, refusal
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.client import Connection, Refused, Word, text_of
+from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.digest import same_payload
@@ -202,6 +203,7 @@ def keep(session: Session, slot: int, member: Member, key: bytes, payload: bytes
         "key-base64": base64.b64encode(key).decode(),
         "dump-base64": base64.b64encode(payload).decode(),
     }
+    check_change(f"write {path}")
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.touch(0o600)
