@@ -236,7 +236,9 @@ def read_gossip(core: Core, message: Message, sender: Node | None) -> None:
         elif node.flags & MYSELF == 0:
             if judges and node.reports is not None:
                 read_report(core, node, sender, False)
-            if node.ping_sent_ms == 0 and (node.reports is None or node.reports.count == 0):
+            is_unreported: bool = node.reports is None or node.reports.count == 0
+            # A failed node must become due for a PING: only its own PONG clears the flag.
+            if node.ping_sent_ms == 0 and is_unreported and node.flags & FAILED == 0:
                 pong_ms: i64 = u32(entries, position + PONG_AT) * 1000 - state.unix_offset_ms
                 if node.pong_received_ms < pong_ms <= latest_ms:
                     node.pong_received_ms = pong_ms

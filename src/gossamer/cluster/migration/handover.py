@@ -38,6 +38,8 @@ from gossamer.cluster.wire import HAS_HANDOVERS, NO_ID, NO_SLOTS, PING, PONG, Me
 
 ASK_AGAIN_MS: Final = 500
 QUICK_REPEATS: Final = 5  # rounds that follow at once; later ones wait for a tick
+BACKOFF_MS: Final = 200
+BACKOFF_MAX_MS: Final = 2000
 PREPARED_MS: Final = 10_000  # for the target's replicas to catch up
 DELETED_MS: Final = 2000  # for replicas to apply the deletions
 TAKING: Final = frozenset((PREPARED, ELECTING, CLAIMED, CONFIRMED))
@@ -96,7 +98,7 @@ def advance(core: Core, is_tick: bool) -> None:
             if core.now_ms - record.asked_ms >= ASK_AGAIN_MS:
                 rounds.ask(core, record)
         elif record.name in state.handovers and (is_tick or record.repeats <= QUICK_REPEATS):
-            if core.make_durable():
+            if core.now_ms >= record.next_round_ms and core.make_durable():
                 rounds.begin(core, record)
 
 
@@ -237,8 +239,10 @@ def is_last_copy(core: Core, record: Handover) -> bool:
 
 def enter(core: Core, record: Handover, stage: bytes) -> None:
     core.log(LOG_NOTICE, b"Slot handover %b: %b -> %b" % (record.name, record.stage, stage))
-    # After a lost vote, wait for a tick: two candidates that retry at once would split the votes again.
-    record.repeats = QUICK_REPEATS + 1 if stage == record.fallback else 0
+    record.repeats = 0
+    if stage == record.fallback:  # back off at random, or two candidates split the votes again and again
+        record.backoff_ms = min(record.backoff_ms * 2 + BACKOFF_MS, BACKOFF_MAX_MS)
+        record.next_round_ms = core.now_ms + core.random.below(record.backoff_ms)
     record.stage = stage
     core.unsaved = True
 

@@ -55,6 +55,8 @@ class Handover:
         self.round: i64 = 0  # a random number that answers repeat; 0: no round is open
         self.asked_ms: i64 = 0
         self.repeats: i64 = 0  # rounds that changed nothing
+        self.backoff_ms: i64 = 0  # grows with each lost vote
+        self.next_round_ms: i64 = 0
         self.answers: dict[bytes, Answer] = {}
 
     def covers(self, slot: i64) -> bool:
