@@ -93,7 +93,10 @@ def archive(round_: Round) -> None:
     last_ms = next_offered_ms(round_, run)
     run.process.terminate()
     round_.require(run)
-    restore_to(round_, last_ms)
+    if round_.chance.random() < 0.5:
+        restore_to(round_, last_ms)
+    else:
+        round_.tool(*RESTORE, "--to", "latest", side="target")
     round_.expect_copy()
     periods = offered_periods(round_)
     if not any(first <= first_ms <= last for first, last in periods):
@@ -109,28 +112,25 @@ def copy(round_: Round) -> None:
     round_.expect_copy()
 
 
+def start_copy(round_: Round, *options: str) -> Run:
+    run = round_.start_tool("restore", "SOURCE", "TARGET", "--follow", *options)
+    if not run.says(" follows "):
+        round_.require(run)
+    return run
+
+
 def live_copy(round_: Round) -> None:
-    """A live copy cannot resume: if the event ends it, a new one into the emptied target must succeed."""
     round_.restrict()
-    for attempt in ("second", "third"):
-        with round_.writing():
-            run = round_.start_tool("restore", "SOURCE", "TARGET", "--follow")
-            if not run.says(" follows "):
-                round_.require(run)
-            is_disturbed = round_.is_event_due
-            round_.was_disturbed |= is_disturbed
-            if is_disturbed and round_.plan.event == "restart":
-                round_.is_event_due = False
-                run.kill()
-                round_.empty_target()
-                continue
-            if is_disturbed:
-                round_.happen()
-        round_.write_more(attempt)
-        run.process.send_signal(signal.SIGUSR1)
-        if run.succeeds() or not is_disturbed:
-            break
-        round_.empty_target()
+    with round_.writing():
+        run = start_copy(round_)
+        round_.was_disturbed = round_.is_event_due
+        if round_.plan.event == "restart":
+            run.kill()
+            run = start_copy(round_, "--replace")
+        elif round_.is_event_due:
+            round_.happen()
+    round_.write_more("second")
+    run.process.send_signal(signal.SIGUSR1)
     round_.require(run)
     round_.expect_copy()
 

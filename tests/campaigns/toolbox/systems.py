@@ -68,6 +68,7 @@ class System:
         self.is_cluster = topology.startswith("cluster")
         self.databases = (0, 3) if not self.is_cluster or kind == "valkey-server-9" else (0,)
         self.options = ["--repl-diskless-sync-delay", "0", "--bind", "127.0.0.1"]
+        self.options += ["--rdbcompression", "no"] if kind == "gossamer" else []  # slow when interpreted
         self.settings: list[Sequence[Argument]] = []  # also for nodes that come later
         self.nodes: list[ServerProcess] = []
         self.tool_ports: dict[ServerProcess, int] = {}
