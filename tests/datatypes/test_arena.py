@@ -10,7 +10,7 @@ from gossamer.datatypes.arena import HANDLE_BYTES, VALUE_MAX_BYTES, Arena, cell_
 
 
 def page_bytes(arena: Arena) -> int:
-    return sum(map(len, arena.pages)) + sum(len(row.spare or b"") for row in arena.classes.values())
+    return sum(map(len, arena.pages)) + sum(len(row.spare or b"") for row in arena.classes if row)
 
 
 @pytest.mark.parametrize(

@@ -109,7 +109,7 @@ def test_keys_that_were_copied_moved_and_restored_never_change_together(by_slot:
         rewritten(*argv)
     assert {key: rewritten.content(key) for key in rewritten.db.keys()} == model
     server("DEL", *model)
-    assert server.db.values_bytes == 0 and not server.db.table.arena.pages
+    assert server.db.values_bytes == 0 and not any(server.db.table.arena.pages)
 
 
 @pytest.mark.parametrize(

@@ -72,6 +72,16 @@ INTRINSIC int64_t intrinsic_hash_of(PyObject *data) {
     return known != -1 ? known : PyBytes_Type.tp_hash(data);
 }
 
+static inline PyObject *intrinsic_upper(PyObject *word) {
+    const char *text = PyBytes_AS_STRING(word);
+    Py_ssize_t at = 0, size = Py_SIZE(word);
+    while (at < size && !Py_ISLOWER(text[at])) at++;
+    if (at == size) return Py_NewRef(word);
+    PyObject *result = PyBytes_FromStringAndSize(NULL, size);
+    for (at = 0; result != NULL && at < size; at++) PyBytes_AS_STRING(result)[at] = Py_TOUPPER(text[at]);
+    return result;
+}
+
 #ifdef __x86_64__
 __attribute__((target("popcnt"))) /* part of x86-64-v2 */
 #endif

@@ -47,6 +47,11 @@ def hash_of(data: bytes) -> i64:
     return hash(data)
 
 
+def upper(word: bytes) -> bytes:
+    """bytes.upper(); compiled code makes no call and no copy of a word in capitals."""
+    return word.upper()
+
+
 def count_ones(data: bytes | bytearray, start: i64, end: i64) -> i64:
     """The number of set bits in a range."""
     return int.from_bytes(data[start:end], "little").bit_count()

@@ -44,6 +44,7 @@ __all__: Final = [
 ]
 
 INT64_MAX: Final = 9223372036854775807
+I64_MAX: Final = i64(INT64_MAX)  # for the data path: compiled code makes an object of so large a literal
 INT64_MIN: Final = -9223372036854775808
 LONG_DOUBLE_TEXT_BYTES: Final = 5 * 1024  # a text this long or longer is no long double
 _SMALL_INTS: Final = 10000

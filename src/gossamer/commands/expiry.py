@@ -5,7 +5,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
-from gossamer.base.numbers import INT64_MAX, format_int
+from gossamer.base.numbers import I64_MAX, INT64_MAX, format_int
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
@@ -67,7 +67,7 @@ def expire_at(session: Session, argv: list[bytes], base_ms: i64, in_seconds: boo
         if value > INT64_MAX // 1000 or value < -(INT64_MAX // 1000):
             raise CommandError(invalid_expire(name))
         value *= 1000
-    if value > INT64_MAX - base_ms:
+    if value > I64_MAX - base_ms:
         raise CommandError(invalid_expire(name))
     value += base_ms
     db = session.db
@@ -80,7 +80,7 @@ def expire_at(session: Session, argv: list[bytes], base_ms: i64, in_seconds: boo
     else:
         db.set_expire(key, value if value > 0 else 1)
         session.changed(key, NOTIFY_GENERIC, b"expire")
-        if name != b"pexpireat":
+        if name != b"pexpireat" and session.listener.wants_effects():
             session.propagate([b"PEXPIREAT", key, format_int(value), *argv[3:]])
     session.reply.integer(1)
 

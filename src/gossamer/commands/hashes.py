@@ -10,6 +10,7 @@ from mypy_extensions import i64
 from gossamer.base.compat import Compat
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import (
+    I64_MAX,
     INT64_MAX,
     NotANumber,
     NotFinite,
@@ -159,7 +160,7 @@ def hincrby(session: Session, argv: list[bytes]) -> None:
         text = value.get(field)
         if text is not None:
             old = integer_argument_or(text, HASH_VALUE_NOT_INTEGER)
-    highest: i64 = INT64_MAX
+    highest: i64 = I64_MAX
     lowest: i64 = -highest - 1
     if (increment < 0 and old < lowest - increment) or (increment > 0 and old > highest - increment):
         raise CommandError(OVERFLOW)

@@ -9,6 +9,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.base.intrinsics import upper
 from gossamer.base.numbers import format_int
 from gossamer.commands.arguments import integer_argument_or
 from gossamer.commands.lists import reply_popped, say_removed
@@ -25,7 +26,7 @@ _NO_COUNT: Final = b"ERR count should be greater than 0"
 
 def parse_end(argument: bytes) -> bool:
     """LEFT (True) or RIGHT."""
-    word = argument.upper()
+    word = upper(argument)
     if word != b"LEFT" and word != b"RIGHT":
         raise CommandError(SYNTAX)
     return word == b"LEFT"
@@ -195,7 +196,7 @@ def pop_from_first(session: Session, argv: list[bytes], numkeys_at: i64, timeout
 
 def check_count_options(argv: list[bytes], i: i64) -> None:
     """Raise the error of the first fault in the options; the caller has found that there is one."""
-    if i + 1 < len(argv) and argv[i].upper() == b"COUNT":
+    if i + 1 < len(argv) and upper(argv[i]) == b"COUNT":
         parse_above_zero(argv[i + 1], _NO_COUNT)
     raise CommandError(SYNTAX)
 

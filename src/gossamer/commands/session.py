@@ -35,9 +35,6 @@ class Session:
         self.db: Database = keyspace.databases[0]
         self.reply: ReplyWriter = reply
         self.deny_blocking: bool = False  # inside MULTI or a script a blocking command answers at once
-        self.has_feeds: bool = (
-            True  # False: no AOF and no replica, so a command need not build what it propagates
-        )
         # What the running command asked for; read and reset by the engine after the call.
         self.propagated: list[list[bytes]] | None = None  # None: propagate the command as it came
         self.block_keys: list[bytes] | None = None

@@ -9,7 +9,9 @@ from typing import Final, final
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
+from gossamer.base.intrinsics import upper
 from gossamer.base.numbers import (
+    I64_MAX,
     INT64_MAX,
     INT64_MIN,
     NotANumber,
@@ -72,7 +74,7 @@ def parse_string_options(session: Session, argv: list[bytes], start: i64, for_se
     n: i64 = len(argv)
     i: i64 = start
     while i < n:
-        word = argv[i].upper()
+        word = upper(argv[i])
         if word == b"EX" or word == b"PX" or word == b"EXAT" or word == b"PXAT":
             clash: bool = options.keepttl or options.persist or (options.unit != b"" and options.unit != word)
             if clash or i + 1 >= n:
@@ -111,7 +113,7 @@ def parse_expire_at(argument: bytes, unit: bytes, now_ms: i64, name: bytes) -> i
     if in_seconds:
         value *= 1000
     if unit == b"EX" or unit == b"PX":
-        if value > INT64_MAX - now_ms:
+        if value > I64_MAX - now_ms:
             raise CommandError(invalid_expire(name))
         value += now_ms
     return value
@@ -176,7 +178,7 @@ def set_with_options(session: Session, argv: list[bytes]) -> None:
         if options.is_comparison():
             session.propagate(argv[:3] + ([b"KEEPTTL"] if options.keepttl else []))
         elif options.get:
-            session.propagate(argv[:3] + [word for word in argv[3:] if word.upper() != b"GET"])
+            session.propagate(argv[:3] + [word for word in argv[3:] if upper(word) != b"GET"])
     if not options.get:
         reply.ok()
 
@@ -191,7 +193,7 @@ def set_until(session: Session, key: bytes, value: bytes, expire_ms: i64, relati
         return
     overwrite(session, key, value, expire_ms)
     session.notify(NOTIFY_GENERIC, b"expire", key)
-    if relative and session.has_feeds:
+    if relative and session.listener.wants_effects():
         session.propagate([b"SET", key, value, b"PXAT", format_int(expire_ms)])
 
 
@@ -260,7 +262,7 @@ def set_pairs(session: Session, argv: list[bytes]) -> None:
 def get(session: Session, argv: list[bytes]) -> None:
     """GET key"""
     if session.db.find_read(argv[1]):
-        session.db.reply_found_string(session.reply)
+        session.db.reply_found_string(session.reply, session.reply.may_attach)
     else:
         session.reply.null()
 
@@ -276,7 +278,7 @@ def mget(session: Session, argv: list[bytes]) -> None:
         if i & 31 == 1 and n > 2:
             db.prefetch(argv, i, 1)
         if db.find_read(argv[i]) and db.found_type_name() == b"string":
-            db.reply_found_string(reply)
+            db.reply_found_string(reply, False)
         else:
             reply.null()
         i += 1

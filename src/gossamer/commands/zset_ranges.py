@@ -9,6 +9,7 @@ from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
 from gossamer.base.errors import CommandError
+from gossamer.base.intrinsics import upper
 from gossamer.base.numbers import NotANumber, parse_double
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.session import Session
@@ -233,7 +234,7 @@ class RangeRequest:
         size: i64 = len(argv)
         i: i64 = key_at + 3
         while i < size:
-            word = argv[i].upper()
+            word = upper(argv[i])
             if word == b"WITHSCORES" and not stores:
                 self.with_scores = True
             elif word == b"LIMIT" and i + 2 < size:

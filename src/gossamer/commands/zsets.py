@@ -10,6 +10,7 @@ from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
 from gossamer.base.errors import CommandError
+from gossamer.base.intrinsics import upper
 from gossamer.base.numbers import NotANumber, format_double_17, parse_double
 from gossamer.commands.arguments import negatable_argument
 from gossamer.commands.scan import (
@@ -91,7 +92,7 @@ def add_members(session: Session, argv: list[bytes], options: i64, event: bytes)
         argument = argv[first]
         if len(argument) == 0 or argument[0] <= 57:
             break  # a digit, a sign or a point begins no option
-        word = argument.upper()
+        word = upper(argument)
         if word == b"NX":
             options |= ADD_IF_ABSENT
         elif word == b"XX":
@@ -241,7 +242,7 @@ def reply_rank(session: Session, argv: list[bytes], reverse: bool, name: bytes) 
     if len(argv) > 4:
         raise CommandError(wrong_arity(name))
     with_score = len(argv) == 4
-    if with_score and argv[3].upper() != b"WITHSCORE":
+    if with_score and upper(argv[3]) != b"WITHSCORE":
         raise CommandError(SYNTAX)
     zset = session.db.lookup_zset(argv[1], False)
     rank: i64 = -1 if zset is None else zset.rank(argv[2])
@@ -304,7 +305,7 @@ def zrandmember(session: Session, argv: list[bytes]) -> None:
         reply.bulk(members[0])
         return
     count = negatable_argument(argv[2])
-    if size > 4 or (size == 4 and argv[3].upper() != b"WITHSCORES"):
+    if size > 4 or (size == 4 and upper(argv[3]) != b"WITHSCORES"):
         raise CommandError(SYNTAX)
     with_scores = size == 4
     if with_scores and not -_HALF_INT64_MAX <= count <= _HALF_INT64_MAX:

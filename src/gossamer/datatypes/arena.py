@@ -8,8 +8,8 @@ it. So the arena never fragments, and it gives whole pages back as it shrinks, w
     places   8 bytes for each handle: page << 32 | offset of the value << 15 | length
              of a free handle: the next free handle + 1
 
-Invariants: only the last page of a class has free cells, and they are at its end; nothing outside keeps a place across
-a change of the arena.
+Invariants: apart from one hole, which waits for the next value, the free cells of a class are at the end of its last
+page; nothing outside keeps a place across a change of the arena.
 """
 
 from typing import Any, Final, final
@@ -28,6 +28,8 @@ PAGE_MAX_BYTES: Final = 120 * 1024  # below the size from which malloc makes a m
 PAGE_SHARE: Final = 32  # a new page adds this fraction to its class, so a small class wastes little
 PAGES_PER_LIST: Final = 512  # when they are handed over
 PREFETCH_MAX_BYTES: Final = 512  # the processor sees by itself that a longer copy goes on
+FEW_HANDLES: Final = 256  # an arena that never had more keeps its lists when it becomes empty
+SPARE_CELL_MAX_BYTES: Final = 1024  # a page of one larger cell is not kept as a spare
 _NO_PAGE: Final = bytearray()
 _NEW_PLACES: Final = bytes(16 * PLACE_BYTES)
 
@@ -46,13 +48,18 @@ def charged_bytes(length: i64) -> i64:
     return cell_bytes(length) + PLACE_BYTES
 
 
+def cell_start(place: i64) -> i64:
+    return (place >> OFFSET_SHIFT & OFFSET_MASK) - HANDLE_BYTES
+
+
 @final
 class SizeClass:
     """The pages whose cells have one size."""
 
     def __init__(self) -> None:
         self.numbers: list[int] = []  # of its pages in the arena
-        self.count: i64 = 0  # of cells in use
+        self.count: i64 = 0  # of cells in use, with the hole
+        self.hole: i64 = -1  # its place; evicting a value and storing another then moves nothing
         self.last: i64 = 0  # the number of the last page
         self.filled: i64 = 0  # bytes in use of the last page
         self.capacity: i64 = 0  # its size
@@ -67,7 +74,8 @@ class Arena:
     def __init__(self) -> None:
         self.pages: list[bytearray] = []
         self.free_numbers: list[int] = []
-        self.classes: dict[int, SizeClass] = {}  # by the size of a cell
+        self.classes: list[SizeClass | None] = []  # by the size of a cell / 8
+        self.count: i64 = 0
         self.places: bytearray = bytearray()
         self.handles: i64 = 0  # how many were ever given out
         self.free_handle: i64 = -1
@@ -112,6 +120,7 @@ class Arena:
 
     def add(self, value: bytes) -> i64:
         """Keep a copy of a value of at most VALUE_MAX_BYTES; returns its handle."""
+        self.count += 1
         handle: i64 = self.free_handle
         if handle >= 0:
             self.free_handle = self.place(handle) - 1
@@ -140,13 +149,15 @@ class Arena:
         self.free_cell(place, cell_bytes(place & VALUE_MAX_BYTES))
         store(self.places, handle * PLACE_BYTES, PLACE_BYTES, self.free_handle + 1)
         self.free_handle = handle
-        if not self.classes:
+        self.count -= 1
+        if self.count == 0 and self.handles > FEW_HANDLES:
             self.clear()
 
     def clear(self) -> None:
         self.pages = []
         self.free_numbers = []
-        self.classes = {}
+        self.classes = []
+        self.count = 0
         self.places = bytearray()
         self.handles = 0
         self.free_handle = -1
@@ -164,12 +175,24 @@ class Arena:
         copy_span(self.pages[cell >> 32], cell >> OFFSET_SHIFT & OFFSET_MASK, value, 0, length)
         store(self.places, handle * PLACE_BYTES, PLACE_BYTES, cell | length)
 
-    def take_cell(self, handle: i64, size: i64) -> i64:
-        """The next free cell of a class, as a place without a length."""
-        row = self.classes.get(size)
+    def size_class(self, size: i64) -> SizeClass:
+        index: i64 = size >> 3
+        if index >= len(self.classes):
+            self.classes += [None] * int(index + 1 - len(self.classes))
+        row = self.classes[index]
         if row is None:
             row = SizeClass()
-            self.classes[size] = row
+            self.classes[index] = row
+        return row
+
+    def take_cell(self, handle: i64, size: i64) -> i64:
+        """The next free cell of a class, as a place without a length."""
+        row = self.size_class(size)
+        hole: i64 = row.hole
+        if hole >= 0:
+            row.hole = -1
+            store(self.pages[hole >> 32], cell_start(hole), HANDLE_BYTES, handle)
+            return hole & ~VALUE_MAX_BYTES
         if row.filled == row.capacity:
             self.add_page(row, size)
         start: i64 = row.filled
@@ -179,11 +202,23 @@ class Arena:
         return row.last << 32 | (start + HANDLE_BYTES) << OFFSET_SHIFT
 
     def free_cell(self, place: i64, size: i64) -> None:
-        """Close the hole with the last cell of the class."""
-        row = self.classes[size]
+        row = self.size_class(size)
+        hole: i64 = row.hole
+        if hole < 0 and row.count > 1:
+            row.hole = place
+            return
+        if hole >= 0:
+            row.hole = -1
+            if place >> 32 == row.last and cell_start(place) == row.filled - size:
+                hole, place = place, hole  # a free cell must not be the one that moves
+            self.close_hole(row, hole, size)
+        self.close_hole(row, place, size)
+
+    def close_hole(self, row: SizeClass, place: i64, size: i64) -> None:
+        """Move the last cell of a class into a free one."""
         row.filled -= size
         row.count -= 1
-        hole: i64 = (place >> OFFSET_SHIFT & OFFSET_MASK) - HANDLE_BYTES
+        hole: i64 = cell_start(place)
         if place >> 32 != row.last or hole != row.filled:
             moved = load(self.pages[row.last], row.filled, HANDLE_BYTES)
             copy_span(self.pages[place >> 32], hole, self.pages[row.last], row.filled, row.filled + size)
@@ -208,11 +243,11 @@ class Arena:
         row.capacity = len(page)
 
     def drop_page(self, row: SizeClass, size: i64) -> None:
-        row.spare = self.pages[row.last] if row.capacity > size else None
+        row.spare = self.pages[row.last] if size < row.capacity or size <= SPARE_CELL_MAX_BYTES else None
         self.pages[row.last] = _NO_PAGE
         self.free_numbers.append(row.numbers.pop())
         if row.count == 0:
-            del self.classes[size]
+            row.capacity = 0
             return
         row.last = row.numbers[-1]
         row.capacity = len(self.pages[row.last])

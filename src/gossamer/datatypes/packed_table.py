@@ -63,7 +63,7 @@ KEY_EMBED_MAX_BYTES: Final = 254
 PAYLOAD_EMBED_MAX_BYTES: Final = 512
 ARENA_FROM_BYTES: Final = 97
 ACCESS_BYTES: Final = 3  # the extra bytes of a database's table; other tables have none
-NEVER: Final = 0x7FFFFFFFFFFFFFFF
+NEVER: Final = i64(0x7FFFFFFFFFFFFFFF)
 EMPTY_BYTES: Final = 384  # of a table without entries: the object, its list, one bucket
 _NO_OUTSIDE: Final = Outside()  # of every table that has nothing outside; never filled
 
@@ -335,10 +335,13 @@ class PackedTable:
             self.at_payload += change * EXPIRE_BYTES
             self.expires_count += change
             self.set_found_meta(self.at_meta ^ META_EXPIRE)
+        # A key whose time is put off is still covered by `earliest`, which would be one more cache miss.
+        covered: bool = self.extra == ACCESS_BYTES and 0 < self.at_expire < expire_ms
         self.at_expire = expire_ms
         if expire_ms != 0:
             store_in_item(self.buckets, self.at_bucket, at, EXPIRE_BYTES, expire_ms)
-            self.note_expire(self.at_bucket, expire_ms)
+            if not covered:
+                self.note_expire(self.at_bucket, expire_ms)
 
     def set_found_extra(self, value: i64) -> None:
         """Change only the extra bytes of the entry found last."""

@@ -68,7 +68,6 @@ class Calls:
         outer = turn.running
         turn.running = client
         client.last_command = command
-        client.has_feeds = len(self.effects.feeds) > 0
         function = command.function
         assert function is not None
         if self.gates.closed & GATE_MONITORS and command.name in RUNNING_SCRIPTS:
@@ -101,7 +100,7 @@ class Calls:
             record_latency(command, elapsed_us)
         if elapsed_us >= logs.slow.watch_above:
             logs.note_slow(client, command, argv, elapsed_us)
-        replied: i64 = i64(len(reply.out)) - mark
+        replied: i64 = i64(len(reply.out)) - mark + reply.attached_bytes
         if replied > 0 and reply.out[mark] == ERROR_MARK:
             command.failed_calls += 1
             self.statistics.note_error(reply.out, mark)

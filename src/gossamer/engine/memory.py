@@ -46,13 +46,15 @@ class MemoryAccount:
         """Ask the Lua runtimes (cron)."""
         self.scripts_bytes = self.engine.scripts.memory_bytes() + self.engine.functions.memory_bytes()
 
-    def free_scripts_garbage(self) -> None:
-        """Free the memory that scripts have left behind, before any key is evicted."""
+    def free_scripts_garbage(self) -> bool:
+        """Free the memory that scripts have left behind, before any key is evicted; False if there is little."""
         if self.scripts_bytes > SCRIPTS_IDLE_BYTES + 2 * self.scripts_kept_bytes:
             self.engine.scripts.collect()
             self.engine.functions.collect()
             self.measure_scripts()
             self.scripts_kept_bytes = self.scripts_bytes
+            return True
+        return False
 
     def used_bytes(self) -> i64:
         """`used_memory`; remembers the highest."""

@@ -10,6 +10,7 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import key_slot
 from gossamer.base.glob import match
+from gossamer.base.intrinsics import write_span
 from gossamer.engine.client import GATE_SUBSCRIBED, Client
 from gossamer.keyspace.events import (
     NOTIFY_KEYEVENT,
@@ -19,6 +20,7 @@ from gossamer.keyspace.events import (
     NOTIFY_SUBKEYSPACE_EVENT,
     NOTIFY_SUBKEYSPACE_ITEM,
 )
+from gossamer.resp.requests import request_bytes
 
 
 @final
@@ -69,9 +71,7 @@ class PubSub:
         receivers: i64 = 0
         subscribers = self.channels.get(channel)
         if subscribers is not None:
-            for client in subscribers:
-                write_message(client, b"message", channel, message)
-                receivers += 1
+            receivers += send_message(subscribers, b"message", channel, message)
         if self.patterns:
             for pattern, clients in self.patterns.items():
                 if match(pattern, channel, False):
@@ -91,9 +91,7 @@ class PubSub:
         receivers: i64 = 0
         subscribers = self.shard_channels.get(channel)
         if subscribers is not None:
-            for client in subscribers:
-                write_message(client, b"smessage", channel, message)
-                receivers += 1
+            receivers += send_message(subscribers, b"smessage", channel, message)
         return receivers
 
     def leave_slots(self, slots: frozenset[int]) -> None:
@@ -158,10 +156,12 @@ def update_gate(client: Client) -> None:
     client.set_gate(GATE_SUBSCRIBED, bool(client.channels or client.patterns or client.shard_channels))
 
 
-def write_message(client: Client, kind: bytes, channel: bytes, message: bytes) -> None:
-    reply = client.push_writer(True)
-    reply.push(3)
-    reply.bulk(kind)
-    reply.bulk(channel)
-    reply.bulk(message)
-    client.mark_pending()
+def send_message(subscribers: dict[Client, None], kind: bytes, channel: bytes, message: bytes) -> i64:
+    """It is encoded once: the protocols differ in the first byte only."""
+    encoded = request_bytes([kind, channel, message])
+    for client in subscribers:
+        reply = client.push_writer(True)
+        reply.out.write(b"*" if reply.protocol == 2 else b">")
+        write_span(reply.out, encoded, 1, len(encoded))
+        client.mark_pending()
+    return len(subscribers)

@@ -20,7 +20,7 @@ from gossamer.base.errors import CommandError
 from gossamer.base.intrinsics import lent
 from gossamer.base.limits import POLICY_WRITES_TOUCH
 from gossamer.base.numbers import parse_int64, parse_int64_within
-from gossamer.datatypes.buckets import META_KIND, META_OUTSIDE
+from gossamer.datatypes.buckets import META_KIND, META_OBJECT, META_OUTSIDE
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.lists import List
 from gossamer.datatypes.sets import Set
@@ -167,14 +167,17 @@ class Database(Storage):
             return self.found_buffer().value()
         return self.table.found_payload()
 
-    def reply_found_string(self, reply: ReplyWriter) -> None:
+    def reply_found_string(self, reply: ReplyWriter, may_attach: bool) -> None:
         """Copy the string found last straight into a reply; raises WRONGTYPE."""
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
             reply.bulk(self.found_buffer().value())
             return
         reply.begin_bulk(table.found_length())
-        table.write_found(reply.out)
+        if may_attach and table.at_meta & META_OBJECT and not self.state.has_child:
+            reply.attach(table.outside.strings[table.found_reference()])
+        else:
+            table.write_found(reply.out)
         reply.end_bulk()
 
     def get_string_write(self, key: bytes) -> bytes | None:

@@ -2,7 +2,7 @@
 
 As in Redis, a few sampled keys of each database compete for places in a pool of sixteen candidates that lives
 on from one eviction to the next, which comes close to true LRU or LFU without any order being kept. A sample
-is whole buckets from a random place on: which keys share a bucket is chance.
+is whole buckets, taken in turn so that the next can be prefetched: which keys share a bucket is chance.
 
 Invariant: the listener hears of every evicted key (replicas get a DEL).
 """
@@ -12,6 +12,7 @@ from typing import Final, final
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.clock import Clock
+from gossamer.base.intrinsics import prefetch_item
 from gossamer.base.limits import (
     POLICY_LFU,
     POLICY_LRU,
@@ -31,6 +32,7 @@ from gossamer.keyspace.keyspace import Keyspace
 POOL_SIZE: Final = 16
 KEYS_PER_LOOK: Final = 16  # evicted between two looks at the clock
 SAMPLES_MAX: Final = 100  # in a row that bring only keys of slots that are still arriving
+BUCKET_BYTES: Final = 512  # typical
 _TENACITY_STEP: Final = 1.15
 
 
@@ -154,6 +156,8 @@ class Evictor:
         """Let a sample of every database compete; answers how many keys may be evicted at all."""
         eligible: i64 = 0
         for database in self.keyspace.databases:
+            if database.by_slot is None and database.table.count == 0:
+                continue
             count: i64 = database.eligible_keys(policy & POLICY_VOLATILE != 0)
             if count > 0:
                 eligible += count
@@ -172,10 +176,11 @@ class Evictor:
         at: i64 = 0
         i: i64 = 0
         while i < n:
-            known = pool[i]
-            if known.score < score:
+            if pool[i].score < score:
                 at = i + 1
-            elif known.score == score and known.key == key and known.db_index == database.index:
+            elif pool[i].score > score:
+                break
+            elif pool[i].key == key and pool[i].db_index == database.index:
                 return
             i += 1
         pool.insert(at, Candidate(score, key, database.index))
@@ -207,7 +212,9 @@ class Evictor:
         table = database.table
         volatile: bool = policy & POLICY_VOLATILE != 0
         buckets: i64 = table.bucket_count()
-        index: i64 = self.keyspace.state.rng.below(buckets)
+        index: i64 = database.next_sample
+        if index >= buckets or database.by_slot is not None or policy & POLICY_RANDOM:
+            index = self.keyspace.state.rng.below(buckets)
         patience: i64 = buckets
         while patience > 0 and count > 0:
             if not volatile or table.earliest[index] != NEVER:
@@ -216,6 +223,8 @@ class Evictor:
             if index == buckets:
                 index = 0
             patience -= 1
+        database.next_sample = index
+        prefetch_item(table.buckets, index, BUCKET_BYTES)
         return count
 
     def sample_bucket(self, database: Database, index: i64, policy: i64) -> i64:

@@ -59,8 +59,11 @@ class Keyspace:
     def used_bytes(self) -> i64:
         """Resident bytes of all keys and values, by account."""
         total: i64 = 0
-        for database in self.databases:
-            total += database.used_bytes()
+        for i in range(i64(len(self.databases))):  # before each command under maxmemory, and most are empty
+            if self.databases[i].by_slot is None and self.databases[i].table.count == 0:
+                total += self.databases[i].table.bytes_used
+            else:
+                total += self.databases[i].used_bytes()
         return total
 
     def size(self) -> i64:

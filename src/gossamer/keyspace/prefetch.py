@@ -58,7 +58,7 @@ class Prefetcher:
             prefetch_item(tables[i].buckets, indexes[i], DIRECTORY_BYTES)
         for i in range(count):
             found[i] = prefetch_entry(lent(tables[i].buckets[indexes[i]]), found[i] >> TAG_SHIFT & 0xFF)
-        if arena is not None and arena.handles > 0:
+        if arena is not None and arena.count > 0:
             handles: i64 = 0
             for i in range(count):
                 handle = handle_of(lent(tables[i].buckets[indexes[i]]), found[i])

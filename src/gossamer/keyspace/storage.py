@@ -61,6 +61,7 @@ class Storage:
             ACCESS_BYTES
         )  # of a cluster's node: the one that the last key is in
         self.by_slot: SlotTables | None = None
+        self.next_sample: i64 = 0  # the bucket at which eviction goes on sampling
         self.values_bytes: i64 = 0  # of the Values in the slab
         self.timed_hashes: TimedHashes = TimedHashes()  # that have expiring fields
 

@@ -47,8 +47,8 @@ class Batch:
         self.ends: vec[i64] = vec[i64]()
         self.taken: i64 = 0
         self.count: i64 = 0
-        # Most clients repeat a command, many a key: then the same object is used, which is hashed already.
-        self.name: bytes = b""
+        # Most clients repeat a few commands, many a key: then the same object is used, which is hashed already.
+        self.names: list[bytes] = [b""] * 16
         self.key: bytes = b""
 
     def read(self, data: bytes, position: i64) -> None:
@@ -87,9 +87,12 @@ class Batch:
             if index > 1 or length > REMEMBERED_MAX_BYTES:
                 argv.append(cut(data, start, start + length))
             elif index == 0:
-                if length != len(self.name) or not same_bytes(data, start, self.name, 0, length):
-                    self.name = cut(data, start, start + length)
-                argv.append(self.name)
+                place: i64 = (length + data[start] + 2 * data[start + (length >> 1)]) & 15
+                name = self.names[place]
+                if length != len(name) or not same_bytes(data, start, name, 0, length):
+                    name = cut(data, start, start + length)
+                    self.names[place] = name
+                argv.append(name)
             else:
                 if length != len(self.key) or not same_bytes(data, start, self.key, 0, length):
                     self.key = cut(data, start, start + length)

@@ -30,6 +30,12 @@ class ReplyWriter:
     def __init__(self, compat: Compat = REDIS_72) -> None:
         self.out: BytesWriter = BytesWriter()
         self.protocol: i64 = 2
+        # A long string that belongs at an offset of `out` and was not copied there. Only a connection allows that, for
+        # one command, and sends it straight after.
+        self.may_attach: bool = False
+        self.attached: bytes = b""
+        self.attached_at: i64 = 0
+        self.attached_bytes: i64 = 0
         self.compat: Compat = compat
 
     def renew(self) -> None:
@@ -52,7 +58,7 @@ class ReplyWriter:
     def error(self, message: bytes) -> None:
         """An error reply; line breaks in the message become blanks."""
         out = self.out
-        if b"\n" in message or b"\r" in message:
+        if message.find(b"\n") >= 0 or message.find(b"\r") >= 0:
             message = message.replace(b"\r", b" ").replace(b"\n", b" ")
         out.append(45)
         out.write(message)
@@ -97,6 +103,20 @@ class ReplyWriter:
             self.out.write(_BULK_HEADS[length])
         else:
             self.head(36, length)
+
+    def attach(self, content: bytes) -> None:
+        self.attached = content
+        self.attached_at = len(self.out)
+        self.attached_bytes = len(content)
+        self.may_attach = False
+
+    def take_pieces(self) -> list[bytes]:
+        """All replies, with what is attached; the writer is empty afterwards."""
+        data = self.out.getvalue()
+        pieces = [data[: self.attached_at], self.attached, data[self.attached_at :]]
+        self.out.truncate(0)
+        self.attach(b"")
+        return pieces
 
     def end_bulk(self) -> None:
         write_i16_le(self.out, _LINE_END)

@@ -248,8 +248,8 @@ class Server:
             return True  # a script is atomic, and a file that is being replayed still needs its keys
         used: i64 = self.memory.counted_for_eviction_bytes()
         if used > self.engine.limits.maxmemory_bytes and self.engine.scripts.running is None:
-            self.memory.free_scripts_garbage()
-            used = self.memory.counted_for_eviction_bytes()
+            if self.memory.free_scripts_garbage():
+                used = self.memory.counted_for_eviction_bytes()
         if used <= self.engine.limits.maxmemory_bytes or self.engine.logs.latency.threshold_ms == 0:
             return self.evictor.perform(used, self.clock)
         started_us: i64 = self.clock.now_us()

@@ -16,7 +16,15 @@ from mypy_extensions import i64, mypyc_attr
 from gossamer.base.errors import GossamerError, ProtocolError
 from gossamer.base.intrinsics import receive, transmit
 from gossamer.engine.access.enforcing import log_in_by_certificate
-from gossamer.engine.client import GATE_AUTHENTICATION, GATE_LARGE_REQUEST, Client, ClientDoor, is_blocked
+from gossamer.engine.client import (
+    GATE_AUTHENTICATION,
+    GATE_LARGE_REQUEST,
+    GATE_MULTI,
+    GATE_REPLY,
+    Client,
+    ClientDoor,
+    is_blocked,
+)
 from gossamer.engine.engine import Engine
 from gossamer.resp.parser import RequestParser
 from gossamer.server.loop import EARLY_FLUSH_BYTES, Loop
@@ -65,6 +73,7 @@ class Transport:
 
 
 READ_BYTES: Final = 65536
+HAS_SENDMSG: Final = hasattr(socket.socket, "sendmsg")
 FREE_REPLY_BYTES: Final = 16384  # never too much at once: the real servers keep it within the client
 
 
@@ -192,7 +201,14 @@ class Connection(Endpoint):
                     break
                 if parser.batch.taken == 1 and parser.batch.count > 1:
                     client.db.prefetch_requests(argv, parser.batch.requests)
+                reply.may_attach = (
+                    HAS_SENDMSG and self.tls is None and not client.gate & (GATE_MULTI | GATE_REPLY)
+                )
                 engine.execute(client, argv)
+                reply.may_attach = False
+                if reply.attached_bytes != 0:
+                    engine.doors.hooks.before_flush()
+                    self.flush()
                 if client.gate != 0 or is_blocked(client) or is_closed(self):
                     if is_closed(self) or client.close_after_reply or is_blocked(client):
                         break
@@ -241,7 +257,7 @@ class Connection(Endpoint):
             return
         client = self.client
         out = client.reply.out
-        size: i64 = len(out)
+        size: i64 = len(out) + client.reply.attached_bytes
         if size > self.loop.reply_watch_bytes and self.is_over_output_limit():
             self.close_over_limit()
             return
@@ -252,7 +268,9 @@ class Connection(Endpoint):
             self.engine.statistics.output_bytes += size
             rest = b""
             sent: i64 = 0
-            if self.tls is None:
+            if client.reply.attached_bytes != 0:
+                self.send_pieces(client.reply.take_pieces())
+            elif self.tls is None:
                 sent = self.send_now(out)
                 if sent < size:
                     rest = out.getvalue()
@@ -271,7 +289,7 @@ class Connection(Endpoint):
 
         Replies to a client that has not logged in count only once the kernel refuses them.
         """
-        pending: i64 = i64(len(self.client.reply.out))
+        pending: i64 = len(self.client.reply.out) + self.client.reply.attached_bytes
         if pending <= FREE_REPLY_BYTES or self.client.gate & GATE_AUTHENTICATION:
             return False
         return self.loop.hooks.output_limit_reached(self.client, pending + self.unsent.size)
@@ -294,13 +312,22 @@ class Connection(Endpoint):
         """Give bytes to the kernel, or keep what it does not take."""
         self.keep_rest(data, self.send_now(data))
 
-    def send_now(self, data: bytes | BytesWriter) -> i64:
+    def send_pieces(self, pieces: list[bytes]) -> None:
+        sent = self.send_now(pieces)
+        for piece in pieces:
+            self.keep_rest(piece, sent)
+            sent = max(sent - len(piece), i64(0))
+
+    def send_now(self, data: bytes | BytesWriter | list[bytes]) -> i64:
         """How many bytes the kernel took; none while older ones wait."""
         if self.unsent.size > 0 or self.closed:
             return 0
         sent: i64 = 0
         try:
-            sent = transmit(self.socket, self.descriptor, data)
+            if isinstance(data, list):
+                sent = self.socket.sendmsg(data)
+            else:
+                sent = transmit(self.socket, self.descriptor, data)
         except (BlockingIOError, InterruptedError):
             pass
         except OSError:

@@ -185,6 +185,8 @@ class TlsTransport(Transport):
                     self.ended = True
                     break
                 pieces.append(piece)
+                if len(piece) < READ_CHUNK_BYTES and not self.arriving.pending:
+                    break  # another read would only raise, which costs more than decrypting
         except ssl.SSLWantReadError:
             pass
         except ssl.SSLZeroReturnError:
