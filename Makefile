@@ -89,6 +89,10 @@ test: $(if $(filter interpreted,$(MODE)),$(STAMPS)/build-tools,$(STAMPS)/install
 	@env GOSSAMER_TEST_MODE=$(MODE) $(if $(filter interpreted,$(MODE)),PYTHONPATH=$(CURDIR)/src) \
 		$(BIN)/python -m pytest -n $(JOBS) --dist loadfile $(TESTS) $(ARGS)
 
+.PHONY: asan
+asan: $(STAMPS)/build-tools $(STAMPS)/test-tools ## run the suite under AddressSanitizer (Linux, GCC); TESTS=... ARGS=... narrow it
+	@PYTHON=$(BIN)/python tools/asan -n $(JOBS) --dist loadfile $(TESTS) $(ARGS)
+
 check: $(STAMPS)/build-tools $(STAMPS)/test-tools ## lint, formatting, strict types, the order of the layers, traps of the compiler
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
@@ -190,7 +194,7 @@ pods: setup $(STAMPS)/test-tools ## pods without Kubernetes: servers that come a
 reshards: setup $(STAMPS)/test-tools ## time a reshard beside valkey-cli, and what clients feel of it; ARGS="--server valkey-server-9"
 	@PYTHONPATH=tests $(BIN)/python -m bench.reshard_times $(ARGS)
 
-bench: setup $(STAMPS)/test-tools ## compare speed and memory with redis-server; ARGS="--quick" for a first look
+bench: setup $(STAMPS)/test-tools ## speed and memory beside Redis and Valkey, about 8 minutes; ARGS="--rows sessions" narrows it
 	@PYTHONPATH=tests $(BIN)/python -m bench $(ARGS)
 
 .PHONY: kit

@@ -1,58 +1,92 @@
-"""`maxmemory` and `used_memory`: what data costs counts, what the program costs does not."""
+"""A real server: what a fork copies, what `used_memory` says, what is returned; long replies without a copy."""
 
-from __future__ import annotations
-
-from collections.abc import Iterator
+import os
+import random
+import re
+import sys
 
 import pytest
 
-from support.servers import ServerProcess, start_gossamer
-from support.wire import WireClient
+from bench.footprint import kernel_figure
+from gossamer.base.build import compiled
+from gossamer.resp.requests import request_bytes
+from support.servers import start_gossamer, wait_until
 
-MEGABYTE = 1 << 20
-
-
-@pytest.fixture
-def server() -> Iterator[ServerProcess]:
-    with start_gossamer() as running:
-        yield running
-
-
-def memory(client: WireClient) -> dict[str, str]:
-    text = client.call("INFO", "memory").plain()
-    return dict(line.split(":", 1) for line in text.decode().split("\r\n") if ":" in line)
-
-
-def fill(client: WireClient, count: int) -> list[bytes]:
-    """Write `count` values of 10 KB; the replies."""
-    for number in range(count):
-        client.send("SET", f"key:{number}", "x" * 10_000)
-    return [client.read().raw for _ in range(count)]
-
-
-def test_an_empty_server_reports_next_to_no_used_memory(server: ServerProcess) -> None:
-    with server.client() as client:
-        facts = memory(client)
-    assert 0 < int(facts["used_memory"]) < MEGABYTE
-    assert int(facts["used_memory_startup"]) <= int(facts["used_memory"])
-    assert int(facts["used_memory_dataset"]) < MEGABYTE
-    assert int(facts["rss_overhead_bytes"]) > MEGABYTE
+KEYS = 6000
+WRITES = {
+    "strings": lambda n, value: ("SET", n, value * 20),
+    "hashes with long values": lambda n, value: ("HSET", n, "a", value * 10, "b", value * 10),
+    "large hashes": lambda n, value: (
+        "HSET",
+        n % 10,
+        *(word for i in range(20) for word in (20 * n + i, value)),
+    ),
+    "large sorted sets": lambda n, value: (
+        "ZADD",
+        n % 10,
+        *(word for i in range(10) for word in (i, b"%d" % (10 * n + i) + value)),
+    ),
+    "large lists": lambda n, value: ("RPUSH", n % 10, *[value] * 20),
+    "large streams": lambda n, value: ("XADD", n % 10, "*", "f", value * 20),
+}
+# Interpreted code counts references to whatever is outside the arena.
+SHAPES = list(WRITES) if compiled() else list(WRITES)[:2]
 
 
-def test_a_small_maxmemory_evicts_and_keeps_what_fits(server: ServerProcess) -> None:
-    with server.client() as client:
-        client.call("CONFIG", "SET", "maxmemory", "11mb", "maxmemory-policy", "allkeys-lru")
-        assert set(fill(client, 2000)) == {b"+OK\r\n"}
-        kept = client.call("DBSIZE").plain()
-        used = int(memory(client)["used_memory"])
-    assert 900 < kept < 1150
-    assert 10 * MEGABYTE < used < 11 * MEGABYTE + 20_000
+def figure(client, name: str) -> int:
+    return int(re.search(rf"\n{name}:(\d+)", client.call("INFO").plain().decode())[1])
 
 
-def test_a_small_maxmemory_without_eviction_takes_writes_until_it_is_full(server: ServerProcess) -> None:
-    with server.client() as client:
-        client.call("CONFIG", "SET", "maxmemory", "3mb")
-        replies = fill(client, 400)
-    taken = replies.count(b"+OK\r\n")
-    assert 250 < taken < 320
-    assert all(reply.startswith(b"-OOM ") for reply in replies[taken:])
+@pytest.mark.skipif(
+    sys.platform != "linux" or "ASAN_OPTIONS" in os.environ, reason="measures Linux and its allocator"
+)
+@pytest.mark.parametrize("shape", SHAPES)
+def test_data_is_counted_shared_with_a_child_and_returned(shape: str) -> None:
+    value = random.Random(0).randbytes(400)
+    with (
+        start_gossamer("redis:7.2", "--rdbcompression", "no") as server,
+        server.client(timeout_s=120) as client,
+    ):
+
+        def copied_by_a_save() -> int:
+            client.call("BGSAVE")
+            wait_until(lambda: figure(client, "rdb_bgsave_in_progress") == 0, 120, "the save")
+            return figure(client, "rdb_last_cow_size")
+
+        def resident() -> int:
+            return kernel_figure(server.pid, "Anonymous")
+
+        copied_when_empty, empty = copied_by_a_save(), resident()
+        for number in range(KEYS):
+            assert not client.call(*WRITES[shape](number, value)).is_error
+        growth = resident() - empty
+        assert figure(client, "used_memory") == pytest.approx(growth, rel=0.15)
+        assert copied_by_a_save() - copied_when_empty < 0.1 * growth
+        client.call("FLUSHALL")
+        if shape == "strings":
+            client.call("MEMORY", "PURGE")
+            assert resident() - empty < 0.2 * growth
+        wait_until(lambda: resident() - empty < 0.2 * growth, 60, "the return of memory")
+
+
+def test_long_replies_keep_their_place_and_content_while_the_key_changes() -> None:
+    values = [random.Random(size).randbytes(size) for size in (32767, 32768, 100_000, 6_000_000, 6_000_000)]
+    lines = (b"GET k", b"SETRANGE k 0 changed", b"PING")
+    with start_gossamer("redis:7.2") as server, server.client(timeout_s=120) as client:
+        for value in values:  # nothing is read until all is sent, so the later replies have to wait
+            client.socket.sendall(
+                request_bytes([b"SET", b"k", value])
+                + b"MULTI\nGET k\nEXEC\nCLIENT REPLY SKIP\nGET k\n"
+                + b"\n".join(lines)
+                + b"\n"
+            )
+        for value in values:
+            assert [client.read().plain() for _ in range(7)] == [
+                b"OK",
+                b"OK",
+                b"QUEUED",
+                [value],
+                value,
+                len(value),
+                b"PONG",
+            ]

@@ -2,9 +2,10 @@
 
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
+from gossamer.base.intrinsics import upper
 from gossamer.base.numbers import format_int
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.session import Session
@@ -48,6 +49,7 @@ _LIMIT_MAX: Final = 1000000
 
 
 @final
+@mypyc_attr(acyclic=True)
 class AddOptions:
     """The options before the fields of XADD, or all options of XTRIM."""
 
@@ -132,7 +134,7 @@ def parse_add_options(session: Session, argv: list[bytes], adds: bool) -> AddOpt
 
 def parse_producer(session: Session, options: AddOptions, argv: list[bytes], i: i64) -> i64:
     """IDMP or IDMPAUTO at argv[i]; returns the position of its last argument."""
-    word = argv[i].upper()
+    word = upper(argv[i])
     if not session.limits.compat.stream_idempotence and not session.state.is_replaying():
         raise CommandError(_NO_IDEMPOTENCE)
     if options.producer:

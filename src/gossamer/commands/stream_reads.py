@@ -7,10 +7,11 @@ gives at most 1000 entries; later versions simply run the command again.
 from typing import Final, final
 
 from librt.strings import BytesWriter
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
-from gossamer.base.numbers import INT64_MAX
+from gossamer.base.intrinsics import upper
+from gossamer.base.numbers import INT64_MAX, format_int
 from gossamer.commands.arguments import integer_argument, integer_argument_or
 from gossamer.commands.key_positions import xreadgroup_keys
 from gossamer.commands.session import Session
@@ -65,6 +66,7 @@ _HISTORY_STEP: Final = 128
 
 
 @final
+@mypyc_attr(acyclic=True)
 class ReadOptions:
     """The options before STREAMS, and the positions of the keys and ids behind it."""
 
@@ -82,6 +84,7 @@ class ReadOptions:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Wanted:
     """One stream of a request: its key, the stream and group found there, and the id beyond which to read."""
 
@@ -119,7 +122,7 @@ def parse_read_options(session: Session, argv: list[bytes], grouped: bool) -> Re
     size: i64 = len(argv)
     i: i64 = 1
     while i < size and options.keys_at == 0:
-        word = argv[i].upper()
+        word = upper(argv[i])
         more: i64 = size - i - 1
         if word == b"BLOCK" and more > 0:
             if not session.limits.compat.xread_block_in_scripts and session.is_script():
@@ -381,7 +384,7 @@ def claim_entry(
 
 def counted(count: i64, entries: BytesWriter) -> bytes:
     """An array of `count` entries."""
-    return b"*%d\r\n" % count + entries.getvalue()
+    return b"".join([b"*", format_int(count), b"\r\n", entries.getvalue()])
 
 
 def find_consumer(session: Session, key: bytes, group: ConsumerGroup, options: ReadOptions) -> Consumer:
@@ -431,7 +434,7 @@ def read_news(
     if ids:
         if options.acknowledges:
             consumer.active_time_ms = now_ms
-        if not options.acknowledges or session.limits.compat.since_72:
+        if tells and (not options.acknowledges or session.limits.compat.since_72):
             propagate_group_id(session, key, group_name, group)
     return len(ids)
 

@@ -115,7 +115,7 @@ def xadd(session: Session, argv: list[bytes]) -> None:
     if trimmed > 0:
         session.notify(NOTIFY_STREAM, b"xtrim", key)
     generated: bool = options.stream_id is None or not options.sequence_given
-    if generated or options.approximate or options.mode_at != 0:
+    if options.mode_at != 0 or ((generated or options.approximate) and session.listener.wants_effects()):
         argv = argv[:]
         if generated:
             argv[options.id_at] = text

@@ -8,10 +8,11 @@ Invariants: no slice is empty; `numbers` is the sorted keys of `slices`; a dense
 """
 
 from bisect import bisect_left, bisect_right, insort
-from typing import Any, Final, final
+from typing import Any, Final, cast, final
 
 from mypy_extensions import i64
 
+from gossamer.base.intrinsics import detached
 from gossamer.base.limits import Limits
 from gossamer.datatypes.value import BYTES_OVERHEAD, OBJECT_BYTES, Value
 
@@ -41,9 +42,15 @@ class Slice:
     def offset_at(self, place: int) -> int:
         return self.start + place if self.is_dense else self.offsets[place]
 
+    def at(self, place: int) -> bytes | None:
+        if self.values[place] is None:
+            return None
+        elements = cast(list[bytes], self.values)
+        return detached(elements[place])
+
     def get(self, offset: int) -> bytes | None:
         place = self.place(offset)
-        return self.values[place] if place < len(self.values) and self.offset_at(place) == offset else None
+        return self.at(place) if place < len(self.values) and self.offset_at(place) == offset else None
 
     def add(self, offset: int, value: bytes) -> None:
         """Fill a gap."""
@@ -240,7 +247,7 @@ class ArrayWalk:
             place = self.place
             self.place += self.step
             self.places_left -= 1
-            value = self.part.values[place]
+            value = self.part.at(place)
             if value is not None:
                 self.index = self.base + self.part.offset_at(place)
                 self.value = value

@@ -3,6 +3,8 @@
 Shares the layout of buckets.py. The order is that of the buckets; callers must not rely on it.
 """
 
+from collections.abc import Iterator
+
 from mypy_extensions import i64
 
 from gossamer.base.intrinsics import cut, detached
@@ -64,3 +66,14 @@ def all_items(table: PackedTable) -> list[bytes]:
         items_in(table, i, flat)
         i += 1
     return flat
+
+
+def by_bucket(table: PackedTable, with_payloads: bool) -> Iterator[list[bytes]]:
+    """all_items() or all_keys() in parts."""
+    for index in range(len(table.buckets)):
+        part: list[bytes] = []
+        if with_payloads:
+            items_in(table, index, part)
+        else:
+            keys_in(table, index, part)
+        yield part

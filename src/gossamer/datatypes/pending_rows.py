@@ -12,8 +12,9 @@ Invariants: no chunk is empty; `lasts[i]` is the id of the last row of `chunks[i
 from bisect import bisect_left
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
+from gossamer.base.intrinsics import detached, same_bytes
 from gossamer.datatypes.stream_ids import ID_BYTES
 from gossamer.datatypes.value import BYTES_OVERHEAD
 
@@ -23,6 +24,7 @@ CHUNK_OVERHEAD_BYTES: Final = 2 * BYTES_OVERHEAD + ID_BYTES + 16
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Tally:
     """The sum of the bytes of a stream's parts."""
 
@@ -31,6 +33,7 @@ class Tally:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class PendingRows:
     """Rows of `width` bytes in order of their ids."""
 
@@ -41,12 +44,16 @@ class PendingRows:
         self.lasts: list[bytes] = []
         self.count: i64 = 0
 
+    def chunk_of(self, stream_id: bytes) -> i64:
+        """The first chunk whose last id is not below stream_id."""
+        return 0 if not self.lasts or self.lasts[0] >= stream_id else bisect_left(self.lasts, stream_id)
+
     def place_in(self, chunk: bytes, stream_id: bytes) -> i64:
         """Offset of the first row of the chunk whose id is not below stream_id; the chunk's length if none is."""
-        if chunk[:ID_BYTES] >= stream_id:
+        if same_bytes(chunk, 0, stream_id, 0, ID_BYTES):
             return 0  # the case of consumers that acknowledge in order
         width: i64 = self.width
-        low: i64 = 1
+        low: i64 = 0
         high: i64 = i64(len(chunk)) // width
         while low < high:
             middle: i64 = (low + high) >> 1
@@ -59,12 +66,12 @@ class PendingRows:
 
     def find(self, stream_id: bytes) -> bytes | None:
         """The row of that id."""
-        i: i64 = bisect_left(self.lasts, stream_id)
+        i = self.chunk_of(stream_id)
         if i >= len(self.chunks):
             return None
         chunk = self.chunks[i]
         at = self.place_in(chunk, stream_id)
-        if chunk[at : at + ID_BYTES] != stream_id:
+        if not same_bytes(chunk, at, stream_id, 0, ID_BYTES):
             return None
         return chunk[at : at + self.width]
 
@@ -75,7 +82,7 @@ class PendingRows:
         if n == 0 or self.lasts[n - 1] < stream_id:
             self.append(row, stream_id)
             return True
-        i: i64 = bisect_left(self.lasts, stream_id)
+        i = self.chunk_of(stream_id)
         chunk = self.chunks[i]
         at = self.place_in(chunk, stream_id)
         if chunk[at : at + ID_BYTES] == stream_id:
@@ -115,20 +122,20 @@ class PendingRows:
 
     def take(self, stream_id: bytes) -> bytes | None:
         """Remove the row of that id and answer it; None if there is none."""
-        i: i64 = bisect_left(self.lasts, stream_id)
+        i = self.chunk_of(stream_id)
         if i >= len(self.chunks):
             return None
         chunk = self.chunks[i]
         at = self.place_in(chunk, stream_id)
-        if chunk[at : at + ID_BYTES] != stream_id:
+        if not same_bytes(chunk, at, stream_id, 0, ID_BYTES):
             return None
         width: i64 = self.width
         self.count -= 1
         self.tally.bytes -= width
         size: i64 = len(chunk)
         if size == width:
-            del self.chunks[i]
-            del self.lasts[i]
+            self.chunks.pop(int(i))
+            self.lasts.pop(int(i))
             self.tally.bytes -= CHUNK_OVERHEAD_BYTES
             return chunk
         self.chunks[i] = chunk[width:] if at == 0 else chunk[:at] + chunk[at + width :]
@@ -146,7 +153,7 @@ class PendingRows:
     def rows_from(self, stream_id: bytes, limit: i64) -> list[bytes]:
         """Up to `limit` rows whose ids are not below stream_id."""
         result: list[bytes] = []
-        i: i64 = bisect_left(self.lasts, stream_id)
+        i = self.chunk_of(stream_id)
         n: i64 = len(self.chunks)
         if i >= n:
             return result
@@ -169,7 +176,8 @@ class PendingRows:
         """All rows."""
         result: list[bytes] = []
         width: i64 = self.width
-        for chunk in self.chunks:
+        for i in range(len(self.chunks)):
+            chunk = detached(self.chunks[i])
             at: i64 = 0
             while at < len(chunk):
                 result.append(chunk[at : at + width])

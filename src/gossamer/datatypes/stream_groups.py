@@ -13,7 +13,7 @@ from heapq import heapify, heappop, heappush
 from typing import Final, final
 
 from librt.strings import BytesWriter, read_i64_le, write_i64_le
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.datatypes.pending_rows import PendingRows, Tally
 from gossamer.datatypes.stream_ids import ID_BYTES
@@ -31,6 +31,7 @@ CONSUMER_BYTES: Final = 2 * OBJECT_BYTES + BYTES_OVERHEAD + 2 * 64 + 200
 
 
 @final
+@mypyc_attr(acyclic=True)
 class PendingEntry:
     """What a group knows of one entry that was delivered and not acknowledged."""
 

@@ -84,7 +84,7 @@ def next_id(stream_id: bytes) -> bytes:
     """The least id above this one, which is not ID_MAX."""
     milliseconds = id_milliseconds(stream_id)
     sequence = id_sequence(stream_id)
-    if sequence < NUMBER_MAX:
+    if sequence <= _UNBOXED_MAX or sequence < NUMBER_MAX:
         return make_id(milliseconds, sequence + 1)
     return make_id(milliseconds + 1, 0)
 
@@ -156,7 +156,7 @@ def parse_id(text: bytes, missing_sequence: int, strict: bool) -> bytes:
 
 def split_id(text: bytes) -> tuple[bytes, bool, bytes]:
     """The text before the first dash, whether there is a dash, and the text behind it; a NUL ends a text."""
-    if b"\x00" in text:
+    if text.find(b"\x00") >= 0:
         text = text[: text.index(b"\x00")]
     at: i64 = text.find(b"-")
     if at < 0:

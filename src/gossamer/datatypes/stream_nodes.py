@@ -19,9 +19,10 @@ id. Differences are taken modulo 2^64.
 from typing import Final, final
 
 from librt.strings import BytesWriter
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CorruptError
+from gossamer.base.intrinsics import spliced
 from gossamer.datatypes import listpack
 from gossamer.datatypes.stream_ids import id_milliseconds, id_sequence, make_id, signed64
 
@@ -38,6 +39,7 @@ def difference(value: int, base: int) -> i64:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class NodeCursor:
     """Stands on one entry of a sound node after the other.
 
@@ -190,6 +192,7 @@ def with_deleted(node: bytes, positions: list[i64], live: i64) -> bytes:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class OpenNode:
     """The last node of a stream while entries are added to it: the listpack behind its first two elements."""
 
@@ -283,8 +286,17 @@ class OpenNode:
         writer.write(b"\x00\x00\x00\x00\x00\x00")
         listpack.write_integer(writer, self.live)
         listpack.write_integer(writer, self.deleted)
-        writer.write(self.body.getvalue())
-        return listpack.finish(writer, self.elements)
+        at: i64 = len(writer)
+        writer.append(0xFF)
+        header: i64 = self.size() | min(self.elements, i64(listpack.COUNT_UNKNOWN)) << 32
+        return spliced(writer.getvalue(), at, at, self.body, listpack.HEADER_BYTES, header)
+
+    def buffer_bytes(self) -> i64:
+        """What `body` has allocated: it doubles."""
+        size: i64 = 256
+        while size < len(self.body):
+            size *= 2
+        return size
 
 
 def difference_of(value: int, base: int) -> i64:

@@ -7,7 +7,7 @@ stream_groups.py's. Knows no keys and no clients.
     node_ids[i] < every live entry of nodes[i] after the first < node_ids[i + 1]
 
 The last node may stand open (`open_node`): entries are added to it without copying it. Code that reads
-`nodes` must call `settle()` first, which brings them up to date.
+`nodes` must call `settle()` first, which brings them up to date, or use `node()`.
 
 Invariants: nodes ascend by id; `entry_count` is the sum of the nodes' live counts; no live entry is above `last_id`;
 every byte of a group is counted in `tally`.
@@ -17,8 +17,9 @@ from bisect import bisect_right
 from typing import Any, Final, final
 
 from librt.strings import BytesWriter
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
+from gossamer.base.intrinsics import detached, lent
 from gossamer.base.limits import Limits
 from gossamer.datatypes.pending_rows import Tally
 from gossamer.datatypes.stream_groups import (
@@ -49,11 +50,12 @@ from gossamer.datatypes.value import BYTES_OVERHEAD, OBJECT_BYTES, Value
 
 NODE_BYTES_MAX: Final = 1 << 30  # of a node, and of the fields and values of one entry
 NODE_OVERHEAD_BYTES: Final = 2 * BYTES_OVERHEAD + ID_BYTES + 16
-OPEN_NODE_BYTES: Final = 2 * OBJECT_BYTES + 600
+OPEN_NODE_BYTES: Final = 2 * OBJECT_BYTES + 400
+COPIED_NODE_MAX_BYTES: Final = 16384
 STEPS_FROM_END: Final = 8
 STREAM_BYTES: Final = 4 * OBJECT_BYTES + 3 * 64 + 3 * (BYTES_OVERHEAD + ID_BYTES)
 
-_INT64_MAX: Final = 0x7FFFFFFFFFFFFFFF
+_INT64_MAX: Final = i64(0x7FFFFFFFFFFFFFFF)
 _TWO_TO_64: Final = 1 << 64
 
 
@@ -72,6 +74,7 @@ class StreamEntry:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Stream(Value):
     """The value behind a stream key.
 
@@ -114,7 +117,7 @@ class Stream(Value):
             total += self.producers.size_bytes
         open_node = self.open_node
         if open_node is not None:
-            total += OPEN_NODE_BYTES + open_node.size()
+            total += OPEN_NODE_BYTES + open_node.buffer_bytes()
         return total
 
     def copy(self) -> "Stream":
@@ -165,6 +168,15 @@ class Stream(Value):
         assert open_node is not None
         self.put_node(i64(len(self.nodes)) - 1, open_node.sealed())
 
+    def node(self, index: i64) -> bytes:
+        """A node to read. Unlike settle(), this writes to no page that a forked child shares."""
+        if self.open_changed and index == len(self.nodes) - 1:
+            assert self.open_node is not None
+            if self.open_node.size() <= COPIED_NODE_MAX_BYTES:
+                return self.open_node.sealed()
+            self.settle()
+        return detached(self.nodes[index])
+
     def close_last(self) -> None:
         """Seal the open node: it is about to be changed in `nodes`, or another node follows."""
         self.settle()
@@ -194,6 +206,8 @@ class Stream(Value):
 
     def node_of(self, stream_id: bytes) -> i64:
         """Index of the node in which an entry of that id would stand, -1 if it is below all."""
+        if self.node_ids and self.node_ids[-1] <= stream_id:
+            return len(self.node_ids) - 1
         return bisect_right(self.node_ids, stream_id) - 1
 
     # -- adding -------------------------------------------------------------------------------------------
@@ -298,7 +312,7 @@ class Stream(Value):
         if not walk.next():
             return False
         index: i64 = walk.index
-        node = self.nodes[index]
+        node = walk.cursor.node
         live: i64 = live_count(node)
         if live == 1:
             self.drop_nodes(index, index + 1)
@@ -474,6 +488,7 @@ def difference(count: i64, other: i64) -> i64:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class StreamWalk:
     """Goes over the entries from start to stop, both included, that are not deleted, in either direction.
 
@@ -481,7 +496,7 @@ class StreamWalk:
     """
 
     def __init__(self, stream: Stream, start: bytes, stop: bytes, backward: bool) -> None:
-        stream.settle()
+        self.stream: Stream = stream
         self.cursor: NodeCursor = NodeCursor()
         self.node_ids: list[bytes] = stream.node_ids
         self.nodes: list[bytes] = stream.nodes
@@ -515,7 +530,7 @@ class StreamWalk:
                 if self.index >= n:
                     self.index = n
                     return False
-                cursor.open(self.node_ids[self.index], self.nodes[self.index])
+                cursor.open(lent(self.node_ids[self.index]), self.stream.node(self.index))
                 pos = self.begin_near_end() if self.outside else cursor.first_at
                 continue
             cursor.read(pos)
@@ -559,7 +574,7 @@ class StreamWalk:
                 if self.index < 0:
                     self.index = -1
                     return False
-                cursor.open(self.node_ids[self.index], self.nodes[self.index])
+                cursor.open(lent(self.node_ids[self.index]), self.stream.node(self.index))
                 pos = cursor.before(cursor.end)
                 continue
             cursor.read(pos)

@@ -11,6 +11,8 @@ from gossamer.datatypes.field_expiry import as_one_bucket, from_one_bucket
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.lists import List
 from gossamer.datatypes.sets import Set
+from gossamer.datatypes.stream_packing import pack_stream, unpack_stream
+from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import (
     KIND_HASH_COMPACT,
     KIND_HASH_LISTPACK,
@@ -20,6 +22,7 @@ from gossamer.datatypes.value import (
     KIND_SET_COMPACT,
     KIND_SET_INTSET,
     KIND_SET_LISTPACK,
+    KIND_STREAM_PACKED,
     KIND_STRING_EMBSTR,
     KIND_STRING_RAW,
     KIND_ZSET_COMPACT,
@@ -31,7 +34,7 @@ from gossamer.datatypes.zsets import ZSet
 from gossamer.keyspace.state import KeyspaceState
 
 # By kind, from KIND_LIST_LISTPACK on.
-_PACKED_TYPE_NAMES: Final = (b"list", b"hash", b"set", b"set", b"zset", b"hash", b"set", b"zset", b"hash")
+_PACKED_TYPE_NAMES: Final = b"list hash set set zset hash set zset hash stream".split()
 
 
 def packed_type_name(kind: i64) -> bytes:
@@ -73,6 +76,8 @@ def decode_packed(kind: i64, packed: bytes, state: KeyspaceState) -> Value:
         return zset
     if kind == KIND_SET_INTSET:
         return Set.from_intset(packed, limits)
+    if kind == KIND_STREAM_PACKED:
+        return unpack_stream(packed)
     if kind == KIND_HASH_TIMED:
         fields = Hash(limits)
         fields.table = from_one_bucket(packed)
@@ -89,6 +94,9 @@ def encode_packed(value: Value) -> tuple[i64, bytes]:
     packed = value.packed()
     if packed is not None and len(packed) <= VALUE_MAX_BYTES:
         return value.packed_kind(), packed
+    packed = pack_stream(value) if isinstance(value, Stream) else None
+    if packed is not None:
+        return KIND_STREAM_PACKED, packed
     table = value.table if isinstance(value, Hash) else None
     if table is not None and table.expires_count > 0 and table.outside.count == 0:
         if fits_compact(table.count, table.bytes_used):

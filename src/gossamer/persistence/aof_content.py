@@ -43,20 +43,28 @@ def write_database_commands(sink: Callable[[bytes], None], out: BytesWriter, dat
     while walker.next():
         key = walker.key
         expire_ms: i64 = walker.expire_ms
-        write_value_commands(out, key, walker.whole_value())
+        write_value_commands(out, key, walker.whole_value(), sink)
         if expire_ms != 0:
             write_request(out, [b"PEXPIREAT", key, b"%d" % expire_ms])
-        if len(out) >= PIECE_BYTES:
-            sink(out.getvalue())
-            out.truncate(0)
+        flush_if_large(sink, out)
         if state.limits.rdb_key_save_delay_us != 0:
             state.delay(state.limits.rdb_key_save_delay_us)
 
 
-def write_value_commands(out: BytesWriter, key: bytes, value: bytes | Value) -> None:
-    """The commands that make one key."""
+def write_value_commands(
+    out: BytesWriter, key: bytes, value: bytes | Value, sink: Callable[[bytes], None] | None = None
+) -> None:
+    """The commands that make one key. With a sink, those of a large value leave in pieces."""
     if isinstance(value, bytes):
         write_request(out, [b"SET", key, value])
     else:
         for argv in type_of(value).commands(key, value):
             write_request(out, argv)
+            if sink is not None:
+                flush_if_large(sink, out)
+
+
+def flush_if_large(sink: Callable[[bytes], None], out: BytesWriter) -> None:
+    if len(out) >= PIECE_BYTES:
+        sink(out.getvalue())
+        out.truncate(0)

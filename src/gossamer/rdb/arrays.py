@@ -8,6 +8,7 @@
 whole number. We write such elements as strings, which reads back as the same text everywhere.
 """
 
+from collections.abc import Iterable, Iterator
 from typing import Final, cast, final
 
 from mypy_extensions import i64
@@ -118,19 +119,19 @@ class ArrayType(ValueType):
         lost.append("arrays, left out")
         return None
 
-    def commands(self, key: bytes, value: Value) -> list[list[bytes]]:
-        commands = in_batches(b"ARMSET", key, self.pairs(value), 2)
+    def commands(self, key: bytes, value: Value) -> Iterable[list[bytes]]:
+        yield from in_batches(b"ARMSET", key, self.each_pair(value), 2)
         cursor = cast(Array, value).cursor
         if cursor > 0:
-            commands.append([b"ARSEEK", key, format_number(cursor)])
-        return commands
+            yield [b"ARSEEK", key, format_number(cursor)]
 
     def pairs(self, value: Value) -> list[bytes]:
-        flat: list[bytes] = []
+        return [word for pair in self.each_pair(value) for word in pair]
+
+    def each_pair(self, value: Value) -> Iterator[list[bytes]]:
         walk = ArrayWalk(cast(Array, value), 0, INDEX_LIMIT)
         while walk.next():
-            flat += [format_number(walk.index), walk.value]
-        return flat
+            yield [format_number(walk.index), walk.value]
 
     def digest(self, value: Value, digest: Digest, compat: Compat) -> None:
         """Redis mixes in every empty index. A long gap counts by its length here, so that this always ends."""

@@ -16,6 +16,7 @@ Hashes whose fields expire (times are Unix milliseconds):
 Written are HASH and HASH_LISTPACK; a hash with expiring fields as METADATA, in a file of VALKEY as HASH_2.
 """
 
+from collections.abc import Iterable
 from typing import Final, cast, final
 
 from mypy_extensions import i64
@@ -26,7 +27,7 @@ from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
 from gossamer.datatypes.field_expiry import NEVER_EXPIRES, earliest_expire_ms
 from gossamer.datatypes.hashes import Hash
-from gossamer.datatypes.packed_content import all_items, items_in
+from gossamer.datatypes.packed_content import all_items, by_bucket, items_in
 from gossamer.datatypes.packed_table import PackedTable
 from gossamer.datatypes.value import Value
 from gossamer.rdb.format import (
@@ -331,9 +332,11 @@ class HashType(ValueType):
         lost.append("hashes whose fields no longer expire")
         return _without_expiry(cast(Hash, value), now_ms)
 
-    def commands(self, key: bytes, value: Value) -> list[list[bytes]]:
+    def commands(self, key: bytes, value: Value) -> Iterable[list[bytes]]:
         fields = cast(Hash, value)
-        return in_batches(b"HMSET", key, fields.items(), 2) + commands_of_field_expiry(key, fields)
+        table = fields.table
+        yield from in_batches(b"HMSET", key, [fields.items()] if table is None else by_bucket(table, True), 2)
+        yield from commands_of_field_expiry(key, fields)
 
     def digest(self, value: Value, digest: Digest, compat: Compat) -> None:
         fields = cast(Hash, value)

@@ -10,6 +10,7 @@
 Written is LIST_QUICKLIST_2, whose nodes go out and come in as they are; before version 10 it is LIST.
 """
 
+from collections.abc import Iterable, Iterator
 from typing import cast, final
 
 from mypy_extensions import i64
@@ -104,9 +105,8 @@ def write_list(output: Output, value: List) -> None:
     plain_nodes = value.limits.compat.plain_list_nodes
     if output.version < VERSION_WITH_LISTPACKS:
         output.length(value.length())
-        for at in range(quick.first, len(quick.nodes)):
-            node = quick.whole_node(at)
-            for element in [node.data] if node.raw else listpack.entries(node.data):
+        for elements in _by_node(value):
+            for element in elements:
                 output.string(element)
             output.flush_if_large()
         return
@@ -120,6 +120,16 @@ def write_list(output: Output, value: List) -> None:
             output.length(QUICKLIST_NODE_PACKED)
             output.string(listpack.encode([node.data]) if node.raw else node.data)
         output.flush_if_large()
+
+
+def _by_node(value: List) -> Iterator[list[bytes]]:
+    quick = value.quick
+    if quick is None:
+        yield value.elements()
+        return
+    for at in range(int(quick.first), len(quick.nodes)):
+        node = quick.whole_node(at)
+        yield [node.data] if node.raw else listpack.entries(node.data)
 
 
 @final
@@ -150,8 +160,8 @@ class ListType(ValueType):
     def write(self, output: Output, value: Value) -> None:
         write_list(output, cast(List, value))
 
-    def commands(self, key: bytes, value: Value) -> list[list[bytes]]:
-        return in_batches(b"RPUSH", key, cast(List, value).elements(), 1)
+    def commands(self, key: bytes, value: Value) -> Iterable[list[bytes]]:
+        return in_batches(b"RPUSH", key, _by_node(cast(List, value)), 1)
 
     def digest(self, value: Value, digest: Digest, compat: Compat) -> None:
         for element in cast(List, value).elements():

@@ -7,6 +7,7 @@
 A set that is held as a listpack is written as SET where the version does not know SET_LISTPACK.
 """
 
+from collections.abc import Iterable
 from typing import Final, cast, final
 
 from mypy_extensions import i64
@@ -15,7 +16,7 @@ from gossamer.base.compat import Compat
 from gossamer.base.digests import Digest
 from gossamer.base.limits import Limits
 from gossamer.datatypes import intset
-from gossamer.datatypes.packed_content import keys_in
+from gossamer.datatypes.packed_content import by_bucket, keys_in
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.value import Value
 from gossamer.rdb.format import (
@@ -136,8 +137,10 @@ class SetType(ValueType):
     def write(self, output: Output, value: Value) -> None:
         write_set(output, cast(Set, value))
 
-    def commands(self, key: bytes, value: Value) -> list[list[bytes]]:
-        return in_batches(b"SADD", key, cast(Set, value).members(), 1)
+    def commands(self, key: bytes, value: Value) -> Iterable[list[bytes]]:
+        members = cast(Set, value)
+        table = members.table
+        return in_batches(b"SADD", key, [members.members()] if table is None else by_bucket(table, False), 1)
 
     def digest(self, value: Value, digest: Digest, compat: Compat) -> None:
         for member in cast(Set, value).members():

@@ -3,28 +3,43 @@
 XCLAIM needs its entry, so a deleted entry that is still pending is added as a placeholder and removed at the end.
 """
 
+from collections.abc import Iterator
 from typing import Final
 
 from mypy_extensions import i64
 
 from gossamer.datatypes.stream_groups import Consumer, ConsumerGroup
-from gossamer.datatypes.stream_ids import ID_BYTES, format_id, format_number, unsigned64
+from gossamer.datatypes.stream_ids import ID_BYTES, ID_MAX, ID_MIN, format_id, format_number, unsigned64
 from gossamer.datatypes.stream_producers import Producers
-from gossamer.datatypes.streams import Stream
+from gossamer.datatypes.streams import Stream, StreamWalk
 
 _UNTIL_NEXT_ENTRY: Final = b"0-1"  # an id for the entry that makes an empty stream and is trimmed at once
 
 
 def commands_of_stream(key: bytes, stream: Stream) -> list[list[bytes]]:
+    return list(stream_commands(key, stream))
+
+
+def stream_commands(key: bytes, stream: Stream) -> Iterator[list[bytes]]:
     """Every command, in order: the entries, the counters, each group with its consumers."""
     deleted = deleted_but_pending(stream)
-    entries = {entry.stream_id: entry.flat for entry in stream.entries()}
-    commands = [
-        [b"XADD", key, format_id(each), *entries.get(each, [b"x", b"y"])]
-        for each in sorted([*entries, *deleted])
-    ]
-    added = max(unsigned64(stream.entries_added), len(commands))
-    if not commands:
+    waiting = deleted[::-1]
+    walk = StreamWalk(stream, ID_MIN, ID_MAX, False)
+    more = walk.next()
+    while more or waiting:
+        if waiting and (not more or waiting[-1] < walk.cursor.stream_id()):
+            yield [b"XADD", key, format_id(waiting.pop()), b"x", b"y"]
+        else:
+            yield [b"XADD", key, format_id(walk.cursor.stream_id()), *walk.cursor.flat()]
+            more = walk.next()
+    yield from commands_after_entries(key, stream, deleted)
+
+
+def commands_after_entries(key: bytes, stream: Stream, deleted: list[bytes]) -> list[list[bytes]]:
+    commands: list[list[bytes]] = []
+    entries = int(stream.entry_count) + len(deleted)
+    added = max(unsigned64(stream.entries_added), entries)
+    if entries == 0:
         commands.append([b"XADD", key, b"MAXLEN", b"0", _UNTIL_NEXT_ENTRY, b"x", b"y"])
     counters = [b"ENTRIESADDED", format_number(added), b"MAXDELETEDID", format_id(stream.max_deleted_id)]
     commands.append([b"XSETID", key, format_id(stream.last_id), *counters])

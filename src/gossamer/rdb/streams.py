@@ -13,12 +13,14 @@ pending:   id, 16 raw bytes | delivery time i64 | delivery count
 consumer:  name | seen time i64 | [third form: active time i64] | pending count | id, 16 raw bytes ...
 """
 
+from collections.abc import Iterable
 from typing import cast, final
 
 from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
 from gossamer.base.digests import Digest
+from gossamer.base.intrinsics import detached
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
 from gossamer.datatypes.stream_groups import (
@@ -57,7 +59,7 @@ from gossamer.rdb.format import (
 )
 from gossamer.rdb.input import Input
 from gossamer.rdb.output import Output
-from gossamer.rdb.stream_commands import commands_of_stream
+from gossamer.rdb.stream_commands import stream_commands
 from gossamer.rdb.value_type import Form, ValueType
 
 
@@ -228,11 +230,10 @@ def stream_type(version: i64) -> i64:
 def write_stream(output: Output, stream: Stream) -> None:
     """The value, without its type byte."""
     value_type = stream_type(output.version)
-    stream.settle()
     output.length(len(stream.nodes))
     for i in range(len(stream.nodes)):
-        output.string(stream.node_ids[i])
-        output.string(stream.nodes[i])
+        output.string(detached(stream.node_ids[i]))
+        output.string(stream.node(i))
         output.flush_if_large()
     output.length(stream.entry_count)
     _write_id(output, stream.last_id)
@@ -261,8 +262,8 @@ def write_stream(output: Output, stream: Stream) -> None:
             if value_type >= TYPE_STREAM_LISTPACKS_3:
                 output.int64(consumer.active_time_ms)
             output.length(consumer.pending.count)
-            for chunk in consumer.pending.chunks:
-                output.raw(chunk)
+            for i in range(len(consumer.pending.chunks)):
+                output.raw(detached(consumer.pending.chunks[i]))
         if value_type >= TYPE_STREAM_LISTPACKS_5:
             output.length(len(group.released))
             output.raw(b"".join(list(group.released)))
@@ -391,8 +392,8 @@ class StreamType(ValueType):
                 _adopt_released(group, now_ms)
         return stream
 
-    def commands(self, key: bytes, value: Value) -> list[list[bytes]]:
-        return commands_of_stream(key, cast(Stream, value))
+    def commands(self, key: bytes, value: Value) -> Iterable[list[bytes]]:
+        return stream_commands(key, cast(Stream, value))
 
     def digest(self, value: Value, digest: Digest, compat: Compat) -> None:
         for entry in cast(Stream, value).entries():

@@ -1,5 +1,6 @@
 """What a value type provides to snapshots, DUMP, the AOF, digests and the tools. `registry.py` lists the types."""
 
+from collections.abc import Iterable, Iterator
 from typing import Final, final
 
 from mypy_extensions import i64
@@ -64,8 +65,8 @@ class ValueType:
         """What `version` can hold of a value that was read as `type_byte`; describes the rest in `lost`."""
         return value
 
-    def commands(self, key: bytes, value: Value) -> list[list[bytes]]:
-        """The commands that rebuild the value."""
+    def commands(self, key: bytes, value: Value) -> Iterable[list[bytes]]:
+        """The commands that rebuild the value, made one by one: it may fill most of the memory."""
         raise NotImplementedError
 
     def pairs(self, value: Value) -> list[bytes]:
@@ -77,7 +78,16 @@ class ValueType:
         digest.combine_pairs(self.pairs(value))
 
 
-def in_batches(name: bytes, key: bytes, words: list[bytes], words_per_item: int) -> list[list[bytes]]:
-    """A variadic command, repeated so that no single one blocks a server for long."""
-    step = ITEMS_PER_COMMAND * words_per_item
-    return [[name, key, *words[start : start + step]] for start in range(0, len(words), step)]
+def in_batches(
+    name: bytes, key: bytes, parts: Iterable[list[bytes]], words_per_item: int
+) -> Iterator[list[bytes]]:
+    """A variadic command with the words of all parts, repeated so that no single one blocks a server for long."""
+    argv = [name, key]
+    for part in parts:
+        for word in part:
+            argv.append(word)
+            if len(argv) == 2 + ITEMS_PER_COMMAND * words_per_item:
+                yield argv
+                argv = [name, key]
+    if len(argv) > 2:
+        yield argv

@@ -8,6 +8,7 @@
 A score as text is a byte with its length and the digits, or one byte alone: 253 nan, 254 inf, 255 -inf.
 """
 
+from collections.abc import Iterable, Iterator
 from typing import Final, cast, final
 
 from mypy_extensions import i64
@@ -148,11 +149,17 @@ def write_zset(output: Output, value: ZSet) -> None:
         rest -= size
 
 
-def _scored_members(value: ZSet) -> list[tuple[bytes, float]]:
-    members: list[bytes] = []
-    scores: list[float] = []
-    value.collect(0, value.length(), members, scores)
-    return list(zip(members, scores, strict=True))
+def _scored_members(value: ZSet) -> Iterator[tuple[bytes, float]]:
+    for start in range(0, int(value.length()), _WRITE_CHUNK):
+        members: list[bytes] = []
+        scores: list[float] = []
+        value.collect(start, _WRITE_CHUNK, members, scores)
+        yield from zip(members, scores, strict=True)
+
+
+def _scores_and_members(value: ZSet) -> Iterator[list[bytes]]:
+    for member, score in _scored_members(value):
+        yield [format_double_17(score), member]
 
 
 @final
@@ -188,11 +195,8 @@ class ZSetType(ValueType):
     def write(self, output: Output, value: Value) -> None:
         write_zset(output, cast(ZSet, value))
 
-    def commands(self, key: bytes, value: Value) -> list[list[bytes]]:
-        flat: list[bytes] = []
-        for member, score in _scored_members(cast(ZSet, value)):
-            flat += [format_double_17(score), member]
-        return in_batches(b"ZADD", key, flat, 2)
+    def commands(self, key: bytes, value: Value) -> Iterable[list[bytes]]:
+        return in_batches(b"ZADD", key, _scores_and_members(cast(ZSet, value)), 2)
 
     def digest(self, value: Value, digest: Digest, compat: Compat) -> None:
         score_text = format_double_shortest if compat.since_72 else format_double_17
