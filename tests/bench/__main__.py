@@ -55,7 +55,11 @@ def arguments() -> argparse.Namespace:
     parser.add_argument(
         "--quick", action="store_true", help="one pair, a fifth of the requests, 100,000 keys"
     )
-    parser.add_argument("--write", action="store_true", help=f"write a narrowed run to {OUTPUT.name} as well")
+    parser.add_argument(
+        "--write",
+        action="store_true",
+        help=f"write a narrowed run, or another part, to {OUTPUT.name} as well",
+    )
     chosen = parser.parse_args()
     unknown = [part for part in chosen.only if part not in PARTS]
     unknown += [name for name in chosen.tests if name not in {test.name.lower() for test in speed.TESTS}]
@@ -81,6 +85,9 @@ def main() -> None:
         missed += run_production(chosen, commands, output)
     if "footprint" in chosen.only:
         missed += run_footprint(chosen, commands, output)
+    if output is not None and set(chosen.only) & set(USUAL_PARTS):
+        print(f"written to {output}")
+    output = OUTPUT if chosen.write else None
     if "speed" in chosen.only:
         run_speed("speed", chosen.tests, chosen.pipeline, chosen, commands, output)
     if "scripts" in chosen.only:
@@ -95,8 +102,6 @@ def main() -> None:
         run_durability(chosen, commands, output)
     if "replication" in chosen.only:
         run_replication(chosen, commands, keys, output)
-    if output is not None:
-        print(f"written to {output}")
     if missed:
         raise SystemExit("\n  ".join(["missed bounds:", *missed]))
 

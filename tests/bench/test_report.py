@@ -1,7 +1,9 @@
 """The benchmark's arithmetic and its page."""
 
 from pathlib import Path
+from xml.etree import ElementTree
 
+from bench import chart, production
 from bench.durability import means as durable_means
 from bench.report import replace_section, table
 from bench.speed import Row, Run, geometric_mean, means
@@ -47,3 +49,17 @@ def test_durability_compares_throughput_not_cpu_time() -> None:
     row.runs = {"gossamer": [Run(300.0, 9.0)], "redis-server": [Run(100.0, 1.0)]}
     (line,) = durable_means({"always": [row]})
     assert "appendfsync always" in line and "mean 3.00, lowest 3.00 (SET at pipeline 1)" in line
+
+
+def test_a_load_is_judged_against_the_better_peer_and_drawn() -> None:
+    def row(name: str, *cpu_us: float) -> production.Row:
+        runs = {
+            server: [production.Run(1, us, 1)]
+            for server, us in zip(("gossamer", "a", "b"), cpu_us, strict=True)
+        }
+        return production.Row(name, 16, runs)
+
+    rows = [row("quick", 1, 2, 3), row("<slow>", 1, 3, 0.8)]
+    assert production.missed_bounds(rows) == ["<slow> at pipeline 16: 0.800 < 0.9"]
+    assert production.missed_bounds([row("even", 1, 1, 1)]) == ["geometric mean at pipeline 16: 1.000 < 1.1"]
+    assert {"<slow>", "0.80", "2.00"} <= set(ElementTree.fromstring(chart.svg(rows)).itertext())
