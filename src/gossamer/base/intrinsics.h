@@ -211,7 +211,8 @@ INTRINSIC char intrinsic_prefetch_span(PyObject *data, int64_t start, int64_t en
 /* The socket does not block, so the interpreter's lock stays held. */
 static inline PyObject *intrinsic_receive(PyObject *sock, int64_t descriptor, int64_t size) {
     static CPyThreadLocal char buffer[COPIED_MAX_BYTES];
-    if (size < 0 || size > COPIED_MAX_BYTES) return PyObject_CallMethod(sock, "recv", "L", (long long)size);
+    if (descriptor < 0 || size < 0 || size > COPIED_MAX_BYTES)
+        return PyObject_CallMethod(sock, "recv", "L", (long long)size);
     ssize_t received = recv(descriptor, buffer, size, 0);
     return received < 0 ? PyErr_SetFromErrno(PyExc_OSError) : PyBytes_FromStringAndSize(buffer, received);
 }
@@ -219,6 +220,12 @@ static inline PyObject *intrinsic_receive(PyObject *sock, int64_t descriptor, in
 static inline int64_t intrinsic_transmit(PyObject *sock, int64_t descriptor, PyObject *data) {
     ByteView v = view_of(data);
     if (is_outside(v.size, 0, 0)) return CPY_LL_INT_ERROR;
+    if (descriptor < 0) {
+        PyObject *result = PyObject_CallMethod(sock, "send", "N", PyBytes_FromStringAndSize(v.at, v.size));
+        int64_t taken = result == NULL ? -1 : PyLong_AsLongLong(result);
+        Py_XDECREF(result);
+        return taken < 0 ? CPY_LL_INT_ERROR : taken;
+    }
     ssize_t sent = send(descriptor, v.at, Py_MIN(v.size, INT_MAX), 0);
     if (sent < 0) PyErr_SetFromErrno(PyExc_OSError);
     return sent < 0 ? CPY_LL_INT_ERROR : sent;

@@ -127,6 +127,7 @@ def prefetch_span(data: bytes | bytearray, start: i64, end: i64) -> None:
 
 
 # -- sockets that do not block; both raise OSError --------------------------------------------------------
+# The descriptor is -1 for an object that only behaves like a socket.
 
 
 def receive(sock: Any, descriptor: i64, size: i64) -> bytes:

@@ -73,7 +73,6 @@ class Transport:
 
 
 READ_BYTES: Final = 65536
-HAS_SENDMSG: Final = hasattr(socket.socket, "sendmsg")
 FREE_REPLY_BYTES: Final = 16384  # never too much at once: the real servers keep it within the client
 
 
@@ -129,6 +128,8 @@ class Connection(Endpoint):
         self.engine: Engine = engine
         self.socket: socket.socket = sock
         self.descriptor: int = sock.fileno()
+        self.direct: i64 = self.descriptor if type(sock) is socket.socket else -1  # the test kit has its own
+        self.has_sendmsg: bool = self.direct >= 0 and hasattr(sock, "sendmsg")
         self.client: Client = client
         self.parser: RequestParser = RequestParser(engine.limits)
         self.unsent: SendQueue = SendQueue()
@@ -144,7 +145,7 @@ class Connection(Endpoint):
         if asked == 0:
             asked = READ_BYTES
         try:
-            data = receive(self.socket, self.descriptor, asked)
+            data = receive(self.socket, self.direct, asked)
         except (BlockingIOError, InterruptedError):
             return
         except OSError:
@@ -202,7 +203,7 @@ class Connection(Endpoint):
                 if parser.batch.taken == 1 and parser.batch.count > 1:
                     client.db.prefetch_requests(argv, parser.batch.requests)
                 reply.may_attach = (
-                    HAS_SENDMSG and self.tls is None and not client.gate & (GATE_MULTI | GATE_REPLY)
+                    self.has_sendmsg and self.tls is None and not client.gate & (GATE_MULTI | GATE_REPLY)
                 )
                 engine.execute(client, argv)
                 reply.may_attach = False
@@ -327,7 +328,7 @@ class Connection(Endpoint):
             if isinstance(data, list):
                 sent = self.socket.sendmsg(data)
             else:
-                sent = transmit(self.socket, self.descriptor, data)
+                sent = transmit(self.socket, self.direct, data)
         except (BlockingIOError, InterruptedError):
             pass
         except OSError:
