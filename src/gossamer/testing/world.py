@@ -15,7 +15,7 @@ import socket
 import threading
 import weakref
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from gossamer.base.compat import REDIS_72, Compat
 from gossamer.base.errors import CommandError
@@ -26,7 +26,6 @@ from gossamer.server.clock import monotonic_s
 from gossamer.server.host import Host
 from gossamer.server.network.listener import printable_address
 from gossamer.server.process.system import resident_bytes
-from gossamer.server.sentinel.server import SentinelServer
 from gossamer.server.server import Server
 from gossamer.testing.clock import TestClock
 from gossamer.testing.guest import Directory, GuestDoor, GuestHost, GuestLog, Killed
@@ -35,6 +34,9 @@ from gossamer.testing.network import Kernel, MemoryPoller, MemorySocket, Network
 from gossamer.testing.ports import LOCAL as LOCAL
 from gossamer.testing.ports import Ports, socket_pair
 from gossamer.testing.signals import Shield
+
+if TYPE_CHECKING:
+    from gossamer.server.sentinel.server import SentinelServer
 
 TURNS_MAX = 10_000  # servers that are still busy after so many turns have a bug
 STEP_US = 5000  # all timers due within one step run at its end
