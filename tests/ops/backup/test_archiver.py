@@ -2,7 +2,7 @@
 
 import errno
 import threading
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
 
@@ -14,7 +14,9 @@ from gossamer.ops.backup.records import backups_in, open_shard
 from gossamer.ops.stores.stores import Folder, StoreError, open_place
 from gossamer.rdb.entries import EntryReader
 from ops.backup.test_follow import archived_until, following, now_ms
+from support.links import Link
 from support.servers import ServerProcess, wait_until
+from support.ssh import ssh_server
 from support.wire import encode, take_replies
 
 END_MS = 1 << 60
@@ -88,6 +90,21 @@ def test_the_last_write_before_a_crash_of_the_source_is_restorable(server, tmp_p
         call(server, "PING")
         server.crash()
     assert b"precious" in restorable(tmp_path)
+
+
+@pytest.mark.peers
+def test_the_archive_continues_after_an_sftp_outage(server, tmp_path, monkeypatch):
+    monkeypatch.setattr("gossamer.ops.stores.sftp.RETRY_PAUSES_S", ())
+    with ssh_server(tmp_path) as (port, program), closing(Link(port, 0)) as link:
+        monkeypatch.setenv("GOSSAMER_SSH", program)
+        with following(server.port, f"sftp://127.0.0.1:{link.port}{tmp_path}/store", every_s=0.3) as lines:
+            link.refuses = True
+            link.cut()
+            call(server, "SET", "precious", 1)
+            wait_until(lambda: any("retrying" in line for line in lines), 60)
+            link.heal()
+            wait_until(lambda: "the store works again" in lines, 60)
+    assert b"precious" in restorable(tmp_path / "store")
 
 
 def keys_at(store, backup, window, at_ms):

@@ -210,3 +210,29 @@ def test_list_reports_damage(tmp_path, capfd, pattern, is_deleted):
     assert main(["backup", "list", str(tmp_path)]) == 3
     assert main(["backup", "list", str(tmp_path), "--metrics"]) == 0
     assert f'gossamer_backup_damaged{{store="{tmp_path}"}} 1.0' in capfd.readouterr().out
+
+
+@pytest.mark.peers
+def test_a_backup_set_aside_by_name_outlives_the_nightly_retention(server, store):
+    for options in ([], ["--system", "before-upgrade"], ["--keep", "last=1"]):
+        assert back_up(server, store, *options) == 0
+    assert [each.system for each in read_catalog(store).backups] == [
+        "before-upgrade",
+        f"127.0.0.1:{server.port}",
+    ]
+
+
+@pytest.mark.peers
+def test_the_startup_restore_takes_no_store_error_for_an_empty_store(server, tmp_path):
+    call(server, "FLUSHALL")
+    for name in ("cut", "lost", "several"):
+        shutil.copytree(STORES / "cluster", tmp_path / name)
+    next(tmp_path.glob("cut/*/manifest.json")).write_text("{")
+    next(tmp_path.glob("lost/*/shard-0*")).unlink()
+    shutil.copytree(STORES / "plain", tmp_path / "several", dirs_exist_ok=True)
+    (tmp_path / "link").symlink_to(tmp_path / "unmounted")
+    (tmp_path / "empty").mkdir()
+    wanted = {"cut": 1, "lost": 1, "several": 1, "link": 1, "link/below": 1, "empty": 0, "new": 0}
+    words = [f"127.0.0.1:{server.port}", "--if-empty", "--if-backup-exists"]
+    assert {name: main(["restore", str(tmp_path / name), *words]) for name in wanted} == wanted
+    assert call(server, "DBSIZE") == 0

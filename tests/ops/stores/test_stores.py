@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from gossamer.cli.main import main
 from gossamer.ops.data.sources import SourceError, sources_of
 from gossamer.ops.stores.encryption import SealedReader, SealedWriter, read_key
 from gossamer.ops.stores.object_store import open_store
@@ -208,7 +209,9 @@ ON_S3 = pytest.mark.parametrize("store", [pytest.param("s3", marks=pytest.mark.p
 
 
 @ON_S3
-def test_a_missing_bucket_does_not_look_empty(store: Store) -> None:
+def test_a_missing_bucket_does_not_look_empty(store: Store, tmp_path: Path) -> None:
+    for place, status in (("s3://mistyped/x", 1), (store.place, 0)):
+        assert main(["restore", place, str(tmp_path / "out.rdb"), "--if-backup-exists"]) == status
     mistyped = open_place("s3://mistyped/x")
     for step in (mistyped.folders, lambda: mistyped.get("a"), lambda: mistyped.claim("a")):
         with pytest.raises(StoreError) as raised:

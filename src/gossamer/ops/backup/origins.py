@@ -26,7 +26,7 @@ from gossamer.ops.data.dataset import DataError, Part, Readable, Say
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.sources import NothingThere, is_server, sources_of
 from gossamer.ops.stores.object_store import is_object_url
-from gossamer.ops.stores.stores import Absent, Store
+from gossamer.ops.stores.stores import Absent, Store, open_place
 
 NEWEST_SNAPSHOT: Final = -1
 LATEST: Final = UNENDING_MS
@@ -68,6 +68,8 @@ def parts_of(
             sources = sources_of([word], access, connect)
             parts = [Part(s.name, s.size_bytes, 0, s.open, is_repeatable=s.size_bytes >= 0) for s in sources]
     except (NothingThere, Absent) as error:
+        if "://" not in word:
+            open_place(word).folders()  # raises if the path only looks absent: a broken link, no permission
         raise NoBackup(f"no backup: {error}") from None
     if choice.to_ms != NEWEST_SNAPSHOT or choice.system:
         raise DataError(f"{without_passwords(word)} is not a backup store, which --to and --system need")

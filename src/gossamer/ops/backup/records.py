@@ -63,6 +63,7 @@ class Manifest:
     shards: list[ShardRecord] = field(default_factory=list)
     format: int = FORMAT
     system: str = ""  # the name that groups backups; derived for manifests that have none
+    is_named: bool = False  # the user chose the system
     identifiers: list[str] = field(default_factory=list)  # by which the system is recognized again
     primary: str = ""  # its address, unless the system is a cluster
     is_baseline: bool = False  # its key count is no collapse, or the collapse was accepted
@@ -180,11 +181,14 @@ def derive_system(manifest: Manifest, earlier: Sequence[Manifest]) -> None:
 
 
 def matching_backup(backups: Sequence[Manifest], identifiers: Iterable[str]) -> Manifest | None:
-    """The newest backup of a system, if it has one of the identifiers. Older ones may have been reused."""
+    """The newest backup of a system, if it has one of the identifiers. Older ones may have been reused.
+
+    A named system comes last: a backup set aside with --system must not attract the nightly retention.
+    """
     wanted = set(identifiers)
     newest = {backup.system: backup for backup in backups}
     matches = [backup for backup in newest.values() if wanted.intersection(backup.identifiers)]
-    return max(matches, key=lambda backup: backup.begun_ms, default=None)
+    return max(matches, key=lambda backup: (not backup.is_named, backup.begun_ms), default=None)
 
 
 def unused_name(name: str, backups: Sequence[Manifest]) -> str:

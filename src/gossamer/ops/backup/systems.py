@@ -37,7 +37,7 @@ def identify(
     address = f"address {target if target.name else qualified(target.seeds[0])}{suffix}"
     manifest.identifiers = sorted({*own, address})
     if manifest.system or target.name:
-        manifest.system = manifest.system or str(target)
+        manifest.system, manifest.is_named = manifest.system or str(target), True
         return
     found = matching_backup(earlier, own) or matching_backup(earlier, [address, f"address {target}{suffix}"])
     if found is None:
