@@ -1,0 +1,56 @@
+site_name: Gossamer
+site_dir: build/site
+theme: readthedocs
+plugins: [search]
+validation:
+  omitted_files: warn
+  unrecognized_links: warn
+  anchors: warn
+nav:
+  - Home: index.md
+  - Start:
+      - Installation: installation.md
+      - Tutorial: tutorial.md
+      - Limitations: limitations.md
+      - Migrating: migrating.md
+  - Python:
+      - Testing: testing.md
+      - Embedding: embedding.md
+      - API reference: api.md
+  - Server:
+      - Configuration: configuration.md
+      - Persistence: persistence.md
+      - Replication: replication.md
+      - Sentinel: sentinel.md
+      - Cluster: cluster.md
+      - Access control: acl.md
+      - TLS: tls.md
+      - Deployment: deployment.md
+      - Kubernetes: kubernetes.md
+  - Tools:
+      - Connecting: connecting.md
+      - Shell: cli.md
+      - Cluster tool: operations.md
+      - Administration: administration.md
+      - Monitoring: monitoring.md
+      - RDB analysis: rdb.md
+      - Backups: backups.md
+      - Backup stores: stores.md
+      - Restore and compare: restore.md
+  - Reference:
+      - Supported commands: commands.md
+      - Compatibility: compatibility.md
+      - Arrays and streams: arrays-and-streams.md
+      - Benchmarks: benchmarks.md
+      - Stability: stability.md
+  - Internals:
+      - Adding a command or release: design/commands.md
+      - Adding a value type: design/value-types.md
+      - Compiled code: design/conventions.md
+      - Persistence: design/persistence.md
+      - Replication: design/replication.md
+      - Sentinel: design/sentinel.md
+      - Cluster: design/cluster.md
+      - Join agent: design/joining.md
+      - Toolbox: design/toolbox.md
+      - Test kit: design/testing.md
