@@ -386,6 +386,7 @@ class Group:
     config: dict[str, str] | None = None
     length: int = 40
     before: tuple[tuple[str, ...], ...] = ()
+    only: str = ""  # the releases that have these commands, as marks of base/compat.py
 
     def entries(self) -> list[Entry]:
         return self.commands + SEEDS if self.seeds else self.commands

@@ -29,7 +29,7 @@ client=None)`: then every client's output is compared after every step; use time
 may end while blocked. A reply whose order or value is unspecified gets a rule in comparison.RULES.
 
 RUN IT. `pytest tests/conformance -k zsets`. Environment:
-    GOSSAMER_EXAMPLES=5000    sequences per group and protocol (default 12; from there on seeds are random)
+    GOSSAMER_EXAMPLES=5000    sequences per group and release (default 8; from there on seeds are random)
     GOSSAMER_SUBJECT=...      what is compared with the real server: gossamer (default, a process), in-process,
                               or "redis:7.0", "valkey:8.0": a second real server
 """
@@ -285,6 +285,10 @@ def content_differences(ours: dict[str, object], theirs: dict[str, object]) -> l
     found = []
     for name in sorted(ours.keys() | theirs.keys()):
         mine, other = ours.get(name), theirs.get(name)
+        if isinstance(mine, tuple) and isinstance(other, tuple) and other[1] == b"listpackex":
+            # We have no such encoding (docs/compatibility.md): compare the fields in any order.
+            pairs = comparable(b"hash", other[1], mine[3]) if mine[1] == b"listpack" else mine[3]
+            mine = (mine[0], other[1], mine[2], pairs)
         if mine == other:
             continue
         if isinstance(mine, tuple) and isinstance(other, tuple) and close_in_time(mine, other):

@@ -25,8 +25,9 @@ from conformance.differential import (
     stepwise,
 )
 from conformance.in_process import InProcessTarget
+from conformance.releases import PROGRAMS
 from gossamer.engine.doors import WriteFeed
-from support.servers import PEERS, ServerProcess
+from support.servers import ServerProcess
 
 SMALLEST_TIME_MS = 1_000_000_000_000  # what is above it counts as a Unix time in ms
 TIME_TOLERANCE_MS = 3000
@@ -202,7 +203,7 @@ class Listening:
 
     def __init__(self, compat: str) -> None:
         self.directory_before = os.getcwd()  # a server in process changes to its own
-        self.peer = ServerProcess(PEERS[compat], AOF_OPTIONS)
+        self.peer = ServerProcess(PROGRAMS[compat], AOF_OPTIONS)
         self.theirs: Target = ProcessTarget(self.peer, compat)
         self.their_aof = AofReader(self.peer)
         self.ours = InProcessTarget(compat)

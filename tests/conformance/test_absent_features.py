@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from support.servers import PEERS, ServerAbsent, ServerProcess
+from conformance.releases import PROGRAMS, RELEASES
+from support.servers import ServerAbsent, ServerProcess
 
 pytestmark = pytest.mark.peers
 
@@ -27,14 +28,14 @@ FILE = (
 )
 
 
-@pytest.fixture(params=PEERS)
+@pytest.fixture(params=RELEASES)
 def compat(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 
 
 def started(compat: str, *arguments: str) -> tuple[ServerProcess, ServerProcess]:
     try:
-        theirs = ServerProcess(PEERS[compat], arguments)
+        theirs = ServerProcess(PROGRAMS[compat], arguments)
     except ServerAbsent as absent:
         pytest.skip(f"{absent} is absent")
     return ServerProcess("gossamer", [*arguments, "--compat", compat]), theirs

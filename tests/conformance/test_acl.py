@@ -17,16 +17,16 @@ import pytest
 
 from conformance.conftest import Pair
 from conformance.differential import Target
-from gossamer.base.compat import REDIS_70, VALKEY_80
+from conformance.releases import BY_NAME, PROGRAMS
+from gossamer.base.compat import VALKEY_80
 from gossamer.commands.table import Command, KeySpec, build_table
 from gossamer.engine.access.rules import Catalogue, Selector
 from gossamer.server.command_table import all_commands
-from support.servers import PEERS, ServerAbsent, ServerProcess, wait_until
+from support.servers import ServerAbsent, ServerProcess, wait_until
 from support.wire import WireClient
 
 pytestmark = pytest.mark.peers
 
-COMPATS = {"redis:7.0": REDIS_70, "valkey:8.0": VALKEY_80}
 KEY = b"key:1"
 CHANNEL = b"news"
 
@@ -104,7 +104,7 @@ def place(spec: KeySpec, argv: list[bytes]) -> None:
 def common_table(compat: str, targets: Pair) -> dict[bytes, Command]:
     """The commands that both servers have; what only Gossamer has is nobody's to compare."""
     theirs = set(targets(compat)[1].control().call("COMMAND", "LIST").plain())
-    table = build_table((all_commands(),), COMPATS[compat])
+    table = build_table((all_commands(),), BY_NAME[compat])
     for command in table.values():
         for name, subcommand in list(command.subcommands.items()):
             if subcommand.full_name not in theirs:
@@ -121,7 +121,7 @@ def requestable(table: dict[bytes, Command]) -> Iterator[Command]:
 
 
 @pytest.mark.parametrize("user", USERS)
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", BY_NAME)
 def test_each_command_is_allowed_and_denied_as_by_the_real_server(
     compat: str, user: str, targets: Pair
 ) -> None:
@@ -157,7 +157,7 @@ def tried(target: Target, user: str, command: Command) -> tuple[bytes, bytes]:
     return verdict.raw, reply
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", BY_NAME)
 def test_each_category_has_the_commands_of_the_real_one(compat: str, targets: Pair) -> None:
     ours, theirs = (target.control() for target in targets(compat))
     table = common_table(compat, targets)
@@ -168,7 +168,7 @@ def test_each_category_has_the_commands_of_the_real_one(compat: str, targets: Pa
         assert mine == set(theirs.call("ACL", "CAT", category).plain()) & known, category
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", BY_NAME)
 def test_categories_in_any_order_allow_what_they_allow_there(compat: str, targets: Pair) -> None:
     """Redis 7.0 makes its text anew from all commands that it has: what the texts mean is compared there."""
     ours, theirs = (target.control() for target in targets(compat))
@@ -215,7 +215,7 @@ def allowed_by(text: bytes, table: dict[bytes, Command]) -> set[bytes]:
 def server_with(
     kind: str, compat: str, *arguments: str, files: dict[str, str] | None = None
 ) -> ServerProcess:
-    program = "gossamer" if kind == "gossamer" else PEERS[compat]
+    program = "gossamer" if kind == "gossamer" else PROGRAMS[compat]
     words = ["--compat", compat, *arguments] if kind == "gossamer" else [*arguments]
     try:
         server = ServerProcess(program, words, start=False)
@@ -242,7 +242,7 @@ user g on ( +get  +foo ) #zz +nosuch >x
 """
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", BY_NAME)
 def test_a_server_does_not_start_with_a_bad_acl_file(compat: str) -> None:
     told = []
     for kind in ("gossamer", "peer"):
@@ -255,7 +255,7 @@ def test_a_server_does_not_start_with_a_bad_acl_file(compat: str) -> None:
     assert told[0] == told[1] != []
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", BY_NAME)
 @pytest.mark.parametrize(
     "lines",
     [
@@ -309,7 +309,7 @@ user bob off resetchannels +@all -debug (~b* resetchannels -@all +get)
 """
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", BY_NAME)
 def test_acl_save_and_load_keep_the_users(compat: str) -> None:
     saved: list[object] = []
     for kind in ("gossamer", "peer"):
@@ -340,7 +340,7 @@ def answers(client: WireClient) -> bool:
     return not client.call("PING").is_error
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", BY_NAME)
 def test_config_rewrite_writes_the_users(compat: str, tmp_path: Path) -> None:
     written = []
     for kind in ("gossamer", "peer"):
@@ -367,7 +367,7 @@ def test_config_rewrite_writes_the_users(compat: str, tmp_path: Path) -> None:
     assert written[:2] == written[2:]
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", BY_NAME)
 def test_clients_of_users_that_lost_their_rights_must_go(compat: str) -> None:
     """By SETUSER, DELUSER and LOAD: who is closed, who stays."""
     outcome = []
@@ -405,7 +405,7 @@ def test_clients_of_users_that_lost_their_rights_must_go(compat: str) -> None:
     assert outcome[0] == outcome[1]
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", BY_NAME)
 def test_a_waiting_command_is_looked_at_again_when_it_could_go_on(compat: str, targets: Pair) -> None:
     """Since 7.2 a blocked client's rules count when it is served, before that when it began to wait."""
     outcome = []
@@ -425,7 +425,7 @@ def test_a_waiting_command_is_looked_at_again_when_it_could_go_on(compat: str, t
     assert outcome[0] == outcome[1]
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", BY_NAME)
 def test_a_queued_command_is_looked_at_again_by_exec(compat: str, targets: Pair) -> None:
     outcome = []
     for target in targets(compat):

@@ -20,6 +20,7 @@ import pytest
 from conformance.arguments import Group, Snippet, Step
 from conformance.conftest import Pair
 from conformance.differential import Target, carry_out, content_differences, show_argv, step_differs
+from conformance.releases import RELEASES
 from gossamer.engine.observation import command_docs
 
 pytestmark = pytest.mark.peers
@@ -240,7 +241,7 @@ def differences(ours: Target, theirs: Target, calls: list[tuple[bytes, ...]]) ->
     return found
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 def test_every_edge_of_every_argument_is_answered_as_by_the_real_server(compat: str, targets: Pair) -> None:
     ours, theirs = targets(compat)
     names = tried_commands(theirs)

@@ -7,7 +7,8 @@ from collections.abc import Callable
 
 import pytest
 
-from support.servers import PEERS, ServerAbsent, ServerProcess, wait_until
+from conformance.releases import PROGRAMS
+from support.servers import ServerAbsent, ServerProcess, wait_until
 from support.wire import WireClient
 
 pytestmark = pytest.mark.peers
@@ -61,7 +62,7 @@ def bench(request: pytest.FixtureRequest) -> object:
     kind, compat = request.param
     arguments = ["--compat", compat] if kind == "gossamer" else []
     try:
-        with ServerProcess(kind if kind == "gossamer" else PEERS[compat], arguments) as server:
+        with ServerProcess(kind if kind == "gossamer" else PROGRAMS[compat], arguments) as server:
             yield Bench(server)
     except ServerAbsent as absent:
         pytest.skip(f"{absent} is absent")

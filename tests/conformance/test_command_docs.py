@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80
+from conformance.releases import BY_NAME, PROGRAMS
+from gossamer.base.compat import REDIS_72
 from gossamer.engine.observation.command_docs import DOCS, write_docs
+from gossamer.engine.scripts.debugger import HELP as DEBUGGER_HELP
 from gossamer.resp.writer import ReplyWriter
+from gossamer.sentinel.replies import HELP as SENTINEL_HELP
 from gossamer.server.command_table import all_commands
-from support.servers import ServerAbsent, ServerPool
+from support.servers import ServerAbsent, ServerPool, program_of, start_gossamer, start_peer
 from support.wire import Reply, parse_one
 
 pytestmark = pytest.mark.peers
-
-COMPATS = {"redis:7.0": REDIS_70, "valkey:8.0": VALKEY_80}
 
 
 def facts(reply: Reply) -> dict[str, Any]:
@@ -28,6 +31,8 @@ def facts(reply: Reply) -> dict[str, Any]:
             found[name] = bool(value.plain())
         elif name == "history":
             found[name] = (value.kind, [entry.plain()[0] for entry in value.items()])
+        elif name == "arguments":
+            found[name] = [(each.kind, {**facts(each), "summary": None}) for each in value.items()]
         elif name != "subcommands":
             found[name] = value.raw
     return found
@@ -39,6 +44,8 @@ def documented(reply: Reply) -> dict[str, Reply]:
     items = reply.items()
     for position in range(0, len(items), 2):
         name, docs = items[position].plain().decode(), items[position + 1]
+        if b"module" in docs.plain()[::2]:
+            continue
         found[name] = docs
         fields = docs.items()
         for field in range(0, len(fields), 2):
@@ -48,7 +55,7 @@ def documented(reply: Reply) -> dict[str, Reply]:
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", BY_NAME)
 def test_the_documentation_states_the_real_facts(compat: str, protocol: int, servers: ServerPool) -> None:
     try:
         server = servers.get("peer", compat)
@@ -60,14 +67,14 @@ def test_the_documentation_states_the_real_facts(compat: str, protocol: int, ser
     for name, docs in real.items():
         writer = ReplyWriter()
         writer.protocol = protocol
-        write_docs(writer, name.encode(), [], COMPATS[compat])
+        write_docs(writer, name.encode(), [], BY_NAME[compat])
         ours = facts(parse_one(writer.out.getvalue()))
         if ours != facts(docs):
             wrong[name] = (ours, facts(docs))
     assert not wrong
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", BY_NAME)
 def test_no_summary_is_the_real_servers_sentence(compat: str, servers: ServerPool) -> None:
     try:
         server = servers.get("peer", compat)
@@ -78,39 +85,47 @@ def test_no_summary_is_the_real_servers_sentence(compat: str, servers: ServerPoo
     same = []
     for name, docs in real.items():
         writer = ReplyWriter()
-        write_docs(writer, name.encode(), [], COMPATS[compat])
+        write_docs(writer, name.encode(), [], BY_NAME[compat])
         ours = parse_one(writer.out.getvalue()).plain()
         if ours[1].rstrip(b".").lower() == docs.plain()[1].rstrip(b".").lower():
             same.append(name)
     assert not same
 
 
-@pytest.mark.parametrize(
-    "container",
-    [
-        "CLIENT",
-        "COMMAND",
-        "CONFIG",
-        "DEBUG",
-        "LATENCY",
-        "MEMORY",
-        "OBJECT",
-        "PUBSUB",
-        "SLOWLOG",
-        "XGROUP",
-        "XINFO",
-    ],
-)
-def test_no_help_text_is_the_real_servers_prose(container: str, servers: ServerPool) -> None:
-    try:
-        real, ours = servers.get("peer", "redis:7.0"), servers.get("gossamer", "redis:7.0")
-    except ServerAbsent as absent:
-        pytest.skip(f"{absent} is absent")
-    with real.client() as peer, ours.client() as client:
-        theirs = peer.call(container, "HELP").plain()
-        mine = client.call(container, "HELP").plain()
-    assert mine[0] == theirs[0]
-    assert not [line for line in mine[1:] if line.startswith(b"    ") and line in theirs]
+def phrases(lines: list[bytes]) -> set[tuple[bytes, ...]]:
+    """Every description of a HELP reply, and every run of six words in one. Syntax lines are not prose."""
+    found = set()
+    for line in lines:
+        words = re.findall(rb"[\w-]+", re.sub(rb"<.*?>|\b[A-Z-]{2,}\b", b"", line).lower())
+        if line.startswith(b" ") and len(words) >= 3:
+            found |= {tuple(words[start : start + 6]) for start in range(max(1, len(words) - 5))}
+    return found
+
+
+@pytest.mark.parametrize("compat", BY_NAME)
+def test_no_help_text_is_the_real_servers_prose(compat: str) -> None:
+    with (
+        start_peer(compat, "--cluster-enabled", "yes") as real,
+        start_gossamer(compat, "--cluster-enabled", "yes") as ours,
+        real.client() as peer,
+        ours.client() as client,
+    ):
+        containers = [b"debug", *[entry[0] for entry in peer.call("COMMAND").plain() if entry[9]]]
+        assert {b"script", b"function", b"cluster"} < set(containers)
+        shared = {}
+        for container in containers:
+            mine, theirs = client.call(container, "HELP").plain(), peer.call(container, "HELP").plain()
+            assert mine[0] == theirs[0], container
+            shared |= dict.fromkeys(phrases(mine) & phrases(theirs), container)
+    assert not shared
+
+
+@pytest.mark.parametrize("compat", ["redis:7.2", "valkey:9.1"])
+def test_the_help_of_sentinel_and_the_debugger_is_our_own(compat: str) -> None:
+    program = Path(program_of(PROGRAMS[compat])[0]).read_bytes()
+    descriptions = [line.rpartition(b"  ")[2] for line in (*SENTINEL_HELP, *DEBUGGER_HELP) if b"  " in line]
+    assert len(descriptions) > 20
+    assert [line for line in descriptions if line in program] == []
 
 
 def test_every_command_that_no_installed_server_has_is_documented() -> None:

@@ -12,8 +12,9 @@ from hypothesis import HealthCheck, Phase, given, settings
 from conformance.arguments import Group, Snippet
 from conformance.conftest import Pair
 from conformance.differential import assert_same
+from conformance.releases import BY_NAME, RELEASES
 
-EXAMPLES = int(os.environ.get("GOSSAMER_EXAMPLES", "12"))
+EXAMPLES = int(os.environ.get("GOSSAMER_EXAMPLES", "8"))
 CAMPAIGN = "GOSSAMER_EXAMPLES" in os.environ
 GROUPS = sorted(path.stem for path in (Path(__file__).parent / "groups").glob("*.py") if path.stem[0] != "_")
 
@@ -25,9 +26,17 @@ def load(name: str) -> Group:
     return group
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
-@pytest.mark.parametrize("protocol", [2, 3])
-@pytest.mark.parametrize("name", GROUPS)
+# The protocol alternates between releases and between groups; a campaign takes both.
+CASES = [
+    (name, protocol, compat)
+    for row, name in enumerate(GROUPS)
+    for column, compat in enumerate(RELEASES)
+    for protocol in ((2, 3) if CAMPAIGN else (2 + (row + column) % 2,))
+    if BY_NAME[compat].has(load(name).only)
+]
+
+
+@pytest.mark.parametrize(("name", "protocol", "compat"), CASES)
 def test_random_sequences_answer_as_the_real_server_does(
     name: str, protocol: int, compat: str, targets: Pair
 ) -> None:

@@ -13,6 +13,7 @@ from hypothesis import HealthCheck, given, settings
 from conformance.arguments import SEEDS, SMALL_ENCODINGS, Group, Snippet, command, key, seconds
 from conformance.conftest import Pair
 from conformance.differential import PACKED, Target, content_differences, content_of, prepare, show_steps
+from conformance.releases import RELEASES
 
 pytestmark = pytest.mark.peers
 
@@ -54,7 +55,7 @@ def values_of(target: Target) -> dict[str, object]:
 
 
 @pytest.mark.parametrize("direction", ["from Gossamer", "to Gossamer"])
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 def test_a_dumped_key_is_restored_by_the_other_server(compat: str, direction: str, targets: Pair) -> None:
     targets(compat)
 

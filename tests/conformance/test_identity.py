@@ -7,7 +7,8 @@ import shutil
 
 import pytest
 
-from support.servers import PEERS, ServerAbsent, ServerProcess, start_gossamer, start_peer, wait_until
+from conformance.releases import RELEASES
+from support.servers import ServerAbsent, ServerProcess, start_gossamer, start_peer, wait_until
 
 pytestmark = pytest.mark.peers
 
@@ -66,7 +67,7 @@ def test_a_server_names_itself_as_the_real_one(compat: str, settings: list[str])
     assert said(start_gossamer(compat, "--enable-protected-configs", "yes"), *settings) == expected
 
 
-@pytest.mark.parametrize("compat", PEERS)
+@pytest.mark.parametrize("compat", RELEASES)
 def test_hello_tells_the_role(compat: str) -> None:
     told = []
     for start in (start_gossamer, start_peer):

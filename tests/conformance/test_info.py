@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
+from conformance.releases import RELEASES
 from support.servers import ServerAbsent, ServerPool, ServerProcess, start_gossamer, wait_until
 from support.wire import WireClient
 
@@ -14,8 +15,9 @@ pytestmark = pytest.mark.peers
 
 SECTIONS = [
     "server", "clients", "memory", "persistence", "stats", "replication", "cpu", "cluster", "keyspace",
-    "errorstats", "modules",
+    "errorstats", "modules", "threads", "keysizes", "tls", "scriptingengines",
 ]  # fmt: skip
+KEPT_IN_72 = ("client_query_buffer_limit_disconnections", "client_output_buffer_limit_disconnections")
 REQUESTS = [[section] for section in SECTIONS] + [
     [],
     ["default"],
@@ -30,9 +32,13 @@ HEADINGS = [["all"], ["everything"], ["all", "debug"], ["commandstats", "debug",
 
 
 def field_names(client: WireClient, sections: list[str]) -> list[str]:
-    """Headings and names of fields; those that only Gossamer has are left out."""
+    """Headings and names of fields; without those that only Gossamer has, and built-in modules."""
     text = client.call("INFO", *sections).plain().decode()
-    return [name for line in text.split("\r\n") if not (name := line.split(":")[0]).startswith("gossamer_")]
+    return [
+        name
+        for line in text.split("\r\n")
+        if not (name := line.split(":")[0]).startswith("gossamer_") and name != "module"
+    ]
 
 
 Both = Callable[[str], tuple[WireClient, WireClient]]
@@ -57,14 +63,33 @@ def both(servers: ServerPool) -> Both:
 
 
 @pytest.mark.parametrize("sections", REQUESTS, ids=lambda sections: "+".join(sections) or "none")
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 def test_a_section_has_the_real_servers_fields(compat: str, sections: list[str], both: Both) -> None:
     ours, theirs = both(compat)
-    assert field_names(ours, sections) == field_names(theirs, sections)
+    extra = KEPT_IN_72 if compat == "redis:7.2" else ()
+    assert [name for name in field_names(ours, sections) if name not in extra] == field_names(
+        theirs, sections
+    )
+
+
+def test_the_default_release_counts_clients_closed_for_their_buffers(servers: ServerPool) -> None:
+    with servers.get("gossamer", "redis:7.2").client() as client:
+        assert set(KEPT_IN_72) < set(field_names(client, ["stats"]))
+
+
+def test_key_sizes_are_those_of_redis(both: Both) -> None:
+    found = []
+    for client in both("redis:8.8"):
+        for size in (0, 1, 3, 4, 1500):
+            client.call("SET", size, "x" * size)
+            for name in ("RPUSH", "SADD", "HSET", "ZADD"):
+                client.call(name, f"{name}{size}", *range(2 * size))
+        found.append(client.call("INFO", "keysizes").plain())
+    assert found[0] == found[1]
 
 
 @pytest.mark.parametrize("sections", HEADINGS, ids=lambda sections: "+".join(sections))
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 def test_a_request_names_the_sections_that_it_names_there(
     compat: str, sections: list[str], both: Both
 ) -> None:

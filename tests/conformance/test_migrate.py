@@ -12,12 +12,12 @@ import pytest
 
 from conformance.conftest import Pair
 from conformance.differential import ProcessTarget, Target, content_differences, content_of
+from conformance.releases import RELEASES
 from support.servers import ServerAbsent, ServerPool, start_gossamer, start_peer, wait_until
 from support.wire import Argument, WireClient, encode
 
 pytestmark = pytest.mark.peers
 
-COMPATS = ["redis:7.0", "valkey:8.0"]
 LARGE = 700  # more elements than any packed encoding holds
 FILL: list[list[Argument]] = [
     ["SET", "string", "text"],
@@ -71,7 +71,7 @@ def values_of(target: Target) -> dict[str, object]:
 
 
 @pytest.mark.parametrize("direction", ["from Gossamer", "to Gossamer"])
-@pytest.mark.parametrize("peer", COMPATS)
+@pytest.mark.parametrize("peer", RELEASES)
 def test_every_value_moves_to_the_other_server(peer: str, direction: str, servers: ServerPool) -> None:
     ours, theirs = server_of(servers, "gossamer", peer), server_of(servers, "peer", peer)
     source, destination = (ours, theirs) if direction == "from Gossamer" else (theirs, ours)
@@ -256,7 +256,7 @@ def play(server: ProcessTarget, name: str) -> tuple[list[bytes], list[bytes], li
     return replies, [received for received in target.received], left, events
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", RELEASES)
 def test_a_target_sees_and_causes_what_it_does_with_the_real_server(compat: str, targets: Pair) -> None:
     ours, theirs = targets(compat)
     assert isinstance(ours, ProcessTarget) and isinstance(theirs, ProcessTarget)
@@ -270,7 +270,7 @@ def test_a_target_sees_and_causes_what_it_does_with_the_real_server(compat: str,
     assert not wrong, "\n".join(wrong)
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", RELEASES)
 def test_what_is_refused_is_refused_in_the_same_words(compat: str, targets: Pair) -> None:
     ours, theirs = targets(compat)
     wrong = []
@@ -296,7 +296,7 @@ def appended(client: WireClient, text: bytes) -> bytes:
     return path.read_bytes().partition(text)[2]
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", RELEASES)
 def test_the_append_only_file_gets_one_del(compat: str) -> None:
     """Of the keys that were confirmed, and of those alone."""
     logs = []

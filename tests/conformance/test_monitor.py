@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from support.servers import PEERS, ServerAbsent, ServerProcess
+from conformance.releases import PROGRAMS, RELEASES
+from support.servers import ServerAbsent, ServerProcess
 from support.wire import WireClient, encode
 
 pytestmark = pytest.mark.peers
@@ -60,11 +61,11 @@ def ask_by_socket(path: str) -> None:
         client.recv(100)
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 def test_monitors_see_what_they_see_on_the_real_server(compat: str, tmp_path: Path) -> None:
     pytest.importorskip("lupa")
     outcomes = []
-    for kind, arguments in (("gossamer", ["--compat", compat]), (PEERS[compat], [])):
+    for kind, arguments in (("gossamer", ["--compat", compat]), (PROGRAMS[compat], [])):
         path = str(tmp_path / f"{kind}.sock")
         try:
             with ServerProcess(kind, [*arguments, "--unixsocket", path]) as server:

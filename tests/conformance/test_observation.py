@@ -13,7 +13,8 @@ import shlex
 
 import pytest
 
-from support.servers import PEERS, ServerAbsent, ServerProcess, start_gossamer, start_peer, wait_until
+from conformance.releases import RELEASES
+from support.servers import ServerAbsent, ServerProcess, start_gossamer, start_peer, wait_until
 from support.wire import Reply, WireClient
 
 pytestmark = pytest.mark.peers
@@ -268,7 +269,7 @@ class Stage:
         return sorted(re.findall(expression.strip('"'), text))
 
 
-@pytest.mark.parametrize("compat", PEERS)
+@pytest.mark.parametrize("compat", RELEASES)
 @pytest.mark.parametrize("scene", SCENES)
 def test_operators_see_what_the_real_server_shows(scene: str, compat: str) -> None:
     lines = [line.strip() for line in SCENES[scene].strip().splitlines()]

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from support.servers import PEERS, ServerAbsent, ServerProcess, start_gossamer, start_peer
+from conformance.releases import RELEASES
+from support.servers import ServerAbsent, ServerProcess, start_gossamer, start_peer
 
 pytestmark = pytest.mark.peers
 
@@ -46,7 +47,7 @@ def answers(server: ServerProcess) -> list[list[bytes]]:
     return found
 
 
-@pytest.mark.parametrize("compat", PEERS)
+@pytest.mark.parametrize("compat", RELEASES)
 def test_a_transaction_at_the_limit_is_answered_as_by_the_real_server(compat: str) -> None:
     try:
         expected = answers(start_peer(compat))

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from support.servers import PEERS, ServerAbsent, ServerProcess
+from conformance.releases import PROGRAMS, RELEASES
+from support.servers import ServerAbsent, ServerProcess
 from support.wire import WireClient
 
 pytestmark = pytest.mark.peers
@@ -64,11 +65,11 @@ def waiting(server: ServerProcess) -> list[tuple[tuple[str, ...], list[bytes], l
     return found
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 def test_the_same_requests_wait_for_the_end_of_a_pause_of_writes(compat: str) -> None:
     pytest.importorskip("lupa")
     outcomes = []
-    for kind, arguments in (("gossamer", ["--compat", compat]), (PEERS[compat], [])):
+    for kind, arguments in (("gossamer", ["--compat", compat]), (PROGRAMS[compat], [])):
         try:
             with ServerProcess(kind, arguments) as server:
                 outcomes.append(waiting(server))

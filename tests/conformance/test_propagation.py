@@ -11,6 +11,7 @@ from hypothesis import HealthCheck, Phase, given, settings
 from conformance.arguments import Group, Snippet
 from conformance.propagation import Effect, Listening
 from conformance.propagation_groups import DATA_GROUPS, FORMS_GROUP, SERVED_GROUP
+from conformance.releases import RELEASES
 from conformance.test_differential import load
 from support.servers import ServerAbsent, wait_until
 
@@ -20,7 +21,7 @@ CAMPAIGN = "GOSSAMER_EXAMPLES" in os.environ
 pytestmark = pytest.mark.peers
 
 
-@pytest.fixture(scope="module", params=["redis:7.0", "valkey:8.0"])
+@pytest.fixture(scope="module", params=RELEASES)
 def listening(request: pytest.FixtureRequest) -> Iterator[Listening]:
     try:
         both = Listening(request.param)

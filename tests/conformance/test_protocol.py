@@ -11,6 +11,7 @@ import pytest
 
 from conformance.conftest import Pair
 from conformance.differential import Target
+from conformance.releases import RELEASES
 from fuzz.parser_fuzz import mutate
 from support.wire import Reply, encode
 
@@ -55,7 +56,7 @@ def same(ours: tuple[list[Reply], bool], theirs: tuple[list[Reply], bool]) -> bo
     return [reply.raw for reply in ours[0]] == [reply.raw for reply in theirs[0]] and ours[1] == theirs[1]
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 @pytest.mark.parametrize("number", range(len(BROKEN)))
 def test_broken_input_is_answered_alike(number: int, compat: str, targets: Pair) -> None:
     ours, theirs = targets(compat)
@@ -64,14 +65,14 @@ def test_broken_input_is_answered_alike(number: int, compat: str, targets: Pair)
         assert same(converse(ours, data, cut), converse(theirs, data, cut)), (data[:200], cut)
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 @pytest.mark.parametrize("number", range(len(ENDLESS)))
 def test_a_line_without_an_end_is_refused_alike(number: int, compat: str, targets: Pair) -> None:
     ours, theirs = targets(compat)
     assert same(converse(ours, ENDLESS[number], None), converse(theirs, ENDLESS[number], None))
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 def test_damaged_pipelines_are_answered_alike(compat: str, targets: Pair) -> None:
     ours, theirs = targets(compat)
     seed = int(time.time()) if "GOSSAMER_EXAMPLES" in os.environ else 1

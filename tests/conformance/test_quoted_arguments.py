@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from conformance.conftest import Pair
+from conformance.releases import RELEASES
 from support.wire import Argument
 
 pytestmark = pytest.mark.peers
@@ -51,7 +52,7 @@ REQUESTS: list[list[Argument]] = [
 ]
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 def test_errors_show_arguments_up_to_a_nul(compat: str, targets: Pair) -> None:
     ours, theirs = targets(compat)
     wrong = []

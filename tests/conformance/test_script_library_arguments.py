@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from conformance.conftest import Pair
+from conformance.releases import RELEASES
 
 pytestmark = pytest.mark.peers
 
@@ -34,7 +35,7 @@ CALLS = [
 ]
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 def test_libraries_refuse_the_same_arguments_in_the_same_words(compat: str, targets: Pair) -> None:
     ours, theirs = targets(compat)
     wrong = []

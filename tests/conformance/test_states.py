@@ -7,7 +7,8 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from support.servers import PEERS, ServerAbsent, ServerProcess, wait_until
+from conformance.releases import PROGRAMS, RELEASES
+from support.servers import ServerAbsent, ServerProcess, wait_until
 from support.wire import WireClient
 
 pytestmark = pytest.mark.peers
@@ -115,10 +116,10 @@ def answers(subject: Subject, change: Callable[[Subject, bool], None]) -> list[l
 
 
 @pytest.mark.parametrize("state", STATES)
-@pytest.mark.parametrize("compat", PEERS)
+@pytest.mark.parametrize("compat", RELEASES)
 def test_a_transaction_meets_the_state_in_which_it_runs(compat: str, state: str) -> None:
     found = []
-    for kind, options in ((PEERS[compat], OPTIONS), ("gossamer", [*OPTIONS, "--compat", compat])):
+    for kind, options in ((PROGRAMS[compat], OPTIONS), ("gossamer", [*OPTIONS, "--compat", compat])):
         try:
             with ServerProcess(kind, options) as server, ServerProcess(kind, options) as other:
                 found.append(answers(Subject(server, other), STATES[state]))

@@ -8,10 +8,10 @@ import pytest
 
 from conformance.conftest import Pair
 from conformance.differential import Target
+from conformance.releases import RELEASES
 
 pytestmark = pytest.mark.peers
 
-COMPATS = ["redis:7.0", "valkey:8.0"]
 WORDS = [b"", b"a", b"value", b"12", b"-4096", b"9223372036854775807", b"x" * 70, b"y" * 5000, b"\x00\xff"]
 
 
@@ -59,7 +59,7 @@ def played(target: Target, commands: list[list[bytes]], entries: str) -> None:
     control.call("CONFIG", "SET", "stream-node-max-entries", "100")
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", RELEASES)
 @pytest.mark.parametrize("entries", ["100", "4", "0"])
 @pytest.mark.parametrize("seed", range(6))
 def test_dump_is_equal_to_the_byte(seed: int, entries: str, compat: str, targets: Pair) -> None:
@@ -73,7 +73,7 @@ def test_dump_is_equal_to_the_byte(seed: int, entries: str, compat: str, targets
     assert len(digests) == 1
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", RELEASES)
 def test_payloads_with_groups_pass_both_ways(compat: str, targets: Pair) -> None:
     ours, theirs = targets(compat)
     played(ours, history(1), "10")
@@ -97,7 +97,7 @@ def test_payloads_with_groups_pass_both_ways(compat: str, targets: Pair) -> None
     assert ours.control().call("DUMP", "again").value == payload
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", RELEASES)
 def test_the_commands_of_a_stream_build_it_anew_on_the_real_server(compat: str, targets: Pair) -> None:
     from gossamer.base.limits import Limits
     from gossamer.datatypes.streams import Stream

@@ -9,6 +9,7 @@ import pytest
 
 from conformance.conftest import Pair
 from conformance.differential import Client, Target
+from conformance.releases import RELEASES
 from support.servers import wait_until
 from support.wire import encode
 
@@ -34,7 +35,7 @@ def with_client(target: Target, protocol: int, scene: Callable[[Client], list[by
 
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("line", BLOCKING)
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 def test_a_blocked_command_gives_up_alike(compat: str, line: str, protocol: int, targets: Pair) -> None:
     def scene(client: Client) -> list[bytes]:
         started = time.monotonic()
@@ -49,7 +50,7 @@ def test_a_blocked_command_gives_up_alike(compat: str, line: str, protocol: int,
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 def test_an_expired_key_is_gone_and_its_event_is_published(compat: str, protocol: int, targets: Pair) -> None:
     def scene_on(target: Target) -> Callable[[Client], list[bytes]]:
         def scene(client: Client) -> list[bytes]:
@@ -69,7 +70,7 @@ def test_an_expired_key_is_gone_and_its_event_is_published(compat: str, protocol
     assert with_client(ours, protocol, scene_on(ours)) == with_client(theirs, protocol, scene_on(theirs))
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 def test_keys_that_nobody_asks_for_expire_too(compat: str, targets: Pair) -> None:
     for target in targets(compat):
         control = target.control()
@@ -82,7 +83,7 @@ def test_keys_that_nobody_asks_for_expire_too(compat: str, targets: Pair) -> Non
         wait_until(is_empty, 5, f"{target.name} to expire 500 keys")
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 def test_an_expired_key_reads_as_absent_before_it_is_removed(compat: str, targets: Pair) -> None:
     def scene(client: Client) -> list[bytes]:
         commands = [
@@ -105,7 +106,7 @@ def test_an_expired_key_reads_as_absent_before_it_is_removed(compat: str, target
 
 
 @pytest.mark.parametrize("mode", ["WRITE", "ALL"])
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 def test_a_pause_holds_back_and_ends(compat: str, mode: str, targets: Pair) -> None:
     def scene_on(target: Target) -> Callable[[Client], list[bytes]]:
         def scene(client: Client) -> list[bytes]:
@@ -126,7 +127,7 @@ def test_a_pause_holds_back_and_ends(compat: str, mode: str, targets: Pair) -> N
     assert with_client(ours, 2, scene_on(ours)) == with_client(theirs, 2, scene_on(theirs))
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 def test_a_pause_of_writes_lets_reads_through_and_unpause_ends_it(compat: str, targets: Pair) -> None:
     for target in targets(compat):
         client, other = target.connect(), target.connect()

@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from support.servers import PEERS, ServerAbsent, ServerProcess, wait_until
+from conformance.releases import PROGRAMS, RELEASES
+from support.servers import ServerAbsent, ServerProcess, wait_until
 from support.wire import Reply, WireClient
 
 pytestmark = pytest.mark.peers
-
-COMPATS = ("redis:7.0", "valkey:8.0")
 
 
 def on_both(compat: str, scene: object) -> None:
     """The scene has the same outcome on Gossamer and on the real server."""
     outcomes = []
-    for kind, arguments in (("gossamer", ["--compat", compat]), (PEERS[compat], [])):
+    for kind, arguments in (("gossamer", ["--compat", compat]), (PROGRAMS[compat], [])):
         try:
             with ServerProcess(kind, arguments) as server:
                 outcomes.append(scene(server))  # type: ignore[operator]
@@ -31,7 +30,7 @@ def heard(client: WireClient, count: int = 1) -> list[bytes]:
     return [reply.raw for reply in replies + client.available()]
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", RELEASES)
 def test_a_client_of_resp2_hears_of_another_ones_keys(compat: str) -> None:
     def scene(server: ServerProcess) -> list[object]:
         reader, listener, writer = server.client(), server.client(), server.client()
@@ -51,7 +50,7 @@ def test_a_client_of_resp2_hears_of_another_ones_keys(compat: str) -> None:
     on_both(compat, scene)
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", RELEASES)
 def test_a_client_learns_that_its_listener_is_gone(compat: str) -> None:
     def scene(server: ServerProcess) -> list[object]:
         reader, listener, writer = server.client(3), server.client(3), server.client()
@@ -69,7 +68,7 @@ def test_a_client_learns_that_its_listener_is_gone(compat: str) -> None:
     on_both(compat, scene)
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", RELEASES)
 def test_a_key_that_expires_is_told(compat: str) -> None:
     def scene(server: ServerProcess) -> list[object]:
         reader, prefix_listener, writer = server.client(3), server.client(3), server.client()
@@ -83,7 +82,7 @@ def test_a_key_that_expires_is_told(compat: str) -> None:
     on_both(compat, scene)
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", RELEASES)
 def test_the_table_keeps_to_its_limit_and_info_counts_it(compat: str) -> None:
     def scene(server: ServerProcess) -> list[object]:
         reader, other = server.client(3), server.client(3)
@@ -103,7 +102,7 @@ def test_the_table_keeps_to_its_limit_and_info_counts_it(compat: str) -> None:
     on_both(compat, scene)
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", RELEASES)
 def test_a_broadcast_names_all_keys_of_a_prefix_but_ones_own(compat: str) -> None:
     def scene(server: ServerProcess) -> list[object]:
         listener, writer = server.client(3), server.client(3)
@@ -116,7 +115,7 @@ def test_a_broadcast_names_all_keys_of_a_prefix_but_ones_own(compat: str) -> Non
     on_both(compat, scene)
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", RELEASES)
 def test_noloop_does_not_hide_the_writes_of_a_script_from_a_broadcast(compat: str) -> None:
     def scene(server: ServerProcess) -> list[bytes]:
         with server.client(protocol=3) as client:
@@ -128,7 +127,7 @@ def test_noloop_does_not_hide_the_writes_of_a_script_from_a_broadcast(compat: st
     on_both(compat, scene)
 
 
-@pytest.mark.parametrize("compat", COMPATS)
+@pytest.mark.parametrize("compat", RELEASES)
 def test_the_same_one_of_several_overlapping_prefixes_is_named(compat: str) -> None:
     def scene(server: ServerProcess) -> bytes:
         with server.client() as client:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from support.servers import PEERS, ServerAbsent, ServerProcess
+from conformance.releases import PROGRAMS, RELEASES
+from support.servers import ServerAbsent, ServerProcess
 from support.wire import Reply
 
 pytestmark = pytest.mark.peers
@@ -13,7 +14,7 @@ pytestmark = pytest.mark.peers
 def on_both(compat: str, scene: object) -> list[object]:
     """What the scene showed: the same on Gossamer and on the real server."""
     outcomes = []
-    for kind, arguments in (("gossamer", ["--compat", compat]), (PEERS[compat], [])):
+    for kind, arguments in (("gossamer", ["--compat", compat]), (PROGRAMS[compat], [])):
         try:
             with ServerProcess(kind, arguments) as server:
                 outcomes.append(scene(server))  # type: ignore[operator]
@@ -67,7 +68,7 @@ def test_waitaof_gives_up_where_nothing_is_synced_and_when_the_file_is_turned_of
     on_both("valkey:8.0", scene)
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 def test_wait_counts_no_replicas(compat: str) -> None:
     def scene(server: ServerProcess) -> list[object]:
         writer, other = server.client(), server.client()

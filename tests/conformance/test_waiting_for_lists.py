@@ -8,6 +8,7 @@ import pytest
 from conformance.arguments import Step
 from conformance.conftest import Pair
 from conformance.differential import Target, stepwise
+from conformance.releases import RELEASES
 
 pytestmark = pytest.mark.peers
 
@@ -75,7 +76,7 @@ def played(target: Target, steps: list[str], protocol: int) -> list[list[list[by
         target.settle()
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("scene", SCENES)
 def test_waiting_clients_are_served_as_by_the_real_server(
@@ -88,7 +89,7 @@ def test_waiting_clients_are_served_as_by_the_real_server(
         assert mine == other, step
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize(
     "command",

@@ -6,6 +6,7 @@ A scene is a list of steps `client: command`; client 0 never waits.
 import pytest
 
 from conformance.conftest import Pair
+from conformance.releases import RELEASES
 from conformance.test_waiting_for_lists import played
 from support.wire import encode
 
@@ -97,7 +98,7 @@ SCENES = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize("scene", SCENES)
 def test_waiting_clients_are_served_as_by_the_real_server(
@@ -112,7 +113,7 @@ def test_waiting_clients_are_served_as_by_the_real_server(
         assert mine == other, step
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 @pytest.mark.parametrize("protocol", [2, 3])
 @pytest.mark.parametrize(
     "command", ["XREAD BLOCK 10 STREAMS k $", "XREADGROUP GROUP g c BLOCK 10 STREAMS k >"]
@@ -129,7 +130,7 @@ def test_a_wait_ends_as_with_the_real_server(command: str, protocol: int, compat
     assert replies[0] == replies[1]
 
 
-@pytest.mark.parametrize("compat", ["redis:7.0", "valkey:8.0"])
+@pytest.mark.parametrize("compat", RELEASES)
 @pytest.mark.parametrize("command", ["XREAD BLOCK 0 STREAMS k 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS k >"])
 def test_who_waited_is_given_as_many_entries_as_by_the_real_server(
     command: str, compat: str, targets: Pair

@@ -69,6 +69,7 @@ class Compat:
         self.valkey_wording: bool =             row(".   .   .   .   .   x   x", at)
         self.names_missing_geo_member: bool =   row(".   .   .   .   .   .   x", at)
         self.names_refused_command: bool =      row(".   .   .   .   .   .   x", at)
+        self.omits_empty_arguments: bool =      row(".   .   .   .   x   .   .", at)
         self.names_commandlog: bool =           row(".   .   .   .   .   .   x", at)
 
         # Configuration and ACL.

@@ -80,11 +80,11 @@ def parse_request(session: Session, argv: list[bytes], name: bytes) -> FieldRequ
     now_ms: i64 = session.state.now_ms
     if session.state.is_replaying():
         try:
-            return parse_valkey(argv, name, now_ms)
+            return parse_valkey(session, argv, name)
         except CommandError:
             return parse_redis(argv, name, now_ms, True)
     if compat.valkey_field_syntax:
-        return parse_valkey(argv, name, now_ms)
+        return parse_valkey(session, argv, name)
     try:
         return parse_redis(argv, name, now_ms, compat.field_options_any_order)
     except CommandError:
@@ -165,7 +165,7 @@ def take_fields(request: FieldRequest, argv: list[bytes], index: i64) -> None:
     request.items = argv[index + 2 : index + 2 + count]
 
 
-def parse_valkey(argv: list[bytes], name: bytes, now_ms: i64) -> FieldRequest:
+def parse_valkey(session: Session, argv: list[bytes], name: bytes) -> FieldRequest:
     request = FieldRequest(name)
     index: i64 = 3 if request.is_expire else 2
     time = argv[2]
@@ -192,5 +192,10 @@ def parse_valkey(argv: list[bytes], name: bytes, now_ms: i64) -> FieldRequest:
     if count < 1 or count * (2 if request.is_set else 1) != len(request.items):
         raise CommandError(SYNTAX if name == b"httl" else VALKEY_FIELDS)
     if request.unit in UNITS:
-        request.set_time(time, now_ms, INT64_MAX)
+        try:
+            request.set_time(time, session.state.now_ms, INT64_MAX)
+        except CommandError:
+            if request.has_options:
+                session.db.lookup_hash(argv[1], False)  # WRONGTYPE takes precedence
+            raise
     return request

@@ -244,7 +244,7 @@ def set_expired(session: Session, key: bytes, value: Hash, fields: list[bytes], 
 
 _READ: Final = (KeySpec("RO access", index=1),)
 _UPDATE: Final = (KeySpec("RW update", index=1),)
-_ACCESS_UPDATE: Final = (KeySpec("RW access update", index=1),)
+_ACCESS_UPDATE: Final = (KeySpec("RW access update", index=1, notes=b"It can change when fields expire"),)
 _ACCESS_DELETE: Final = (KeySpec("RW access delete", index=1),)
 _RANDOM: Final = (b"nondeterministic_output",)
 

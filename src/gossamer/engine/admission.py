@@ -14,6 +14,7 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
+from gossamer.base.compat import Compat
 from gossamer.commands.table import DENYOOM, NO_AUTH, NO_MULTI, PROTECTED, Command
 from gossamer.config.config import Config
 from gossamer.engine.access.enforcing import refusal_text
@@ -233,7 +234,7 @@ def for_command(command: Command, refusal: bytes) -> bytes:
     return refusal
 
 
-def unknown_command(commands: CommandTable, argv: list[bytes]) -> bytes:
+def unknown_command(commands: CommandTable, argv: list[bytes], compat: Compat) -> bytes:
     """The error for a name that is no command, or no subcommand of its container."""
     container = commands.by_name.get(argv[0].lower())
     if container is not None:
@@ -243,5 +244,7 @@ def unknown_command(commands: CommandTable, argv: list[bytes]) -> bytes:
         if len(arguments) >= 128:
             break
         arguments += b"'" + quoted(argument[: 128 - len(arguments)]) + b"' "
-    text = b"ERR unknown command '" + quoted(argv[0][:128]) + b"', with args beginning with: " + arguments
+    text = b"ERR unknown command '" + quoted(argv[0][:128]) + b"'"
+    if arguments or not compat.omits_empty_arguments:
+        text += b", with args beginning with: " + arguments
     return text.replace(b"\r", b" ").replace(b"\n", b" ")

@@ -378,7 +378,7 @@ class Engine:
             client.door.close()  # a browser was made to talk to us (cross-protocol scripting)
         else:
             client.last_command = None
-            text = unknown_command(self.commands, argv)
+            text = unknown_command(self.commands, argv, self.limits.compat)
             self.reject(client, None, text + self.doors.hooks.why_unknown(argv[0]))
 
     def act_on(self, answer: bytes, client: Client, command: Command, argv: list[bytes]) -> None:

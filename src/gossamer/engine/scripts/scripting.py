@@ -512,7 +512,8 @@ class Scripts:
         ]
         command = self.commands.find(argv) if argv else None
         if command is None or len(argv) != len(arguments):
-            return b"-ERR Invalid command passed to redis.acl_check_cmd()\r\n"
+            api = b"server" if self.limits.compat.lua_server_api else b"redis"
+            return b"-ERR Invalid command passed to " + api + b".acl_check_cmd()\r\n"
         running = self.running
         assert running is not None
         denied = refusal_in_script(self.acl, running.caller, command, argv, self.client.db.index, False)

@@ -1,0 +1,90 @@
+"""States in which the server must not delete on its own: pauses, replicas, import mode, slots being imported."""
+
+import pytest
+
+from gossamer.base.clock import ManualClock
+from gossamer.base.compat import VALKEY_91
+from gossamer.base.crc16 import key_slot
+from gossamer.base.limits import POLICY_RANDOM
+from gossamer.config.config import Config
+from gossamer.engine.config_commands import connect_config
+from gossamer.engine.pausing import BY_FAILOVER
+from gossamer.keyspace.eviction import Evictor
+from gossamer.keyspace.expiry import ExpireCycle
+from support.engines import EngineClient, new_engine
+from support.fakes import Tape
+
+FREEZES = {
+    "pause": lambda client: client.call("CLIENT", "PAUSE", 100_000, "WRITE"),
+    "failover": lambda client: client.engine.pausing.hold_writes(BY_FAILOVER),
+    "import": lambda client: client.call("CONFIG", "SET", "import-mode", "yes"),
+    "replica": lambda client: client.engine.become_replica(),
+}
+
+
+@pytest.fixture
+def client():
+    """Database 0 holds only an expired key, database 1 a hash with an expired field."""
+    clock = ManualClock()
+    client = EngineClient(new_engine(clock, VALKEY_91))
+    connect_config(client.engine, Config(VALKEY_91))
+    for line in ("SET k 1 PX 10", "HSET h a 1 b 2", "HPEXPIRE h 10 FIELDS 1 a", "MOVE h 1"):
+        client.call(*line.split())
+    clock.advance_ms(50)
+    return client
+
+
+@pytest.mark.parametrize("state", FREEZES)
+def test_reads_end_and_nothing_expires(client, state):
+    engine = client.engine
+    engine.effects.feeds.append(feed := Tape())
+    FREEZES[state](client)
+    assert client.answer("RANDOMKEY") == b"k"
+    assert client.answer("SCAN", 0) == [b"0", []]
+    assert client.answer("KEYS", "*") == []
+    client.call("SELECT", 1)
+    assert client.answer("HGETALL", "h") == [b"b", b"2"]
+    assert client.answer("HRANDFIELD", "h", -3) == [b"b"] * 3
+    ExpireCycle(engine.keyspace, engine.clock).slow()
+    assert feed.told == []
+
+
+@pytest.mark.parametrize("state", ["pause", "failover", "import"])
+def test_nothing_is_evicted(client, state):
+    engine = client.engine
+    FREEZES[state](client)
+    engine.limits.maxmemory_bytes, engine.limits.maxmemory_policy = 1, POLICY_RANDOM
+    assert Evictor(engine.keyspace).perform(1 << 30, engine.clock) == (state != "import")
+    assert engine.keyspace.size() == 2
+
+
+def test_a_write_in_the_transaction_that_pauses_replaces_an_expired_key(client):
+    for line in ("MULTI", "CLIENT PAUSE 1000 WRITE", "SET k new", "EXEC"):
+        client.call(*line.split())
+    assert (client.answer("GET", "k"), client.answer("DBSIZE")) == (b"new", 1)
+
+
+def test_a_paused_replica_applies_its_primarys_write_to_an_expired_key(client):
+    FREEZES["replica"](client)
+    FREEZES["pause"](client)
+    client.client.brings_own_data = True
+    client.engine.state.hides_expired = False
+    assert client.answer("INCR", "k") == 2
+
+
+def test_only_the_import_source_sees_expired_keys(client):
+    other = EngineClient(client.engine)
+    FREEZES["import"](client)
+    assert client.answer("CLIENT", "IMPORT-SOURCE", "ON") == b"OK"
+    assert other.answer("GET", "k") is None
+    assert client.answer("INCR", "k") == 2
+    client.call("CONFIG", "SET", "import-mode", "no")
+    assert (client.answer("GET", "k"), client.answer("DBSIZE")) == (None, 0)
+
+
+def test_randomkey_finds_the_one_key_outside_a_slot_that_is_being_imported():
+    client = EngineClient(new_engine())
+    client.engine.keyspace.databases[0].keep_by_slot()
+    client.call("MSET", "mine", 1, *[f"{{theirs}}{number}" for number in range(4000)])
+    client.engine.state.hidden_slots = frozenset([key_slot(b"theirs")])
+    assert {client.answer("RANDOMKEY") for _ in range(5)} == {b"mine"}
