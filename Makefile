@@ -129,6 +129,7 @@ payloads: setup $(STAMPS)/test-tools ## restore a million damaged payloads and l
 conformance: setup $(STAMPS)/test-tools ## compare every command group with the real servers, renew docs/compatibility.md; SEQUENCES=...
 	@PYTHONPATH=tests $(BIN)/python -m conformance.report --sequences $(SEQUENCES) \
 		--write docs/compatibility.md $(ARGS)
+	@PYTHONPATH=tests $(BIN)/python -m conformance.command_page
 
 campaign: setup $(STAMPS)/test-tools ## long random comparison with the real servers, every cut of an AOF; EXAMPLES=... ARGS="-k zsets"
 	@GOSSAMER_EXAMPLES=$(EXAMPLES) $(BIN)/python -m pytest -q -s tests/conformance \

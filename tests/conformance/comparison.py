@@ -353,9 +353,16 @@ def command_name(argv: Sequence[bytes]) -> bytes:
     return full if full in RULES else name
 
 
+def lacks_fields_keyword(argv: Sequence[bytes]) -> bool:
+    names = (b"HTTL", b"HPTTL", b"HEXPIRETIME", b"HPEXPIRETIME", b"HPERSIST", b"HGETDEL")
+    return len(argv) > 4 and argv[0].upper() in names and argv[2].upper() != b"FIELDS"
+
+
 def equivalent(argv: Sequence[bytes], ours: Reply, theirs: Reply) -> bool:
     """Equal to the byte, or equal by the command's rule. An error equals nothing but itself."""
     if ours.raw == theirs.raw:
         return True
+    if ours.raw == b"-ERR syntax error\r\n" and lacks_fields_keyword(argv):
+        return theirs.is_error  # Valkey 9.1.0 does not check the word and fails later; 9.1.2 answers as we do
     rule = RULES.get(command_name(argv))
     return rule is not None and not ours.is_error and not theirs.is_error and rule(argv, ours, theirs)

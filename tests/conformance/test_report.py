@@ -4,9 +4,11 @@ from pathlib import Path
 
 import pytest
 
+from conformance import command_page
 from conformance.arguments import Step
 from conformance.differential import Outcome
-from conformance.report import BEGIN, END, GROUPS, HEADER, Tally, section, written
+from conformance.releases import PROGRAMS
+from conformance.report import BEGIN, END, Tally, written
 from support.wire import Reply, parse_one
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "compatibility.md"
@@ -37,21 +39,15 @@ def test_a_page_without_markers_is_refused() -> None:
     with pytest.raises(ValueError):
         written("no place", [])
     page = f"before\n{BEGIN}\nold\n{END}\nafter\n"
-    assert written(page, ["new"]) == f"before\n{BEGIN}\n\nnew\n{END}\nafter\n"
-    assert "old" not in written(page, section("server 1", "redis:7.0", [Tally("a")], ["X"], 1))
+    assert written(page, ["new"]) == f"before\n{BEGIN}\n\nnew\n\n{END}\nafter\n"
 
 
-def test_the_page_has_a_row_for_every_group_beside_every_server() -> None:
-    text = PAGE.read_text(encoding="utf-8")
-    generated = text.partition(BEGIN)[2].partition(END)[0]
-    servers = generated.split("### ")[1:]
-    assert [part.split(" ")[0] for part in servers] == ["redis-server", "valkey-server"]
-    for part in servers:
-        assert HEADER in part
-        rows = [line.split("|")[1:-1] for line in part.splitlines() if line.startswith("| ")][1:]
-        assert {row[0].strip() for row in rows} <= set(GROUPS), "run make conformance"
-        assert len(rows) >= 27
-        for row in rows:
-            _, cases, equal, by_rule, unequal = (int(cell) for cell in row[1:])
-            assert cases == equal + unequal > 0
-            assert by_rule <= equal
+def test_the_page_reports_no_difference_from_any_release() -> None:
+    generated = PAGE.read_text(encoding="utf-8").partition(BEGIN)[2].partition(END)[0]
+    rows = [line.split(" | ") for line in generated.splitlines() if "-server " in line]
+    assert [row[1].strip("`") for row in rows] == list(PROGRAMS), "run make conformance"
+    assert all(int(row[3]) > 0 and row[5] == "0" for row in rows)
+
+
+def test_the_page_of_commands_is_current() -> None:
+    assert command_page.PAGE.read_text(encoding="utf-8") == command_page.page(), command_page.__doc__

@@ -78,6 +78,7 @@ class Compat:
         self.valkey_config_defaults: bool =     row(".   .   .   .   .   x   x", at)
         self.rewrites_save_on_one_line: bool =  row(".   .   .   .   .   x   x", at)
         self.refuses_empty_paths: bool =        row(".   .   .   .   .   x   x", at)
+        self.sorts_config_get: bool =           row(".   .   .   .   .   .   x", at)
         self.checks_announced_names: bool =     row(".   .   .   .   x   .   .", at)
         self.acl_lists_databases: bool =        row(".   .   .   .   .   .   x", at)
         self.redacts_acl_user_names: bool =     row(".   .   x   x   x   x   x", at)
@@ -142,6 +143,9 @@ class Compat:
         self.client_info_pipeline: bool =       row(".   .   .   .   x   .   .", at)
         self.client_info_capa: bool =           row(".   .   .   .   .   .   x", at)
         self.client_filters: bool =             row(".   .   .   .   .   .   x", at)
+        self.standalone_redirects: bool =       row(".   .   .   .   .   x   x", at)
+        self.inline_quotes_concatenate: bool =  row(".   .   .   .   .   .   x", at)
+        self.checks_request_crlf: bool =        row(".   .   .   .   .   .   x", at)
         self.frees_aborted_transaction: bool =  row(".   .   .   .   .   x   x", at)
         self.refuses_idle_unsubscribe: bool =   row(".   .   .   .   .   x   .", at)
 

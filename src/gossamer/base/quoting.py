@@ -47,10 +47,10 @@ def quote(data: bytes) -> bytes:
     return b"".join(pieces)
 
 
-def split_arguments(line: bytes) -> list[bytes] | None:
+def split_arguments(line: bytes, concatenates: bool = False) -> list[bytes] | None:
     """The arguments of a line; None when a quote is not closed, or not followed by a blank or the end.
 
-    As in a C string, the line ends at its first zero byte.
+    As in a C string, the line ends at its first zero byte. With `concatenates`, a word may continue after a quote.
     """
     end = line.find(b"\0")
     if end >= 0:
@@ -64,13 +64,13 @@ def split_arguments(line: bytes) -> list[bytes] | None:
         if position == size:
             return arguments
         argument = bytearray()
-        position = _read_argument(line, position, argument)
+        position = _read_argument(line, position, argument, concatenates)
         if position < 0:
             return None
         arguments.append(bytes(argument))
 
 
-def _read_argument(line: bytes, position: i64, argument: bytearray) -> i64:
+def _read_argument(line: bytes, position: i64, argument: bytearray, concatenates: bool) -> i64:
     """Append one argument's bytes; returns where it ends, -1 when its quotes are not balanced."""
     size: i64 = len(line)
     while position < size:
@@ -83,6 +83,8 @@ def _read_argument(line: bytes, position: i64, argument: bytearray) -> i64:
                 position = _read_double_quoted(line, position, argument)
             else:
                 position = _read_single_quoted(line, position, argument)
+            if position >= 0 and concatenates:
+                continue
             if position < 0 or (position < size and line[position] not in _BLANKS):
                 return -1
             return position

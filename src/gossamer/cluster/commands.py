@@ -268,13 +268,15 @@ def saveconfig(client: Caller, argv: list[bytes]) -> None:
 
 
 def readonly(client: Caller, argv: list[bytes]) -> None:
-    core_of(client)
+    if not client.limits.compat.standalone_redirects:
+        core_of(client)
     client.reads_replica = True
     client.reply.ok()
 
 
 def readwrite(client: Caller, argv: list[bytes]) -> None:
-    core_of(client)
+    if not client.limits.compat.standalone_redirects:
+        core_of(client)
     client.reads_replica = False
     client.reply.ok()
 

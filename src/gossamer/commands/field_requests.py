@@ -169,11 +169,13 @@ def parse_valkey(session: Session, argv: list[bytes], name: bytes) -> FieldReque
     request = FieldRequest(name)
     index: i64 = 3 if request.is_expire else 2
     time = argv[2]
-    if request.is_expire or request.has_options:  # the others do not look at the word FIELDS
+    if request.is_expire or request.has_options:
         while argv[index].upper() != b"FIELDS":
             index += 1
             if index >= len(argv) - 1:
                 raise CommandError(VALKEY_FIELDS)
+    elif argv[2].upper() != b"FIELDS" and not session.state.is_replaying():  # Valkey 9.1.0 takes any word
+        raise CommandError(SYNTAX)
     if request.is_expire:
         request.conditions = parse_expire_options(argv, index)
     else:

@@ -239,6 +239,8 @@ def set_expired(session: Session, key: bytes, value: Hash, fields: list[bytes], 
         removed = fields
     else:
         session.notify(NOTIFY_HASH, b"hexpire", key)
+    if session.limits.compat.past_time_is_expiry:
+        session.state.expired_fields += i64(len(fields) - len(removed))
     report_expiry(session, key, value, removed, expire_ms)
 
 

@@ -15,7 +15,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
-from gossamer.commands.table import DENYOOM, NO_AUTH, NO_MULTI, PROTECTED, Command
+from gossamer.commands.table import DENYOOM, NO_AUTH, NO_MULTI, PROTECTED, READONLY, WRITE, Command
 from gossamer.config.config import Config
 from gossamer.engine.access.enforcing import refusal_text
 from gossamer.engine.access.users import Acl
@@ -24,6 +24,7 @@ from gossamer.engine.client import (
     GATE_ASKING,
     GATE_AUTHENTICATION,
     GATE_CLOSING,
+    GATE_REDIRECT,
     GATE_SUBSCRIBED,
     Client,
 )
@@ -42,7 +43,7 @@ from gossamer.engine.gates import (
     Gates,
 )
 from gossamer.engine.lookup import CommandTable
-from gossamer.engine.pausing import Pausing
+from gossamer.engine.pausing import BY_FAILOVER, Pausing
 from gossamer.engine.protected import shut_reason
 from gossamer.engine.replica_clients import NO_KEYSPACE, may_ask
 from gossamer.engine.request_flags import may_write, request_flags
@@ -116,6 +117,10 @@ class Admission:
                 redirection = self.redirection(client, command, argv)
                 if redirection is not None:
                     return redirection
+            elif refusal is None and client.gate & GATE_REDIRECT:
+                redirection = self.redirection_to_primary(client, flags)
+                if redirection is not None:
+                    return redirection
             if refusal is None:
                 refusal = self.refusal_by_state(client, command, flags)
             if refusal is not None:
@@ -161,6 +166,15 @@ class Admission:
             if ends or (client.queued is None and command.name not in KEEPING_ASKING):
                 client.set_gate(GATE_ASKING, False)
         return refusal
+
+    def redirection_to_primary(self, client: Client, flags: i64) -> bytes | None:
+        """A standalone replica redirects writes, and reads unless the client said READONLY."""
+        primary = self.config.primary()
+        if primary is None or not flags & (WRITE if client.reads_replica else WRITE | READONLY):
+            return None
+        if self.pausing.holders & BY_FAILOVER:
+            return PAUSED  # the other server may not be a primary yet
+        return b"REDIRECT " + primary[0] + b":%d" % primary[1]
 
     def refusal_by_state(self, client: Client, command: Command, flags: i64) -> bytes | None:
         """Why the state of the server, or what the client is to it, does not let the request run."""

@@ -32,6 +32,7 @@ GATE_ACL: Final = 1 << 6  # its user may not do everything
 GATE_TRACKING: Final = 1 << 7
 GATE_LARGE_REQUEST: Final = 1 << 8  # what has arrived may hold a request for the log of large ones
 
+GATE_REDIRECT: Final = 1 << 16  # CLIENT CAPA redirect: it follows -REDIRECT
 GATE_ASKING: Final = 1 << 9  # ASKING counts for its next command
 
 REPLY_ON: Final = 0
@@ -202,7 +203,6 @@ class Client(Session):
         self.last_write: i64 = 0  # what was fed to the append only file ended here then
         self.is_replica: bool = False  # it has asked for the stream of writes
         self.last_offset: i64 = 0  # and here in the stream for replicas
-        self.can_redirect: bool = False  # CLIENT CAPA redirect: it follows -REDIRECT
         self.is_import_source: bool = False
         self.read_events: i64 = 0
         self.monitor: bool = False

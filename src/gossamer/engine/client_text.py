@@ -4,7 +4,7 @@ from typing import Final
 
 from mypy_extensions import i64
 
-from gossamer.engine.client import GATE_NO_TOUCH, Client
+from gossamer.engine.client import GATE_NO_TOUCH, GATE_REDIRECT, Client
 from gossamer.engine.client_memory import client_bytes, request_bytes
 
 QUEUED_BYTES: Final = 24  # of a queued command beside its arguments, as the real servers count it
@@ -62,7 +62,7 @@ def client_flags(client: Client) -> bytes:
 
 
 def client_capabilities(client: Client) -> bytes:
-    return b"r" if client.can_redirect else b""
+    return b"r" if client.gate & GATE_REDIRECT else b""
 
 
 def buffer_fields(client: Client) -> list[tuple[bytes, bytes | int]]:

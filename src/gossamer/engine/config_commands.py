@@ -37,6 +37,8 @@ REDACTED: Final = b"(redacted)"
 
 def config_get(client: Caller, argv: list[bytes]) -> None:
     found = client.engine.config.get(argv[2:])
+    if client.limits.compat.sorts_config_get:
+        found = sorted(found)
     client.reply.map(len(found))
     for name, value in found:
         client.reply.bulk(name)

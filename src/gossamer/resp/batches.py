@@ -5,6 +5,7 @@ Anything else (incomplete, inline, long or malformed) ends the batch and is left
 
 from typing import Final, final
 
+from librt.strings import read_i16_le
 from librt.vecs import append, vec
 from mypy_extensions import i64
 
@@ -13,6 +14,7 @@ from gossamer.base.intrinsics import cut, list_with_room, same_bytes
 BATCH_REQUESTS: Final = 32
 LENGTH_MAX: Final = 9999  # of an argument, and the number of arguments; below every configurable limit
 REMEMBERED_MAX_BYTES: Final = 64
+CRLF: Final = 0x0A0D
 _LEAST_ARGUMENT_BYTES: Final = 6
 _TAKEN: Final[list[bytes]] = []
 
@@ -29,7 +31,7 @@ def short_length(data: bytes, at: i64, mark: i64) -> i64:
     end: i64 = at + 2
     while end + 1 < size and value <= LENGTH_MAX:
         digit: i64 = data[end]
-        if digit == 13:
+        if digit == 13 and data[end + 1] == 10:
             return value << 3 | (end + 2 - at)
         if digit < 48 or digit > 57 or value == 0:
             break
@@ -82,7 +84,7 @@ class Batch:
             start: i64 = position + (line & 7)
             length: i64 = line >> 3
             position = start + length + 2
-            if line < 0 or position > size:
+            if line < 0 or position > size or read_i16_le(data, position - 2) != CRLF:
                 return -1
             if index > 1 or length > REMEMBERED_MAX_BYTES:
                 argv.append(cut(data, start, start + length))

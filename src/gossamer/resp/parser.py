@@ -15,13 +15,14 @@ many are to come (0: between requests); while `missing > 0` the argument being r
 
 from typing import Final, final
 
+from librt.strings import read_i16_le
 from mypy_extensions import i64
 
 from gossamer.base.errors import ProtocolError
 from gossamer.base.limits import Limits
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.base.quoting import split_arguments
-from gossamer.resp.batches import Batch
+from gossamer.resp.batches import CRLF, Batch
 
 INLINE_MAX_BYTES: Final = 64 * 1024
 LARGE_ARGUMENT_BYTES: Final = 32 * 1024
@@ -90,6 +91,7 @@ class RequestParser:
         self.remaining: i64 = 0
         self.bulk_bytes: i64 = -1
         self.pieces: list[bytes] = []
+        self.large_ending: bytes = b"\r\n"  # of the last long argument; checked later, as feed() never raises
         self.missing: i64 = 0
         self.pieces_bytes: i64 = 0
         self.argv_bytes: i64 = 0
@@ -153,6 +155,7 @@ class RequestParser:
         return self.next_by_steps()
 
     def next_by_steps(self) -> list[bytes] | None:
+        self.check_crlf(self.large_ending, 2)
         while self.missing == 0:
             if self.remaining == 0 and not self.argv:
                 start: i64 = self.position
@@ -190,6 +193,7 @@ class RequestParser:
             raise ProtocolError(b"invalid multibulk length")
         if not self.authenticated and count > UNAUTHENTICATED_MAX_ARGUMENTS:
             raise ProtocolError(b"unauthenticated multibulk length")
+        self.check_crlf(self.buffer, after)
         self.position = after
         self.remaining = count
         return True
@@ -220,6 +224,7 @@ class RequestParser:
                         if length == _INCOMPLETE:
                             break
                     self.check_bulk_length(length)
+                self.check_crlf(buffer, after)
                 position = after
                 self.bulk_bytes = length
             end: i64 = position + length
@@ -227,6 +232,7 @@ class RequestParser:
                 if length > LARGE_ARGUMENT_BYTES:
                     position = self.start_large_argument(position, length)
                 break
+            self.check_crlf(buffer, end + 2)
             argv.append(buffer[position:end])
             self.argv_bytes += length
             position = end + 2
@@ -234,6 +240,11 @@ class RequestParser:
             self.remaining -= 1
         self.position = position
         return self.remaining == 0
+
+    def check_crlf(self, data: bytes, after: i64) -> None:
+        """Most releases skip the two bytes that end a line without looking at them."""
+        if self.limits.compat.checks_request_crlf and read_i16_le(data, after - 2) != CRLF:
+            raise ProtocolError(b"invalid CRLF in request")
 
     def check_bulk_length(self, length: i64) -> None:
         if length < 0 or length > self.limits.proto_max_bulk_len_bytes:
@@ -255,6 +266,7 @@ class RequestParser:
         while len(last) < 2:
             last = self.pieces.pop() + last
         self.pieces.append(last[:-2])
+        self.large_ending = last[-2:]
         self.argv.append(b"".join(self.pieces))
         self.argv_bytes += length
         self.pieces = []
@@ -304,7 +316,7 @@ class RequestParser:
         if not quoted:
             self.inline_words = line.split() if blank or not line else [line]
             return self.inline_words
-        argv = split_arguments(line)
+        argv = split_arguments(line, self.limits.compat.inline_quotes_concatenate)
         if argv is None:
             raise ProtocolError(b"unbalanced quotes in request")
         self.inline_words = argv
