@@ -103,6 +103,7 @@ class Compat:
         self.getex_parses_time_first: bool =    row(".   .   .   .   .   .   x", at)
         self.set_conditions_combine: bool =     row(".   .   .   .   x   .   .", at)
         self.msetex_expire_event_first: bool =  row(".   .   .   .   x   .   .", at)
+        self.propagates_msetex: bool =          row(".   .   .   .   x   .   x", at)
         self.embeds_key_in_value: bool =        row(".   .   .   .   x   .   x", at)
         self.lrem_checks_count: bool =          row(".   .   x   x   x   x   x", at)
         self.overwrite_and_field_events: bool = row(".   .   .   .   x   .   .", at)

@@ -1,6 +1,6 @@
 """MSETEX (Redis 8.4, Valkey 9.1).
 
-AOF and replicas get the older commands that have the same effect.
+Releases without it propagate older commands that have the same effect.
 """
 
 from typing import Final
@@ -64,10 +64,14 @@ def set_all(session: Session, argv: list[bytes], end: i64, options: StringOption
             set_expiring(session, key, argv[index + 1], expire_ms)
         else:
             overwrite(session, key, argv[index + 1], KEEP_EXPIRE if options.keepttl else NO_EXPIRE)
-            if options.keepttl:
-                session.propagate([b"SET", key, argv[index + 1], b"KEEPTTL"])
-    if not options.unit and not options.keepttl:
+    suffix = [b"PXAT", format_int(expire_ms)] if options.unit else [b"KEEPTTL"] if options.keepttl else []
+    if session.limits.compat.propagates_msetex:
+        session.propagate(argv if options.unit == b"PXAT" else argv[:end] + suffix)
+    elif not suffix:
         session.propagate([b"MSET", *argv[2:end]])
+    else:
+        for index in range(2, end, 2):
+            session.propagate([b"SET", argv[index], argv[index + 1], *suffix])
 
 
 def set_expiring(session: Session, key: bytes, value: bytes, expire_ms: i64) -> None:
@@ -80,7 +84,6 @@ def set_expiring(session: Session, key: bytes, value: bytes, expire_ms: i64) -> 
     session.changed(key, NOTIFY_STRING, b"set")
     if not expire_first:
         session.notify(NOTIFY_GENERIC, b"expire", key)
-    session.propagate([b"SET", key, value, b"PXAT", format_int(expire_ms)])
 
 
 COMMANDS: Final = (

@@ -233,6 +233,8 @@ def zipmap_entries(data: bytes, offset: i64) -> list[bytes]:
                 if position + 4 > end:
                     raise CorruptError("zipmap entry runs past the end", int(offset + start))
                 length = i64(read_i32_le(data, position)) & 0xFFFFFFFF
+                if length < _LONG_LENGTH:
+                    raise CorruptError("zipmap has an overlong length", int(offset + start))
                 position += 4
             free: i64 = 0
             if is_value == 1:
