@@ -182,13 +182,13 @@ def test_since_7_2_many_pairs_make_a_large_set_even_of_one_member(compat: Compat
     ],
 )
 def test_bounds_of_scores_are_read_as_by_strtod(text: bytes, score: float, exclusive: bool) -> None:
-    assert parse_score_bound(text) == (score, exclusive)
+    assert parse_score_bound(Caller(()).session, text) == (score, exclusive)
 
 
 @pytest.mark.parametrize("text", [b"nan", b"1 ", b"1x", b"((1", b"[1", b"1_0", b"--1", b"e5", b"."])
 def test_what_strtod_leaves_unread_is_no_bound(text: bytes) -> None:
     with pytest.raises(CommandError):
-        parse_score_bound(text)
+        parse_score_bound(Caller(()).session, text)
 
 
 def test_weights_and_aggregates(caller: Caller) -> None:

@@ -130,11 +130,13 @@ def hello(_argv: Sequence[bytes], ours: Reply, theirs: Reply) -> bool:
 
 
 def elements_of_exec(_argv: Sequence[bytes], ours: Reply, theirs: Reply) -> bool:
-    """EXEC: each element equal, an unordered collection of the same elements, or the answer to HELLO."""
+    """EXEC: each element equal, an unordered collection of the same elements, or the answer to HELLO or HELP."""
     if ours.kind != theirs.kind or len(ours.items()) != len(theirs.items()):
         return False
     for mine, other in zip(ours.items(), theirs.items(), strict=True):
         if b"$5\r\nproto\r\n" in other.raw and hello((), mine, other):
+            continue
+        if b"Subcommands are:" in other.raw and help_text((), mine, other):
             continue
         if mine.raw != other.raw and not (mine.kind == b"~" and unordered((), mine, other)):
             return False

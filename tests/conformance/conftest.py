@@ -8,6 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from conformance.differential import ProcessTarget, Target
+from conformance.releases import CHOSEN, RELEASES
 from support.servers import ServerAbsent, ServerPool
 
 Pair = Callable[[str], tuple[Target, Target]]
@@ -40,3 +41,26 @@ def targets(servers: ServerPool) -> Pair:
         return known[compat]
 
     return pair
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Apply the marker `rotating`: each case of such a test runs with two of the releases, in turn.
+
+    Every release still meets a third of the cases. A campaign, or a choice of releases, runs them all.
+    """
+    if CHOSEN or "GOSSAMER_EXAMPLES" in os.environ:
+        return
+    turns: dict[str, int] = {}
+    dropped = []
+    for item in items:
+        if item.get_closest_marker("rotating"):
+            release = next(name for name in RELEASES if name in item.callspec.params.values())
+            turn = turns.setdefault(item.nodeid.replace(release, ""), len(turns))
+            if (turn + RELEASES.index(release)) % 3:
+                dropped.append(item)
+    config.hook.pytest_deselected(items=dropped)
+    items[:] = [item for item in items if item not in dropped]
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "rotating: each case runs with two of the compared releases")

@@ -8,6 +8,4 @@ from support import servers
 PROGRAMS = servers.CURRENT_PEERS | servers.PEERS
 CHOSEN = os.environ.get("GOSSAMER_RELEASES", "").split()
 RELEASES = CHOSEN or list(PROGRAMS)
-# For slow tests: the default, and the newest release of each product.
-MAIN_RELEASES = CHOSEN or ["redis:7.2", "redis:8.8", "valkey:9.1"]
 BY_NAME = {compat.name: compat for compat in COMPATS if compat.name in RELEASES}

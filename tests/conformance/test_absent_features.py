@@ -10,7 +10,7 @@ from support.servers import ServerAbsent, ServerProcess
 pytestmark = pytest.mark.peers
 
 LINES = [
-    "MODULE LIST", "MODULE LIST a", "MODULE LOAD x", "MODULE LOAD", "MODULE LOADEX x y", "MODULE UNLOAD x",
+    "MODULE LIST a", "MODULE LOAD x", "MODULE LOAD", "MODULE LOADEX x y", "MODULE UNLOAD x",
     "MODULE NOSUCH", "MODULE", "CLUSTER INFO", "CLUSTER INFO a", "CLUSTER SLOTS", "CLUSTER HELP", "CLUSTER NOSUCH",
     "CLUSTER", "CLUSTER ADDSLOTS", "CLUSTER ADDSLOTS 1", "CLUSTER KEYSLOT a", "CLUSTER MYSHARDID",
     "CLUSTER COUNTKEYSINSLOT 1", "CLUSTER GETKEYSINSLOT 1 1", "CLUSTER RESET HARD",
@@ -45,6 +45,8 @@ def started(compat: str, *arguments: str) -> tuple[ServerProcess, ServerProcess]
 def test_a_plain_server_answers_as_the_real_one(compat: str, allowed: str) -> None:
     ours, theirs = started(compat, "--enable-module-command", allowed)
     with ours, theirs, ours.client() as client, theirs.client() as peer:
+        assert client.call("MODULE", "LIST").plain() == []
+        assert {module[1] for module in peer.call("MODULE", "LIST").plain()} <= {b"lua", b"vectorset"}
         for line in LINES:
             assert client.call(*line.split(" ")).raw == peer.call(*line.split(" ")).raw, line
 

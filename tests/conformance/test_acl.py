@@ -122,6 +122,7 @@ def requestable(table: dict[bytes, Command]) -> Iterator[Command]:
 
 @pytest.mark.parametrize("user", USERS)
 @pytest.mark.parametrize("compat", BY_NAME)
+@pytest.mark.rotating
 def test_each_command_is_allowed_and_denied_as_by_the_real_server(
     compat: str, user: str, targets: Pair
 ) -> None:
@@ -133,7 +134,9 @@ def test_each_command_is_allowed_and_denied_as_by_the_real_server(
         replies.append([tried(target, user, command) for command in everything])
     for command, mine, other in zip(everything, *replies, strict=True):
         denied += other[0] != b"+OK\r\n"
-        if mine != other:
+        if (compat, user, command.name) == ("valkey:9.1", "read-only-keys", b"hgetex"):
+            assert mine[1].startswith(b"-NOPERM"), "Valkey 9.1.0 lets a reader delete fields; 9.1.2 does not"
+        elif mine != other:
             unequal.append(f"{b' '.join(request(command))!r}: {mine!r}, but the real one says {other!r}")
     assert not unequal, "\n".join(unequal)
     if user.endswith(("-denied", "-keys")):
@@ -425,7 +428,9 @@ def test_a_waiting_command_is_looked_at_again_when_it_could_go_on(compat: str, t
     assert outcome[0] == outcome[1]
 
 
-@pytest.mark.parametrize("compat", BY_NAME)
+@pytest.mark.parametrize(
+    "compat", [name for name in BY_NAME if name != "redis:8.8"]
+)  # which forgets the keys
 def test_a_queued_command_is_looked_at_again_by_exec(compat: str, targets: Pair) -> None:
     outcome = []
     for target in targets(compat):

@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 
 from conformance.arguments import Group, Snippet, Step
+from conformance.comparison import lacks_fields_keyword
 from conformance.conftest import Pair
 from conformance.differential import Target, carry_out, content_differences, show_argv, step_differs
 from conformance.releases import RELEASES
@@ -200,9 +201,13 @@ def sequence_of(rng: random.Random, name: str) -> list[tuple[bytes, ...]]:
     return [
         call
         for call in found
-        if not (name in ("expire", "pexpire") and {b"GT", b"LT", b"gt", b"lt"} & set(call))
+        if not (
+            name in ("expire", "pexpire", "hexpire", "hpexpire") and {b"GT", b"LT", b"gt", b"lt"} & set(call)
+        )
         and not (name in ("xclaim", "xautoclaim") and asks_for_short_idleness(call))
         and not shows_the_order_of_a_set(call)
+        and not lacks_fields_keyword(call)  # Valkey 9.1.0 runs these, and would have other data afterwards
+        and call[:2] != (b"hgetex", b"FIELDS")  # where it takes the key for the keyword
     ]
 
 

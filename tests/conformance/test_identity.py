@@ -19,7 +19,8 @@ def greeting(server: ServerProcess) -> list[object]:
     """HELLO without the client's id."""
     with server.client() as client:
         words: list[object] = client.call("HELLO").plain()
-        return words[:7] + words[8:]
+        words[3] = words[3].rpartition(b".")[0]
+        return words[:7] + words[8:-1]  # nor the patch release and the built-in modules
 
 
 def refusals(server: ServerProcess) -> list[bytes]:

@@ -12,7 +12,7 @@ import pytest
 
 from conformance.conftest import Pair
 from conformance.differential import ProcessTarget, Target, content_differences, content_of
-from conformance.releases import RELEASES
+from conformance.releases import BY_NAME, RELEASES
 from support.servers import ServerAbsent, ServerPool, start_gossamer, start_peer, wait_until
 from support.wire import Argument, WireClient, encode
 
@@ -260,7 +260,7 @@ def play(server: ProcessTarget, name: str) -> tuple[list[bytes], list[bytes], li
 def test_a_target_sees_and_causes_what_it_does_with_the_real_server(compat: str, targets: Pair) -> None:
     ours, theirs = targets(compat)
     assert isinstance(ours, ProcessTarget) and isinstance(theirs, ProcessTarget)
-    ours.control().call("CONFIG", "SET", "rdb-version", "10" if compat == "redis:7.0" else "11")
+    ours.control().call("CONFIG", "SET", "rdb-version", BY_NAME[compat].dump_version)
     wrong = []
     for name in SCENES:
         mine, other = play(ours, name), play(theirs, name)

@@ -115,7 +115,7 @@ SCENES = {
         a NOSUCH
         a EXEC
         a EVAL "return redis.call('get',KEYS[1])" 1 k
-        a CLIENT INFO | tot-cmds=.*
+        a CLIENT INFO | tot-cmds=[0-9]+
         a INFO stats | total_commands.*
     """,
     "what a user may not run counts as rejected, and at EXEC as its failure": """
@@ -271,6 +271,7 @@ class Stage:
 
 @pytest.mark.parametrize("compat", RELEASES)
 @pytest.mark.parametrize("scene", SCENES)
+@pytest.mark.rotating
 def test_operators_see_what_the_real_server_shows(scene: str, compat: str) -> None:
     lines = [line.strip() for line in SCENES[scene].strip().splitlines()]
     outcomes = []

@@ -49,6 +49,7 @@ def check(listening: Listening, group: Group) -> None:
 
 
 @pytest.mark.parametrize("name", DATA_GROUPS)
+@pytest.mark.rotating
 def test_random_sequences_are_told_as_the_real_server_tells_them(listening: Listening, name: str) -> None:
     check(listening, load(name))
 

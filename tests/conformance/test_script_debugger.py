@@ -85,7 +85,8 @@ def remains(client: WireClient) -> list[bytes]:
     return [client.call("EXISTS", "k1").raw, client.call("PING").raw]
 
 
-@pytest.mark.parametrize("compat", RELEASES)
+# Valkey 9.1.0 has a new debugger, which closes the connection in these sessions.
+@pytest.mark.parametrize("compat", [name for name in RELEASES if name != "valkey:9.1"])
 def test_sessions_of_the_debugger_are_those_of_the_real_servers(compat: str) -> None:
     try:
         with (

@@ -82,6 +82,8 @@ class Compat:
         self.checks_announced_names: bool =     row(".   .   .   .   x   .   .", at)
         self.acl_lists_databases: bool =        row(".   .   .   .   .   .   x", at)
         self.redacts_acl_user_names: bool =     row(".   .   x   x   x   x   x", at)
+        self.authenticates_first: bool =        row(".   .   .   .   .   .   x", at)
+        self.acl_load_keeps_clients: bool =     row(".   .   x   x   x   x   x", at)
 
         # Encodings and file formats.
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
@@ -118,10 +120,12 @@ class Compat:
         self.sort_patterns_in_cluster: bool =   row(".   .   x   x   x   x   x", at)
         self.zrange_offset_from_end: bool =     row(".   .   .   .   .   x   x", at)
         self.restore_zero_checksum: bool =      row(".   .   .   .   x   .   .", at)
+        self.refuses_rdb_version_zero: bool =   row(".   .   .   .   .   .   x", at)
         self.sort_refuses_empty_score: bool =   row(".   .   .   .   x   .   x", at)
         self.geo_shortest_coordinates: bool =   row(".   .   .   x   x   .   .", at)
         self.geo_polygons: bool =               row(".   .   .   .   .   .   x", at)
         self.aggregate_count: bool =            row(".   .   .   .   x   .   .", at)
+        self.decimal_doubles_only: bool =       row(".   .   .   .   .   .   x", at)
 
         # Streams.
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
@@ -142,12 +146,14 @@ class Compat:
         self.client_kill_maxage: bool =         row(".   .   x   x   x   x   x", at)
         self.hello_availability_zone: bool =    row(".   .   .   .   .   .   x", at)
         self.client_info_pipeline: bool =       row(".   .   .   .   x   .   .", at)
+        self.multi_mem_counts_overhead: bool =  row("x   x   x   x   .   x   x", at)
         self.client_info_capa: bool =           row(".   .   .   .   .   .   x", at)
         self.client_filters: bool =             row(".   .   .   .   .   .   x", at)
         self.standalone_redirects: bool =       row(".   .   .   .   .   x   x", at)
         self.inline_quotes_concatenate: bool =  row(".   .   .   .   .   .   x", at)
         self.checks_request_crlf: bool =        row(".   .   .   .   .   .   x", at)
         self.frees_aborted_transaction: bool =  row(".   .   .   .   .   x   x", at)
+        self.queues_reads_without_memory: bool = row(".   .   x   x   x   x   x", at)
         self.refuses_idle_unsubscribe: bool =   row(".   .   .   .   .   x   .", at)
 
         # Scripts.
@@ -155,6 +161,7 @@ class Compat:
         self.evicts_eval_scripts: bool =        row(".   .   x   x   x   x   x", at)
         self.lua_server_api: bool =             row(".   .   .   .   .   x   x", at)
         self.says_log_level: bool =             row(".   .   x   x   x   x   x", at)
+        self.pluggable_script_engines: bool =   row(".   .   .   .   .   .   x", at)
         self.script_error_names_script: bool =  row("x   x   x   x   x   x   .", at)
 
         # INFO, MEMORY and DEBUG.
@@ -165,7 +172,7 @@ class Compat:
         self.commandstats_slowlog: bool =       row(".   .   .   .   x   .   .", at)
         self.latency_totals: bool =             row(".   .   .   .   .   .   x", at)
         self.debug_extra_arguments: bool =      row(".   .   .   .   .   x   x", at)
-        self.debug_push_after_reply: bool =     row(".   .   .   .   .   x   x", at)
+        self.debug_push_after_reply: bool =     row(".   x   x   x   x   x   x", at)
         self.debug_object_lfu: bool =           row(".   .   .   .   .   x   x", at)
         self.debug_object_by_policy: bool =     row(".   .   .   .   .   .   x", at)
         self.digest_marks_field_expiry: bool =  row(".   .   x   x   x   .   .", at)

@@ -5,7 +5,8 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
-from gossamer.base.numbers import INT64_MAX, NotANumber, to_int64
+from gossamer.base.numbers import INT64_MAX, NotANumber, parse_double, to_int64
+from gossamer.commands.session import Session
 from gossamer.resp.errors import NOT_INTEGER
 
 BELOW_NEGATABLE: Final = (
@@ -43,3 +44,20 @@ def negatable_argument(argument: bytes) -> i64:
     if value < -INT64_MAX:
         raise CommandError(BELOW_NEGATABLE)
     return value
+
+
+def refuses_notation(session: Session, text: bytes) -> bool:
+    """Whether a double is hexadecimal or begins with a blank, and the release reads only plain decimals."""
+    if not session.limits.compat.decimal_doubles_only or session.state.is_replaying():
+        return False
+    return text.find(b"x") >= 0 or text.find(b"X") >= 0 or (len(text) > 0 and 0 < text[0] <= 32)
+
+
+def double_argument(session: Session, argument: bytes, message: bytes) -> float:
+    """A double; raises CommandError(message)."""
+    if refuses_notation(session, argument):
+        raise CommandError(message)
+    try:
+        return parse_double(argument)
+    except NotANumber:
+        raise CommandError(message) from None

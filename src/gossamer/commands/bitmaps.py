@@ -189,6 +189,9 @@ def bitcount(session: Session, argv: list[bytes]) -> None:
     if compat.bit_range_parsed_first:
         if size > 5 or (size == 3 and not compat.bitcount_end_optional):
             raise CommandError(SYNTAX)
+        if compat.bitcount_end_optional:  # then the unit is checked before the end
+            wanted.parse_numbers(argv[:3], 2)
+            wanted.parse_unit(argv, 4)
         wanted.parse_numbers(argv, 2)
         wanted.parse_unit(argv, 4)
     if not db.find_read(argv[1]):

@@ -17,7 +17,7 @@ from gossamer.keyspace.events import NOTIFY_GENERIC
 from gossamer.keyspace.state import ACCESS_LFU
 from gossamer.rdb.format import TYPE_HASH_ZIPMAP, includes
 from gossamer.rdb.payload import dump as dump_payload
-from gossamer.rdb.payload import is_sound, newest_version
+from gossamer.rdb.payload import is_accepted
 from gossamer.rdb.payload import restore as restore_payload
 from gossamer.rdb.values import needs_newer_rdb
 from gossamer.resp.errors import BUSY_KEY, SYNTAX
@@ -44,13 +44,6 @@ def own_payload(session: Session, value: bytes | Value) -> bytes:
     return dump_payload(
         value, compat.dump_version, session.limits.rdb_compression != 0, compat.valkey_rdb_format
     )
-
-
-def is_verified(session: Session, payload: bytes) -> bool:
-    """Whether the footer is valid. A checksum of zero means that the writer computed none."""
-    takes_zero = session.limits.compat.restore_zero_checksum or session.state.is_replaying()
-    unchecked = session.limits.skip_checksum_validation != 0 or (takes_zero and payload.endswith(bytes(8)))
-    return is_sound(payload, newest_version(session.limits), not unchecked)
 
 
 def propagate_restore(session: Session, argv: list[bytes], value: bytes | Value, absolute_ms: i64) -> None:
@@ -115,7 +108,7 @@ def restore(session: Session, argv: list[bytes]) -> None:
     ttl_ms = integer_argument(argv[2])
     if ttl_ms < 0:
         raise CommandError(BAD_TTL)
-    if not is_verified(session, argv[3]):
+    if not is_accepted(argv[3], session.limits, session.state.is_replaying()):
         raise CommandError(BAD_VERSION_OR_CHECKSUM)
     deep = session.distrusts_payloads()
     if deep and argv[3][0] >= TYPE_HASH_ZIPMAP:

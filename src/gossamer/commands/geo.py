@@ -10,12 +10,12 @@ from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
 from gossamer.base.errors import CommandError
-from gossamer.base.numbers import NotANumber, format_double, format_int, parse_double, parse_int64
-from gossamer.commands.arguments import integer_argument
+from gossamer.base.numbers import format_double, format_int, parse_int64
+from gossamer.commands.arguments import double_argument, integer_argument
 from gossamer.commands.key_positions import georadius_keys, georadiusbymember_keys
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
-from gossamer.commands.zsets import parse_score, zadd
+from gossamer.commands.zsets import zadd
 from gossamer.datatypes.geo import (
     LATITUDE_MAX,
     LONGITUDE_MAX,
@@ -32,7 +32,7 @@ from gossamer.datatypes.partial_sort import sort_first
 from gossamer.datatypes.score_cursor import ScoreCursor
 from gossamer.datatypes.zsets import BEFORE_SCORE, ZSet
 from gossamer.keyspace.events import NOTIFY_GENERIC, NOTIFY_ZSET
-from gossamer.resp.errors import SYNTAX, quoted
+from gossamer.resp.errors import NOT_FLOAT, SYNTAX, quoted
 from gossamer.resp.writer import ReplyWriter
 
 _NO_RADIUS: Final = b"ERR need numeric radius"
@@ -47,23 +47,23 @@ _ANY_WITHOUT_COUNT: Final = b"ERR the ANY argument requires COUNT argument"
 _NOT_WITH_STORE: Final = b" is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
 
 
-def parse_place(longitude: bytes, latitude: bytes) -> tuple[float, float]:
+def parse_place(session: Session, longitude: bytes, latitude: bytes) -> tuple[float, float]:
     """A place; raises CommandError."""
-    x = parse_score(longitude)
-    y = parse_score(latitude)
+    x = double_argument(session, longitude, NOT_FLOAT)
+    y = double_argument(session, latitude, NOT_FLOAT)
     if not (-LONGITUDE_MAX <= x <= LONGITUDE_MAX and -LATITUDE_MAX <= y <= LATITUDE_MAX):
         raise CommandError(b"ERR invalid longitude,latitude pair %f,%f" % (x, y))
     return x, y
 
 
-def parse_vertices(arguments: list[bytes]) -> list[tuple[float, float]]:
+def parse_vertices(session: Session, arguments: list[bytes]) -> list[tuple[float, float]]:
     """A count and that many places; raises CommandError."""
     is_integer, count = parse_int64(arguments[0])
     if not is_integer or not -0x80000000 <= count <= 0x7FFFFFFF:
         raise CommandError(b"ERR invalid number of vertices")
     if count < 3 or 2 * count >= len(arguments):
         raise CommandError(b"ERR GEOSEARCH BYPOLYGON must have at least 3 vertices")
-    return [parse_place(arguments[2 * i + 1], arguments[2 * i + 2]) for i in range(count)]
+    return [parse_place(session, arguments[2 * i + 1], arguments[2 * i + 2]) for i in range(count)]
 
 
 def parse_unit(argument: bytes) -> float:
@@ -78,13 +78,6 @@ def parse_unit(argument: bytes) -> float:
     if unit == b"mi":
         return 1609.34
     raise CommandError(_NO_UNIT)
-
-
-def parse_length(argument: bytes, message: bytes) -> float:
-    try:
-        return parse_double(argument)
-    except NotANumber:
-        raise CommandError(message) from None
 
 
 def distance_text(value: float, compat: Compat) -> bytes:
@@ -135,7 +128,7 @@ def geoadd(session: Session, argv: list[bytes]) -> None:
     as_zadd = [b"zadd", *argv[1:first]]
     i: i64 = first
     while i < size:
-        longitude, latitude = parse_place(argv[i], argv[i + 1])
+        longitude, latitude = parse_place(session, argv[i], argv[i + 1])
         as_zadd.append(format_int(encode(longitude, latitude)))
         as_zadd.append(argv[i + 2])
         i += 3
@@ -273,7 +266,7 @@ class Search:
 
     def __init__(self, session: Session, kind: i64, may_store: bool, zset: ZSet | None) -> None:
         self.has_polygons: bool = session.limits.compat.geo_polygons or session.state.is_replaying()
-        self.names_member: bool = session.limits.compat.names_missing_geo_member
+        self.session: Session = session
         self.kind: i64 = kind
         self.may_store: bool = may_store
         self.zset: ZSet | None = zset
@@ -297,25 +290,27 @@ class Search:
         score = self.zset.score(member)
         if score != score:
             raise CommandError(
-                b"ERR member " + quoted(member) + b" does not exist" if self.names_member else _NO_MEMBER
+                b"ERR member " + quoted(member) + b" does not exist"
+                if self.session.limits.compat.names_missing_geo_member
+                else _NO_MEMBER
             )
         bits = bits_of(score)
         self.shape.longitude = longitude_of(bits)
         self.shape.latitude = latitude_of(bits)
 
     def set_place(self, longitude: bytes, latitude: bytes) -> None:
-        self.shape.longitude, self.shape.latitude = parse_place(longitude, latitude)
+        self.shape.longitude, self.shape.latitude = parse_place(self.session, longitude, latitude)
 
     def set_radius(self, radius: bytes, unit: bytes) -> None:
-        self.shape.radius = parse_length(radius, _NO_RADIUS)
+        self.shape.radius = double_argument(self.session, radius, _NO_RADIUS)
         if self.shape.radius < 0.0:
             raise CommandError(_NEGATIVE_RADIUS)
         self.shape.unit_m = parse_unit(unit)
         self.shape.is_box = False
 
     def set_box(self, width: bytes, height: bytes, unit: bytes) -> None:
-        self.shape.width = parse_length(width, _NO_WIDTH)
-        self.shape.height = parse_length(height, _NO_HEIGHT)
+        self.shape.width = double_argument(self.session, width, _NO_WIDTH)
+        self.shape.height = double_argument(self.session, height, _NO_HEIGHT)
         if self.shape.width < 0.0 or self.shape.height < 0.0:
             raise CommandError(_NEGATIVE_SIDE)
         self.shape.unit_m = parse_unit(unit)
@@ -367,7 +362,7 @@ class Search:
         if word == b"BYPOLYGON" and following >= 2 and self.has_polygons:
             if not self.shape.vertices and (self.has_place or shape_at_hand):
                 return 0
-            self.shape.set_polygon(parse_vertices(argv[at + 1 :]))
+            self.shape.set_polygon(parse_vertices(self.session, argv[at + 1 :]))
             self.has_place = self.has_shape = True
             return 2 + 2 * len(self.shape.vertices)
         if self.shape.vertices:

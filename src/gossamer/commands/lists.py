@@ -313,7 +313,9 @@ def ltrim(session: Session, argv: list[bytes]) -> None:
 def lrem(session: Session, argv: list[bytes]) -> None:
     """LREM key count element"""
     key = argv[1]
-    limit = parse_negatable(argv[2], session.limits.compat.lrem_checks_count)
+    limit = parse_negatable(
+        argv[2], session.limits.compat.lrem_checks_count and not session.state.is_replaying()
+    )
     value = session.db.lookup_list(key, True)
     removed: i64 = 0
     if value is not None:

@@ -13,7 +13,7 @@ from typing import Final, final
 from librt.vecs import vec
 from mypy_extensions import i64
 
-from gossamer.base.compat import Compat
+from gossamer.base.compat import REDIS_72, Compat
 from gossamer.base.crc16 import key_slot
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import INT64_MAX, NotANumber, format_int, parse_double, parse_int64
@@ -149,8 +149,10 @@ def parse_weight(text: bytes, compat: Compat) -> float:
         text = text[:nul]
     if len(text) == 0 and not compat.sort_refuses_empty_score:
         return 0.0
+    if compat.decimal_doubles_only and b"x" in text.lower():
+        raise CommandError(_NO_WEIGHT)
     try:
-        return parse_double(text.lstrip(_BLANKS))
+        return parse_double(text if compat.sort_refuses_empty_score else text.lstrip(_BLANKS))
     except NotANumber:
         raise CommandError(_NO_WEIGHT) from None
 
@@ -170,10 +172,11 @@ def sorted_elements(db: Database, elements: list[bytes], request: SortRequest) -
         integers = sorted_integers(elements, request.descending)
         if integers is not None:
             return integers
+    syntax = REDIS_72 if db.state.is_replaying() else db.state.limits.compat  # 7.2 takes the most
     weighted: list[tuple[float, bytes]] = []
     for element in elements:
         weight = element if by is None else lookup_by_pattern(db, by, element)
-        weighted.append((0.0 if weight is None else parse_weight(weight, db.state.limits.compat), element))
+        weighted.append((0.0 if weight is None else parse_weight(weight, syntax), element))
     weighted.sort(reverse=request.descending)
     return [element for _, element in weighted]
 

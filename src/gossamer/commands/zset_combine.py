@@ -5,7 +5,8 @@ from typing import Any, Final, final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
-from gossamer.base.numbers import NotANumber, parse_double, to_int64
+from gossamer.base.numbers import NotANumber, to_int64
+from gossamer.commands.arguments import double_argument
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
 from gossamer.commands.zset_ranges import reply_scored, store_result
@@ -93,7 +94,7 @@ class Combination:
             word = argv[i].upper()
             left: i64 = size - i
             if word == b"WEIGHTS" and may_weigh and left > keys:
-                self.parse_weights(argv, i + 1)
+                self.parse_weights(session, argv, i + 1)
                 i += keys + 1
             elif word == b"AGGREGATE" and may_weigh and left > 1:
                 self.aggregate = parse_aggregate(session, argv[i + 1])
@@ -119,13 +120,10 @@ class Combination:
             raise CommandError(SYNTAX)
         return keys
 
-    def parse_weights(self, argv: list[bytes], first: i64) -> None:
+    def parse_weights(self, session: Session, argv: list[bytes], first: i64) -> None:
         i: i64 = first
         for source in self.sources:
-            try:
-                source.weight = parse_double(argv[i])
-            except NotANumber:
-                raise CommandError(_NO_WEIGHT) from None
+            source.weight = double_argument(session, argv[i], _NO_WEIGHT)
             i += 1
 
     # -- results ------------------------------------------------------------------------------------------

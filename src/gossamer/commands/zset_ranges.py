@@ -11,7 +11,7 @@ from gossamer.base.compat import Compat
 from gossamer.base.errors import CommandError
 from gossamer.base.intrinsics import upper
 from gossamer.base.numbers import NotANumber, parse_double
-from gossamer.commands.arguments import integer_argument
+from gossamer.commands.arguments import integer_argument, refuses_notation
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
 from gossamer.commands.zsets import save_removed
@@ -56,7 +56,7 @@ _CLOSED: Final = 91
 # -- bounds -----------------------------------------------------------------------------------------------
 
 
-def parse_score_bound(argument: bytes) -> tuple[float, bool]:
+def parse_score_bound(session: Session, argument: bytes) -> tuple[float, bool]:
     """A bound of a range of scores, and whether it is exclusive.
 
     Redis reads bounds with C's plain strtod: blanks before the number and a NUL after it are accepted, an
@@ -64,6 +64,8 @@ def parse_score_bound(argument: bytes) -> tuple[float, bool]:
     """
     exclusive = len(argument) > 0 and argument[0] == _OPEN
     text = argument[1:] if exclusive else argument
+    if refuses_notation(session, text):
+        raise CommandError(_NOT_A_SCORE_RANGE)
     try:
         return parse_double(text), exclusive
     except NotANumber:
@@ -94,7 +96,7 @@ def parse_lenient_double(text: bytes) -> float:
 class Bounds:
     """The parsed ends of a range: ranks, scores or members, as `kind` says. A bad end raises CommandError."""
 
-    def __init__(self, kind: i64, minimum: bytes, maximum: bytes) -> None:
+    def __init__(self, session: Session, kind: i64, minimum: bytes, maximum: bytes) -> None:
         self.kind: i64 = kind
         self.minimum: bytes = minimum
         self.maximum: bytes = maximum
@@ -108,8 +110,8 @@ class Bounds:
             self.first = integer_argument(minimum)
             self.last = integer_argument(maximum)
         elif kind == BY_SCORE:
-            self.lowest, self.excludes_lowest = parse_score_bound(minimum)
-            self.highest, self.excludes_highest = parse_score_bound(maximum)
+            self.lowest, self.excludes_lowest = parse_score_bound(session, minimum)
+            self.highest, self.excludes_highest = parse_score_bound(session, maximum)
         else:
             check_lex_bound(minimum)
             check_lex_bound(maximum)
@@ -174,12 +176,12 @@ def lex_rank(zset: ZSet, bound: bytes, is_maximum: bool) -> i64:
 
 def zcount(session: Session, argv: list[bytes]) -> None:
     """ZCOUNT key min max"""
-    count_range(session, argv[1], Bounds(BY_SCORE, argv[2], argv[3]))
+    count_range(session, argv[1], Bounds(session, BY_SCORE, argv[2], argv[3]))
 
 
 def zlexcount(session: Session, argv: list[bytes]) -> None:
     """ZLEXCOUNT key min max"""
-    count_range(session, argv[1], Bounds(BY_LEX, argv[2], argv[3]))
+    count_range(session, argv[1], Bounds(session, BY_LEX, argv[2], argv[3]))
 
 
 def count_range(session: Session, key: bytes, bounds: Bounds) -> None:
@@ -227,7 +229,9 @@ def zrevrangebylex(session: Session, argv: list[bytes]) -> None:
 class RangeRequest:
     """The range arguments of one command from the key at argv[key_at] on; raises CommandError."""
 
-    def __init__(self, argv: list[bytes], key_at: i64, stores: bool, kind: i64, direction: i64) -> None:
+    def __init__(
+        self, session: Session, argv: list[bytes], key_at: i64, stores: bool, kind: i64, direction: i64
+    ) -> None:
         self.offset: i64 = 0
         self.limit: i64 = -1
         self.with_scores: bool = False
@@ -258,9 +262,9 @@ class RangeRequest:
             raise CommandError(_WITHSCORES_BYLEX)
         self.reverse: bool = direction == REVERSE
         if self.reverse and kind != BY_RANK:
-            self.bounds: Bounds = Bounds(kind, argv[key_at + 2], argv[key_at + 1])
+            self.bounds: Bounds = Bounds(session, kind, argv[key_at + 2], argv[key_at + 1])
         else:
-            self.bounds = Bounds(kind, argv[key_at + 1], argv[key_at + 2])
+            self.bounds = Bounds(session, kind, argv[key_at + 1], argv[key_at + 2])
         self.start: i64 = 0
         self.count: i64 = 0
 
@@ -286,7 +290,7 @@ class RangeRequest:
 
 
 def reply_range(session: Session, argv: list[bytes], kind: i64, direction: i64) -> None:
-    request = RangeRequest(argv, 1, False, kind, direction)
+    request = RangeRequest(session, argv, 1, False, kind, direction)
     zset = session.db.lookup_zset(argv[1], False)
     if zset is None:
         session.reply.array(0)
@@ -360,7 +364,7 @@ def reply_scored(reply: ReplyWriter, members: list[bytes], scores: list[float]) 
 
 def zrangestore(session: Session, argv: list[bytes]) -> None:
     """ZRANGESTORE dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]"""
-    request = RangeRequest(argv, 2, True, AUTO, AUTO)
+    request = RangeRequest(session, argv, 2, True, AUTO, AUTO)
     zset = session.db.lookup_zset(argv[2], False)
     members: list[bytes] = []
     scores: list[float] = []
@@ -381,17 +385,17 @@ def store_result(session: Session, key: bytes, score_of: dict[bytes, float], eve
 
 def zremrangebyrank(session: Session, argv: list[bytes]) -> None:
     """ZREMRANGEBYRANK key start stop"""
-    remove_range(session, argv[1], Bounds(BY_RANK, argv[2], argv[3]), b"zremrangebyrank")
+    remove_range(session, argv[1], Bounds(session, BY_RANK, argv[2], argv[3]), b"zremrangebyrank")
 
 
 def zremrangebyscore(session: Session, argv: list[bytes]) -> None:
     """ZREMRANGEBYSCORE key min max"""
-    remove_range(session, argv[1], Bounds(BY_SCORE, argv[2], argv[3]), b"zremrangebyscore")
+    remove_range(session, argv[1], Bounds(session, BY_SCORE, argv[2], argv[3]), b"zremrangebyscore")
 
 
 def zremrangebylex(session: Session, argv: list[bytes]) -> None:
     """ZREMRANGEBYLEX key min max"""
-    remove_range(session, argv[1], Bounds(BY_LEX, argv[2], argv[3]), b"zremrangebylex")
+    remove_range(session, argv[1], Bounds(session, BY_LEX, argv[2], argv[3]), b"zremrangebylex")
 
 
 def remove_range(session: Session, key: bytes, bounds: Bounds, event: bytes) -> None:

@@ -142,13 +142,15 @@ class Admission:
         self, client: Client, command: Command, argv: list[bytes], flags: i64
     ) -> bytes | None:
         """Why this client may not ask for this, whatever state the server is in."""
-        if flags & PROTECTED:
+        needs_login: bool = (
+            client.gate & GATE_AUTHENTICATION != 0 and not flags & NO_AUTH and self.acl.default_needs_login()
+        )
+        if flags & PROTECTED and not (needs_login and client.limits.compat.authenticates_first):
             shut = shut_reason(self.config, client, command.full_name.partition(b"|")[0])
             if shut is not None:
                 return shut
-        if client.gate & GATE_AUTHENTICATION and not flags & NO_AUTH:
-            if self.acl.default_needs_login():
-                return NO_AUTH_ERROR
+        if needs_login:
+            return NO_AUTH_ERROR
         if client.queued is not None and flags & NO_MULTI:
             name = b" '" + command.full_name + b"'" if client.limits.compat.names_refused_command else b""
             return b"ERR Command" + name + b" not allowed inside a transaction"
@@ -222,8 +224,8 @@ class Admission:
             return False
         if client.queued is None or command.name == b"exec":
             return True
-        # Before 7.2 a queue could not grow then, whatever was queued.
-        return client.limits.compat.since_72 or command.name in LEAVING_MULTI
+        # Before Redis 7.4 a queue could not grow then, whatever was queued.
+        return client.limits.compat.queues_reads_without_memory or command.name in LEAVING_MULTI
 
     def must_wait(self, client: Client, command: Command, argv: list[bytes]) -> bool:
         """Whether a request has to wait for the end of the pause: where only writes do, one that writes, or may."""

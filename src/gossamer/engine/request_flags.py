@@ -43,7 +43,7 @@ def script_flags(functions: Functions, command: Command, argv: list[bytes]) -> i
         script = functions.scripts.known.get(argv[1].lower())
         return i64(COMPATIBLE) if script is None else script.flags
     try:
-        return read_first_line(argv[1])[0]
+        return read_first_line(argv[1], functions.scripts.limits.compat)[0]
     except CommandError:
         return COMPATIBLE  # it will say so when it runs
 

@@ -62,6 +62,15 @@ def is_sound(payload: bytes, max_version: int = VERSION_LAST, look_at_sum: bool 
     return stated == crc64(payload[: size - 8])
 
 
+def is_accepted(payload: bytes, limits: Limits, is_replayed: bool) -> bool:
+    """is_sound() by a server's settings. A checksum of zero means that the writer computed none."""
+    if limits.compat.refuses_rdb_version_zero and payload[-10:].startswith(b"\0\0"):
+        return False
+    takes_zero = limits.compat.restore_zero_checksum or is_replayed
+    unchecked = limits.skip_checksum_validation != 0 or (takes_zero and payload.endswith(bytes(8)))
+    return is_sound(payload, newest_version(limits), not unchecked)
+
+
 def restore(payload: bytes, limits: Limits, deep: bool = True) -> bytes | Value:
     """The value of a payload for which `is_sound` holds; CorruptError if it is damaged all the same."""
     size: i64 = len(payload) - PAYLOAD_FOOTER_BYTES

@@ -60,7 +60,7 @@ def read_odd_length(data: bytes, start: i64) -> tuple[i64, i64]:
         return _INCOMPLETE, start
     text = data[start:end]
     if not is_int64(text):
-        return _MALFORMED, start
+        return _MALFORMED, end + 2
     return to_int64(text), end + 2
 
 
@@ -189,11 +189,11 @@ class RequestParser:
                 raise ProtocolError(b"too big mbulk count string")
             if count == _INCOMPLETE:
                 return False
+        self.check_crlf(self.buffer, after)
         if count == _MALFORMED or count > MAX_ARGUMENTS:
             raise ProtocolError(b"invalid multibulk length")
         if not self.authenticated and count > UNAUTHENTICATED_MAX_ARGUMENTS:
             raise ProtocolError(b"unauthenticated multibulk length")
-        self.check_crlf(self.buffer, after)
         self.position = after
         self.remaining = count
         return True
@@ -223,6 +223,7 @@ class RequestParser:
                             raise ProtocolError(b"too big bulk count string")
                         if length == _INCOMPLETE:
                             break
+                    self.check_crlf(buffer, after)
                     self.check_bulk_length(length)
                 self.check_crlf(buffer, after)
                 position = after

@@ -18,7 +18,8 @@ LIBRARIES = (
         "description='counts', flags={'no-writes'}}",
     ),
     library(
-        "three", "redis.register_function('f3', function(k, a)\n  return redis.call('SET', k[1], a[1])\nend)"
+        "three",
+        "redis.register_function('f3', function(k, a)\n  return (redis.call('SET', k[1], a[1]))\nend)",
     ),
     library("bad", "return 1"),
     library("bad", "nonsense here"),

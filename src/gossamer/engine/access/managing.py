@@ -59,7 +59,7 @@ def remove_user(engine: Engine, name: bytes) -> bool:
 def replace_users(engine: Engine, users: dict[bytes, User]) -> None:
     """Put the users of an ACL file into force.
 
-    Clients of removed users are closed; in 7.0 all clients but those of the default user.
+    Clients of removed users are closed; before Redis 7.4 all clients but those of the default user.
     """
     acl = engine.acl
     acl.default.copy_rights_of(users[DEFAULT_USER])
@@ -67,7 +67,7 @@ def replace_users(engine: Engine, users: dict[bytes, User]) -> None:
     acl.users = users
     for client in list(engine.clients.values()):
         user = users.get(client.user.name)
-        if user is None or (user is not acl.default and not engine.limits.compat.since_72):
+        if user is None or (user is not acl.default and not engine.limits.compat.acl_load_keeps_clients):
             client.act_as(acl.default, False)
             dismiss(engine, client)
             continue

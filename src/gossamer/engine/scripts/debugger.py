@@ -330,7 +330,9 @@ def debug_script(
     try:
         script = scripts.load(argv[1], True)
         scripts.debugger = debugger
-        function = scripts.world().compile(read_first_line(script.body)[1])  # as it was written
+        function = scripts.world().compile(
+            read_first_line(script.body, scripts.limits.compat)[1]
+        )  # as it was written
         script = Script(script.body, script.digest, function, script.flags, True)
         scripts.world().debug(debugger)
         scripts.run(caller, argv, keys_count, script, read_only)

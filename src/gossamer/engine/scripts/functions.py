@@ -13,6 +13,7 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
+from gossamer.base.compat import Compat
 from gossamer.base.errors import CommandError, CorruptError
 from gossamer.base.quoting import split_arguments
 from gossamer.engine.client import Client
@@ -20,9 +21,10 @@ from gossamer.engine.scripts.lua import LuaFunction, LuaWorld, ScriptError, lua_
 from gossamer.engine.scripts.run import FLAG_NAMES, NO_WRITES
 from gossamer.engine.scripts.scripting import WRITES_IN_RO, EngineLuaHost, Registrar, Scripts
 from gossamer.rdb.functions import dump_functions, restore_functions
-from gossamer.rdb.payload import is_sound, newest_version
+from gossamer.rdb.payload import is_accepted
 from gossamer.resp.errors import quoted
 
+DUPLICATE: Final = b"Function already exists in the library"
 LOAD_TIMEOUT_US: Final = 500_000
 BAD_NAME: Final = (
     b"Library names can only contain letters, numbers, or underscores(_) "
@@ -69,7 +71,7 @@ class LibraryRegistrar(Registrar):
         if not is_name(name):
             return BAD_NAME
         if name in library.functions:
-            return b"Function already exists in the library"
+            return DUPLICATE
         names = [flag for flag in flags.split(b",") if flag]
         for flag in names:
             if flag not in FLAG_NAMES:
@@ -77,6 +79,13 @@ class LibraryRegistrar(Registrar):
         told = description if isinstance(description, bytes) else None
         library.functions[name] = Function(name, LuaFunction(callback), told, names)
         return None
+
+
+def load_error(text: bytes, compat: Compat) -> bytes:
+    """With pluggable engines the server checks the names of functions, so those errors do not come through Lua."""
+    if compat.pluggable_script_engines and text.endswith(BAD_NAME):
+        return BAD_NAME.replace(b"Library", b"Function")
+    return DUPLICATE if compat.pluggable_script_engines and text.endswith(DUPLICATE) else text
 
 
 def is_name(name: bytes) -> bool:
@@ -179,7 +188,9 @@ class Functions:
         except ScriptError as error:
             scripts.load_until_us = 0
             world.watch_again()
-            raise CommandError(b"ERR " + str(error).encode("utf-8", "replace")) from None
+            raise CommandError(
+                b"ERR " + load_error(str(error).encode("utf-8", "replace"), scripts.limits.compat)
+            ) from None
         finally:
             scripts.load_until_us = 0
             self.registrar.library = None
@@ -234,7 +245,7 @@ class Functions:
 
     def restore(self, payload: bytes, policy: bytes) -> None:
         """FUNCTION RESTORE; `policy` is flush, append or replace. All or nothing. Raises CommandError."""
-        if not is_sound(payload, newest_version(self.scripts.limits)):
+        if not is_accepted(payload, self.scripts.limits, False):
             raise CommandError(b"ERR DUMP payload version or checksum are wrong")
         try:
             codes = restore_functions(payload)

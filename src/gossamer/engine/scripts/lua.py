@@ -51,7 +51,8 @@ def lua_constants(compat: Compat) -> bytes:
     if compat.lua_server_api:
         words += [b"SERVER_NAME=valkey", b"VALKEY_VERSION=" + compat.version]
         words += [b"VALKEY_VERSION_NUM=" + version_number(compat.version)]
-    words.append(b"level_word:log" if compat.says_log_level else b"level_word:debug")  # for an error text
+    words.append(b"level_word:log" if compat.says_log_level else b"level_word:debug")  # for error texts
+    words.append(b"set_repl_wants:one" if compat.since_72 else b"set_repl_wants:two")
     return b" ".join(words)
 
 

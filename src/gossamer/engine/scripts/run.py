@@ -8,6 +8,7 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
+from gossamer.base.compat import Compat
 from gossamer.base.errors import CommandError
 from gossamer.base.quoting import split_arguments
 from gossamer.commands.table import DENYOOM, STALE, WRITE
@@ -78,7 +79,7 @@ def command_flags(said: i64) -> i64:
     return flags
 
 
-def read_first_line(body: bytes) -> tuple[i64, bytes]:
+def read_first_line(body: bytes, compat: Compat) -> tuple[i64, bytes]:
     """The flags in `#!lua flags=...`, and the text to compile. That line's end stays, so that lines count."""
     if not body.startswith(b"#!"):
         return COMPATIBLE, body
@@ -88,7 +89,10 @@ def read_first_line(body: bytes) -> tuple[i64, bytes]:
     words = split_arguments(body[:end])
     if not words:
         raise CommandError(b"ERR Invalid engine in script shebang")
-    if words[0] != b"#!lua":
+    if compat.pluggable_script_engines:
+        if words[0].lower() != b"#!lua":
+            raise CommandError(b"ERR Could not find scripting engine '" + words[0][2:] + b"'")
+    elif words[0] != b"#!lua":
         raise CommandError(b"ERR Unexpected engine in script shebang: " + words[0])
     flags: i64 = 0
     for word in words[1:]:

@@ -293,7 +293,7 @@ class Scripts:
                 script.from_eval = False  # SCRIPT LOAD keeps it for good
                 self.from_eval -= 1
             return script
-        flags, text = read_first_line(body)
+        flags, text = read_first_line(body, self.limits.compat)
         try:
             function = self.world().compile(text)
         except ScriptError as error:
@@ -463,7 +463,8 @@ class Scripts:
             return self.spelled(WRONG_ARITY)
         flags: i64 = command.flags
         if flags & NOSCRIPT and not self.debug.noscript_lifted:
-            return NOT_ALLOWED
+            compat = self.limits.compat
+            return compat.signed(NOT_ALLOWED) if compat.pluggable_script_engines else NOT_ALLOWED
         if running.flags & NO_WRITES and (flags & WRITE or command.name in REPLICATED_READS):
             return READ_ONLY
         if self.gates.closed == 0 and not running.out_of_memory and not running.caller.gate & GATE_ACL:

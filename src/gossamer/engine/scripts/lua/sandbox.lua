@@ -444,7 +444,7 @@ end
 function server.log(...)
   local level = ...
   if select("#", ...) < 2 then
-    error({ err = "ERR redis.log() requires two arguments or more." })
+    error({ err = "ERR " .. (server.SERVER_NAME and "server" or "redis") .. ".log() requires two arguments or more." })
   elseif type(level) ~= "number" then
     error({ err = "ERR First argument must be a number (log level)." })
   elseif not (level > -1 and level < 4) then
@@ -489,7 +489,7 @@ end
 
 function server.setresp(...)
   if select("#", ...) ~= 1 then
-    error({ err = "ERR redis.setresp() requires one argument." })
+    error({ err = "ERR " .. (server.SERVER_NAME and "server" or "redis") .. ".setresp() requires one argument." })
   end
   local version = tonumber((...))
   if version ~= 2 and version ~= 3 then
@@ -501,7 +501,8 @@ end
 
 function server.set_repl(...)
   if select("#", ...) ~= 1 then
-    error({ err = "ERR redis.set_repl() requires two arguments." })
+    local wanted = gmatch(constants, "set_repl_wants:(%a+)")() == "one" and "one argument." or "two arguments."
+    error({ err = "ERR " .. (server.SERVER_NAME and "server" or "redis") .. ".set_repl() requires " .. wanted })
   end
   local flags = tonumber((...))
   if flags == nil or flags ~= floor(flags) or flags < 0 or flags > 3 then
@@ -528,7 +529,7 @@ end
 
 function server.acl_check_cmd(...)
   if select("#", ...) == 0 then
-    error({ err = "ERR Please specify at least one argument for this redis.acl_check_cmd() call" })
+    error({ err = "ERR Please specify at least one argument for this " .. (server.SERVER_NAME and "call" or "redis lib call") })
   end
   keep_reserve()
   return checked(host_acl(...)) == 1
