@@ -50,7 +50,10 @@ def refuses_notation(session: Session, text: bytes) -> bool:
     """Whether a double is hexadecimal or begins with a blank, and the release reads only plain decimals."""
     if not session.limits.compat.decimal_doubles_only or session.state.is_replaying():
         return False
-    return text.find(b"x") >= 0 or text.find(b"X") >= 0 or (len(text) > 0 and 0 < text[0] <= 32)
+    size: i64 = len(text)
+    after_sign: i64 = 1 if size > 0 and (text[0] == 43 or text[0] == 45) else 0
+    is_hexadecimal: bool = size > after_sign + 1 and text[after_sign + 1] | 32 == 120
+    return is_hexadecimal or (size > 0 and 0 < text[0] <= 32)
 
 
 def double_argument(session: Session, argument: bytes, message: bytes) -> float:

@@ -302,7 +302,7 @@ class NackOptions:
             following: i64 = len(argv) - i - 1
             if word == b"ids" and following > 0:
                 count = integer_argument_or(argv[i + 1], _BAD_ID_COUNT)
-                if count < 1:
+                if not 1 <= count <= 0x7FFFFFFF:
                     raise CommandError(_BAD_ID_COUNT)
                 if count >= following:
                     raise CommandError(b"ERR number of IDs doesn't match numids")

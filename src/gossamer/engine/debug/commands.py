@@ -38,7 +38,7 @@ def debug(client: Caller, argv: list[bytes]) -> None:
     if (
         known is None
         or not known.fewest <= len(argv) <= known.most
-        or (len(argv) > known.most_before_80 and not client.limits.compat.debug_extra_arguments)
+        or (len(argv) > known.most_elsewhere and not client.limits.compat.has(known.extended))
     ):
         raise unknown(argv)
     known.function(client, argv)
@@ -415,11 +415,19 @@ def debug_help(client: Caller, argv: list[bytes]) -> None:
 class Subcommand:
     """A subcommand of DEBUG, which COMMAND does not tell of; lengths of argv."""
 
-    def __init__(self, function: "object", fewest: int, most: int, most_before_80: int = 1 << 20) -> None:
+    def __init__(
+        self,
+        function: "object",
+        fewest: int,
+        most: int,
+        most_elsewhere: int = 1 << 20,
+        extended: str = "valkey",
+    ) -> None:
         self.handler = function
         self.fewest = fewest
         self.most = most
-        self.most_before_80 = most_before_80  # in versions before Valkey 8.0
+        self.most_elsewhere = most_elsewhere  # in releases without the marks `extended`
+        self.extended = extended
 
     def function(self, client: Caller, argv: list[bytes]) -> None:
         assert callable(self.handler)
@@ -441,12 +449,12 @@ SUBCOMMANDS: Final = {
     b"protocol": Subcommand(debug_protocol, 3, 3),
     b"stringmatch-len": Subcommand(debug_stringmatch_len, 4, 4),
     b"listpack": Subcommand(debug_listpack, 3, 3),
-    b"htstats": Subcommand(debug_htstats, 3, 4, 3),
+    b"htstats": Subcommand(debug_htstats, 3, 4, 3, "since_72"),
     b"change-repl-id": Subcommand(debug_change_repl_id, 2, 2),
     b"quicklist-packed-threshold": Subcommand(debug_quicklist_packed_threshold, 3, 3),
     b"replybuffer": Subcommand(debug_replybuffer, 3, 4),
     b"quicklist": Subcommand(debug_quicklist, 3, 4),
-    b"htstats-key": Subcommand(debug_htstats_key, 3, 4, 3),
+    b"htstats-key": Subcommand(debug_htstats_key, 3, 4, 3, "since_72"),
     b"sdslen": Subcommand(debug_sdslen, 3, 3),
     b"structsize": Subcommand(debug_structsize, 2, 2),
     b"client-eviction": Subcommand(debug_client_eviction, 2, 2),
@@ -458,7 +466,7 @@ SUBCOMMANDS: Final = {
     b"clusterlink": Subcommand(debug_clusterlink, 5, 5),
     b"drop-cluster-packet-filter": Subcommand(debug_drop_cluster_packets, 3, 3),
     b"close-cluster-link-on-packet-drop": Subcommand(debug_close_link_on_drop, 3, 3, 0),
-    b"dict-resizing": Subcommand(debug_accept, 3, 3, 0),
+    b"dict-resizing": Subcommand(debug_accept, 3, 3, 0, "since_74"),
     b"pause-after-fork": Subcommand(debug_pause_after_fork, 3, 3, 0),
     b"delay-rdb-client-free-seconds": Subcommand(debug_accept, 3, 3, 0),
     b"restart": Subcommand(debug_restart, 2, ANY),
