@@ -22,10 +22,10 @@ POLICIES: Final[dict[bytes, int]] = {
     b"volatile-lfu": POLICY_VOLATILE | POLICY_LFU,
     b"volatile-random": POLICY_VOLATILE | POLICY_RANDOM,
     b"volatile-ttl": POLICY_VOLATILE | POLICY_TTL,
+    b"volatile-lrm": POLICY_VOLATILE | POLICY_LRU | POLICY_WRITES_TOUCH,
     b"allkeys-lru": POLICY_LRU,
     b"allkeys-lfu": POLICY_LFU,
     b"allkeys-random": POLICY_RANDOM,
-    b"volatile-lrm": POLICY_VOLATILE | POLICY_LRU | POLICY_WRITES_TOUCH,
     b"allkeys-lrm": POLICY_LRU | POLICY_WRITES_TOUCH,
     b"noeviction": POLICY_NOEVICTION,
 }

@@ -11,8 +11,8 @@ from mypy_extensions import i64
 from gossamer.base.compat import Compat
 from gossamer.base.errors import CommandError
 from gossamer.base.intrinsics import upper
-from gossamer.base.numbers import NotANumber, format_double_17, parse_double
-from gossamer.commands.arguments import negatable_argument
+from gossamer.base.numbers import format_double_17
+from gossamer.commands.arguments import double_argument, negatable_argument
 from gossamer.commands.scan import (
     SCAN_ZSET,
     parse_scan_cursor,
@@ -44,14 +44,6 @@ _GT_LT_AND_NX: Final = b"ERR GT, LT, and/or NX options at the same time are not 
 _INCR_ONE_PAIR: Final = b"ERR INCR option supports a single increment-element pair"
 _SCORE_IS_NAN: Final = b"ERR resulting score is not a number (NaN)"
 _HALF_INT64_MAX: Final = 0x7FFFFFFFFFFFFFFF // 2
-
-
-def parse_score(argument: bytes) -> float:
-    """A score; raises CommandError."""
-    try:
-        return parse_double(argument)
-    except NotANumber:
-        raise CommandError(NOT_FLOAT) from None
 
 
 def say_changed(session: Session, key: bytes, event: bytes, changes: i64) -> None:
@@ -114,7 +106,7 @@ def add_members(session: Session, argv: list[bytes], options: i64, event: bytes)
     scores: list[float] = []
     i: i64 = first
     while i < size:
-        scores.append(parse_score(argv[i]))
+        scores.append(double_argument(session, argv[i], NOT_FLOAT))
         i += 2
     key = argv[1]
     zset = session.db.lookup_zset(key, True)
