@@ -181,6 +181,7 @@ class Compat:
         self.shutdown_safe: bool =              row(".   .   .   .   .   .   x", at)
         self.replconf_version: bool =           row(".   .   .   .   .   x   x", at)
         self.replicates_setslot: bool =         row(".   .   .   .   .   x   x", at)
+        self.standalone_keyslot: bool =         row(".   .   .   .   .   .   x", at)
         self.announces_client_ips: bool =       row(".   .   .   .   .   x   x", at)
         self.slot_stats_by_kind: bool =         row(".   .   .   .   x   .   .", at)
         self.cluster_info_migrations: bool =    row(".   .   .   .   x   .   .", at)

@@ -140,7 +140,8 @@ def flushslots(client: Caller, argv: list[bytes]) -> None:
 
 
 def keyslot(client: Caller, argv: list[bytes]) -> None:
-    core_of(client)
+    if not client.limits.compat.standalone_keyslot:
+        core_of(client)
     client.reply.integer(key_slot(argv[2]))
 
 
