@@ -216,7 +216,7 @@ def test_rollback_holds_in_the_append_only_file() -> None:
 
 def test_who_waits_when_the_server_stops_has_lost_the_connection() -> None:
     server = gossamer.Server().start()
-    client = server.client()
+    client = server.client(retry=Retry(NoBackoff(), 3))
     heard: list[Exception] = []
 
     def wait() -> None:
