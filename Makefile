@@ -97,6 +97,9 @@ check: $(STAMPS)/build-tools $(STAMPS)/test-tools ## lint, formatting, strict ty
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache src/gossamer
+	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache-darwin --platform darwin src/gossamer
+	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache-win32 --platform win32 --follow-imports silent \
+		src/gossamer/testing src/gossamer/fakeredis src/gossamer/server/process/file_lock.py
 	PYTHONPATH=$(CURDIR)/src $(BIN)/python -m pytest -q tests/test_layers.py tests/test_dialect.py
 
 format: $(STAMPS)/test-tools ## let ruff format everything and mend what it can
@@ -201,6 +204,14 @@ bench: setup $(STAMPS)/test-tools ## speed and memory beside Redis and Valkey, a
 .PHONY: kit
 kit: setup $(STAMPS)/test-tools ## measure the test kit beside fakeredis and redis-server; ARGS="--failovers 100"
 	@PYTHONPATH=tests $(BIN)/python -m bench.kit_times $(ARGS)
+
+.PHONY: versions
+versions: $(STAMPS)/venv ## test the kit with old and new Python, redis-py, valkey-py and pytest, and scripts on Lua 5.1; ARGS="oldest"
+	@$(BIN)/python tools/try_versions.py $(ARGS)
+
+.PHONY: embedded
+embedded: setup $(STAMPS)/test-tools ## kill the openers and the server of gossamer.open(), look for acknowledged writes; ARGS="--rounds 20"
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.embedded_kills $(ARGS)
 
 screenshots: setup $(STAMPS)/test-tools ## take the pictures of the monitor in docs/images; needs chromium, redis-server, valkey-server
 	@PYTHONPATH=tests $(BIN)/python -m support.screenshots $(ARGS)
