@@ -28,6 +28,7 @@ from conformance.arguments import (
     value,
 )
 from conformance.groups.dump import payload
+from conformance.test_differential import load
 
 SLEEP = ("DEBUG", "SLEEP", b"0.003")
 LAZY = (
@@ -162,8 +163,9 @@ SERVED_GROUP = Group("served", SERVED, clients=4, config=SETTINGS)
 # Groups of commands that manage the server or its clients: they change no keys, or more than keys. DEBUG POPULATE
 # changes keys that nobody is meant to hear of.
 MANAGING = ("acl", "connection", "debug", "introspection", "server")
+# Groups that only some releases have are propagated in equivalent forms; test_replicated_writes.py checks those.
 DATA_GROUPS = sorted(
     path.stem
     for path in Path(__file__).parent.joinpath("groups").glob("[!_]*.py")
-    if path.stem not in MANAGING
+    if path.stem not in MANAGING and not load(path.stem).only
 )

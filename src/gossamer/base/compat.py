@@ -97,6 +97,7 @@ class Compat:
         self.lists_arrays: bool =               row(".   .   .   .   x   .   .", at)
         self.expires_fields: bool =             row(".   .   x   x   x   .   x", at)
         self.propagates_hsetex: bool =          row(".   .   .   x   x   .   x", at)
+        self.hincrbyfloat_as_hsetex: bool =     row(".   .   .   .   x   .   .", at)
         self.field_options_any_order: bool =    row(".   .   .   .   x   .   .", at)
         self.valkey_field_syntax: bool =        row(".   .   .   .   .   .   x", at)
         self.field_ttl_rounds_up: bool =        row("x   x   x   x   x   x   .", at)

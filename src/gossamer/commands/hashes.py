@@ -185,6 +185,7 @@ def hincrbyfloat(session: Session, argv: list[bytes]) -> None:
     if value is None:
         value = Hash(session.limits)
     else:
+        session.db.field_expiry.expire_hidden(key, value, field)
         text = value.get(field)
         if text is not None:
             old = text
@@ -198,7 +199,10 @@ def hincrbyfloat(session: Session, argv: list[bytes]) -> None:
     session.db.store(key, value)
     field_changed(session, key, b"hincrbyfloat", field)
     # AOF and replicas get the sum itself: another machine might compute a different one.
-    propagate_pairs(session, key, [field, total], value.expire_time(field))
+    if session.limits.compat.hincrbyfloat_as_hsetex:
+        session.propagate([b"HSETEX", key, b"KEEPTTL", b"FIELDS", b"1", field, total])
+    else:
+        propagate_pairs(session, key, [field, total], value.expire_time(field))
     session.reply.bulk(total)
 
 
