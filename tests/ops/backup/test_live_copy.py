@@ -262,3 +262,16 @@ def test_a_switch_compares_by_replication_if_dump_exceeds_a_limit(pair):
     with copying(source.port, target.port) as running:
         running.switch_over()
     assert any("starts over" in line for line in running.lines) and do(target, "STRLEN large") == 400_000
+
+
+@pytest.mark.peers
+def test_writes_keep_their_database_after_an_atomic_import_of_valkey():
+    options = [*AT_ONCE, "--cluster-databases", "4"]
+    with ClusterOfProcesses(["valkey-server-9"], 2, 0, options) as cluster, ServerProcess(REDIS) as target:
+        do(cluster.nodes[0], "SELECT 2", "SET {b} 1")
+        with copying(cluster.nodes[0].port, target.port) as running:
+            do(cluster.nodes[1], "SET a 1")
+            move_slot(cluster)
+            do(cluster.nodes[1], "SET a 2")
+            converges(cluster.nodes, [target])
+            running.switch_over()

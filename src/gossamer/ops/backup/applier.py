@@ -103,6 +103,8 @@ class Applier:
         self.touched: set[Name] | None = None  # while a comparison runs: every key that changed
         self.needs_repair = False  # unknown keys differ
         self.has_new_libraries = False
+        self.databases = {0}  # those that the streams have written to
+        self.has_imported = False  # a Valkey shard has imported slots atomically
         self.pending: list[tuple[Request, list[Name]]] = []
 
     def mark_stale(self, names: Iterable[Name]) -> None:
@@ -156,6 +158,12 @@ class Applier:
     def admit(self, write: Write, slots: Container[int] | None) -> bool:
         """Whether a write can be sent as it is. If not, its keys become stale."""
         names = write.names
+        self.databases.add(names[0][0])
+        if self.has_imported and len(self.databases) > 1:
+            # Valkey 9.1 mixes the import's SELECTs into its stream, so later writes may name the wrong database.
+            self.mark_stale((db_index, key) for db_index in self.databases for _, key in names)
+            self.mark_stale(names)
+            return False
         if (
             write.argv[0] in NOT_REPLAYED
             or any(
@@ -204,6 +212,8 @@ class Applier:
         name = argv[0]
         if name in (b"PUBLISH", b"SPUBLISH"):
             self.pending.append((Request(0, argv[1], [argv]), []))
+        elif argv[:3] == [b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH"]:
+            self.has_imported = True
         elif name == b"FUNCTION":
             self.has_new_libraries = True
         elif name in SWEEPING or (name == b"CLUSTER" and argv[1].upper() == b"FLUSHSLOT"):
