@@ -153,7 +153,8 @@ def same_effect(mine: Effect, other: Effect, random_members: bool) -> bool:
         return False
     if random_members and mine.argv[0] == other.argv[0] == b"SREM":
         return mine.argv[1] == other.argv[1]
-    return all(same_argument(a, b) for a, b in zip(mine.argv, other.argv, strict=True))
+    arguments = zip(mine.argv[1:], other.argv[1:], strict=True)
+    return mine.argv[0].upper() == other.argv[0].upper() and all(same_argument(a, b) for a, b in arguments)
 
 
 def stream_difference(

@@ -108,6 +108,7 @@ class Compat:
         self.msetex_expire_event_first: bool =  row(".   .   .   .   x   .   .", at)
         self.propagates_msetex: bool =          row(".   .   .   .   x   .   x", at)
         self.embeds_key_in_value: bool =        row(".   .   .   .   x   .   x", at)
+        self.embeds_128_bytes: bool =           row(".   .   .   .   .   .   x", at)
         self.lrem_checks_count: bool =          row(".   .   x   x   x   x   x", at)
         self.overwrite_and_field_events: bool = row(".   .   .   .   x   .   .", at)
         self.set_in_past_deletes: bool =        row(".   .   .   .   x   x   x", at)

@@ -47,7 +47,7 @@ def embstr_max_bytes(compat: Compat, key: bytes, expires: bool) -> i64:
     if not compat.embeds_key_in_value:
         return 44
     size: i64 = len(key)
-    if not compat.is_valkey:
+    if not compat.embeds_128_bytes:
         return 41 - size
     return (105 if expires else 113) - size - (2 if size >= 32 else 0)
 
