@@ -116,7 +116,7 @@ class Compat:
         self.bit_range_parsed_first: bool =     row(".   .   x   x   x   x   x", at)
         self.scan_cursor_unsigned: bool =       row(".   .   x   x   x   x   x", at)
         self.scan_checks_type_name: bool =      row(".   .   .   .   .   x   x", at)
-        self.scan_filters_type_first: bool =    row(".   .   x   x   x   x   x", at)
+        self.scan_filters_type_first: bool =    row(".   .   .   .   .   x   x", at)
         self.hscan_novalues: bool =             row(".   .   x   x   x   x   x", at)
         self.zscan_noscores: bool =             row(".   .   .   .   .   x   x", at)
         self.sort_patterns_in_cluster: bool =   row(".   .   x   x   x   x   x", at)

@@ -100,7 +100,12 @@ class Waiting:
     def type_of(self, db_index: i64, key: bytes) -> bytes:
         """The name of a key's type; empty where there is no such key."""
         db = self.keyspace.databases[db_index]
-        return db.found_type_name() if db.exists(key) else b""
+        state = db.state
+        if not state.limits.compat.since_72:
+            return db.found_type_name() if db.exists(key) else b""
+        if not db.locate(key) or (state.hides_expired and 0 < db.found_expire() < state.now_ms):
+            return b""  # an expired key is left to the next command or the expire cycle
+        return db.found_type_name()
 
     def end_group_read(self, client: Client) -> None:
         """The stream for whose group a client waited is gone: an error ends the wait, the command's own since 7.2."""
