@@ -1,5 +1,6 @@
 """The guard holds for code that knows nothing about it."""
 
+import re
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -9,7 +10,7 @@ from gossamer.ops.common.guard import DryRunStop, ReadOnlyError, dry_run
 from gossamer.ops.common.read_commands import is_read
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.common.whole_file import WholeFile
-from support.servers import ServerProcess
+from support.servers import PACKAGE_ROOT, ServerProcess
 
 
 @pytest.fixture(scope="module")
@@ -51,3 +52,35 @@ def test_the_allowlist_agrees_with_the_command_table(address):
     for name, _, flags, *_ in [entry for command in table for entry in command[9] or [command]]:
         if b"write" in flags or b"readonly" in flags:
             assert is_read(name.split(b"|")) == (b"readonly" in flags), name
+
+
+CHANGES = re.compile(
+    r"""open\(.*"(w|a|x|r\+)b?"|O_WRONLY|path\.write_(text|bytes)\(|\.mkdir\(|\.unlink\(|rmtree\("""
+    r"|subprocess\.(run|Popen)\(|os\.(fork|kill|remove|rename|replace|makedirs)\("
+)
+EXEMPT = {
+    "ops/backup/scratch.py": "a temporary server",
+    "ops/files/key_parts.py": "temporary files",
+    "ops/common/console.py": "/dev/null",
+    "ops/common/targets.py": "the password command",
+    "ops/common/tunnel.py": "ssh as a transport",
+    "ops/stores/sftp.py": "ssh as a transport",
+    "ops/shell/terminal.py": "the history",
+    "ops/shell/terminal_shell.py": "the pager",
+    "ops/monitor/stat_screen.py": "a shell that inherits the guards",
+}
+
+
+def test_modules_that_write_files_or_start_processes_use_the_guard():
+    root = PACKAGE_ROOT / "gossamer"
+    sources = {
+        path.relative_to(root).as_posix(): path.read_text()
+        for part in ("cli", "ops", "web")
+        for path in (root / part).rglob("*.py")
+    }
+    unguarded = {
+        name
+        for name, text in sources.items()
+        if CHANGES.search(text) and not re.search(r"(check_change|is_dry_run)\(", text)
+    }
+    assert unguarded == set(EXEMPT)
