@@ -316,6 +316,9 @@ class Archiver:
             if not timeline.arrived.wait_for(lambda: all(r.offset >= goal for r, goal in goals), patience_s):
                 raise BackupError("the stream lags behind its primary")
             moves = timeline.moves
+            if moves.is_ambiguous:
+                self.problem = BackupError("an atomic slot import has mixed up the stream's databases")
+                raise self.problem
             is_settled = not moves.migrations and moves.migration_ms <= asked_ms and positions.slots_agree
             if (moves.migrations or moves.migration_ms > timeline.confirmed_ms) and not is_settled:
                 error = BackupError("an atomic slot migration is running")

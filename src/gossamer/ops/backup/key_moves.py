@@ -26,6 +26,8 @@ class KeyMoves:
         self.spans: list[tuple[int, int]] = []  # sorted and disjoint
         self.migrations: set[tuple[int, bytes]] = set()  # the atomic ones that are running
         self.migration_ms = 0  # the last sign of one
+        self.switched: set[int] = set()  # the shards that changed database since their last import began
+        self.is_ambiguous = False  # the database of a write is unknown: see `may_mix_databases`
 
     def feed(self, shard: int, data: bytes, at_ms: int) -> None:
         """Take bytes of one stream. `at_ms` never decreases from call to call."""
@@ -34,6 +36,8 @@ class KeyMoves:
         while (argv := parser.next()) is not None:
             name = argv[0].upper()
             if name == b"SELECT":
+                if self.databases[shard] != argv[1]:
+                    self.switched.add(shard)
                 self.databases[shard] = argv[1]
             elif name in (b"DEL", b"UNLINK"):
                 for key in argv[1:]:
@@ -60,6 +64,10 @@ class KeyMoves:
     def take_migration(self, shard: int, words: list[bytes]) -> None:
         if b"NAME" in words[:-1]:  # Valkey: ESTABLISH ... NAME id ..., FINISH ... NAME id
             name, is_over = words[words.index(b"NAME") + 1], words[0] == b"FINISH"
+            if is_over:
+                self.is_ambiguous |= shard in self.switched
+            elif not any(shard == running for running, _ in self.migrations):
+                self.switched.discard(shard)
         elif words[1:-1] == [b"ASM-TASK"]:  # Redis: CONF ASM-TASK id:source:target:operation:state:slots
             name, *rest = words[2].split(b":")
             is_over = not rest or bool({b"COMPLETED", b"FAILED", b"CANCELED"}.intersection(rest))

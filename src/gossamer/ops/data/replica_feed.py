@@ -25,7 +25,7 @@ from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fi
 from gossamer.ops.common.discovery import Connect, Node, divergence_in
 from gossamer.ops.common.targets import Access
 from gossamer.ops.data.replica_snapshot import KNOWN_VERSION, LINE_MAX_BYTES, ReplicaSnapshot, SnapshotRefused
-from gossamer.ops.data.server_facts import info_of
+from gossamer.ops.data.server_facts import info_of, may_mix_databases
 
 ACKNOWLEDGE_S: Final = 1.0
 EAGER_S: Final = 0.1  # the server starts the stream only after our acknowledgement of the snapshot
@@ -83,6 +83,8 @@ class ReplicaFeed:
                 self.info = info_of(connection)
                 if reason := divergence_in(self.info):
                     raise SnapshotRefused(f"{node.address} differs from its primary: {reason}")
+                if may_mix_databases(self.info):
+                    raise SnapshotRefused(f"{node.address} may hold keys in the wrong database")
                 snapshot = ReplicaSnapshot(connection, True)
             except (Unreachable, Refused, SnapshotRefused) as error:
                 connection.close()

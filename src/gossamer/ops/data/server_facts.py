@@ -47,6 +47,16 @@ def counts_by_database(fields: dict[str, str], what: str = "keys") -> dict[int, 
     return {index: number_in(subfields(fields.get(f"db{index}", "")), what) for index in databases_in(fields)}
 
 
+def may_mix_databases(fields: dict[str, str]) -> bool:
+    """Whether a node is a replica that may hold keys in the wrong database.
+
+    Valkey 9.1 passes the SELECT commands of an atomic slot import on to its replicas, and does not select its
+    own database again afterwards.
+    """
+    is_cluster_replica = fields.get("role") == "slave" and fields.get("cluster_enabled") == "1"
+    return is_cluster_replica and "valkey_version" in fields and any(databases_in(fields))
+
+
 def databases_of(server: Server) -> dict[int, int]:
     """The number of keys in each database that has any."""
     return counts_by_database(info_of(server, "keyspace"))

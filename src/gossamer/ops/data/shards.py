@@ -10,7 +10,7 @@ from gossamer.ops.common.client import Refused, Unreachable, key_count
 from gossamer.ops.common.discovery import Connect, Node, Shard, System, discover, divergence_in, read_cluster
 from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.data.dataset import DataError
-from gossamer.ops.data.server_facts import info_of, number_in, subfields
+from gossamer.ops.data.server_facts import info_of, may_mix_databases, number_in, subfields
 
 SLOTS_SHOWN: Final = 5
 CATCH_UP_S: Final = 3.0
@@ -65,7 +65,7 @@ def is_current(node: Node, primary: Node, access: Access, connect: Connect) -> b
             if divergence_in(found) or not wanted:
                 return not divergence_in(found)
             lead = number_in(found, "master_repl_offset") - number_in(wanted, "master_repl_offset")
-            if found.get("master_link_status") == "down":
+            if found.get("master_link_status") == "down" or may_mix_databases(found):
                 return False
             if lead >= 0:
                 return lead > 0 or key_count(found) == key_count(wanted)
