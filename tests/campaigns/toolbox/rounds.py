@@ -122,7 +122,7 @@ class Run:
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(
                 [sys.executable, "-m", "gossamer", *words], stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                env=round_.environment, cwd=round_.folder, start_new_session=True,
+                env=round_.environment, cwd=round_.folder, process_group=0,
             )  # fmt: skip
         round_.runs.append(self)
         round_.stack.callback(self.kill)
