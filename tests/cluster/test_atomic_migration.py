@@ -30,6 +30,8 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[ClusterOfProcesses]:
     except ServerAbsent as absent:
         pytest.skip(f"{absent} is absent")
     with cluster:
+        for index in cluster.indices():  # interpreted, on a busy machine, one read of keys can take seconds
+            cluster.call(index, "CONFIG", "SET", "cluster-node-timeout", 15_000)
         yield cluster
 
 
@@ -53,8 +55,9 @@ class Writer(threading.Thread):
         port = self.first
         reply = self.nodes[port].call(*words)
         while reply.is_error:
-            assert reply.raw.startswith(b"-MOVED"), reply
-            port = int(reply.raw.split()[2].rpartition(b":")[2])
+            if not reply.raw.startswith(b"-TRYAGAIN Slot handover"):
+                assert reply.raw.startswith(b"-MOVED"), reply
+                port = int(reply.raw.split()[2].rpartition(b":")[2])
             reply = self.nodes[port].call(*words)
         return reply
 

@@ -80,7 +80,7 @@ def test_every_database_moves(kind):
             succeeds(reshard(cluster, source, 1 - source, *options))
             assert [content(cluster, 1 - source, database) for database in (2, 3)] == data
         atomic = cluster.call(0, "CLUSTER", "GETSLOTMIGRATIONS").count(b"success")
-        assert atomic == (2 if kind == "gossamer" else 1), "Valkey moves atomically only on request"
+        assert atomic == (2 if kind == "gossamer" else 0)
 
         cluster.call(1, "CLUSTER", "SETSLOT", 0, "IMPORTING", cluster.node_id(0))
         with cluster.nodes[1].client() as stray, cluster.nodes[0].client() as owner:
@@ -166,3 +166,29 @@ def test_move_stops_when_full_syncs_keep_failing(monkeypatch):
         data = fill(old, 0)
         status, output, _ = run(["move", at(old), "--to", at(new), "--yes", "--wait", "1000"])
         assert status == 1 and "cannot synchronize" in output and content(old, 0) == data
+
+
+@pytest.mark.peers
+def test_fix_finds_the_keys_that_redis_hides():
+    with ClusterOfProcesses(["redis-server-8.8"], 2) as cluster:
+        cluster.call(1, "CLUSTER", "SETSLOT", 0, "IMPORTING", cluster.node_id(0))
+        cluster.call(0, "CLUSTER", "SETSLOT", 0, "MIGRATING", cluster.node_id(1))
+        with cluster.nodes[1].client() as target:  # it forgets the import, as a promoted replica does
+            target.pipeline([("ASKING",), ("SET", tag_of(0), "kept"), ("CLUSTER", "SETSLOT", 0, "STABLE")])
+        succeeds(run(["fix", at(cluster), "--yes"]))
+        assert cluster.call(1, "GET", tag_of(0)) == b"$4\r\nkept\r\n"
+        cluster.call(1, "CLUSTER", "SETSLOT", 1, "IMPORTING", cluster.node_id(0))
+        with cluster.nodes[1].client() as target:  # now no node has the slot open
+            target.pipeline([("ASKING",), ("SET", tag_of(1), "kept"), ("CLUSTER", "SETSLOT", 1, "STABLE")])
+        succeeds(run(["fix", at(cluster), "--yes"]))
+        assert cluster.call(0, "GET", tag_of(1)) == b"$4\r\nkept\r\n"
+
+
+@pytest.mark.peers
+def test_valkey_moves_atomically_only_on_request():
+    with ClusterOfProcesses(["valkey-server-9"], 2) as cluster:
+        data = fill(cluster, 0)
+        for source, options in enumerate([[], ["--use-atomic-slot-migration"]]):
+            succeeds(reshard(cluster, source, 1 - source, *options))
+            assert cluster.call(0, "CLUSTER", "GETSLOTMIGRATIONS").count(b"success") == len(options)
+        assert content(cluster, 0) == data

@@ -36,6 +36,10 @@ def uses_atomic(session: Session, view: ClusterView, source: Member, target: Mem
     if not (has_migrateslots(source) and has_migrateslots(target)):
         session.complain(f"*** {source} or {target} lacks CLUSTER MIGRATESLOTS: moving key by key.")
         return False
+    if any([*source.databases(), *target.databases()]) and "gossamer_version" not in target.info("server"):
+        # After such an import, the replicas of Valkey 9.1 apply its next writes to the wrong database.
+        session.complain(f"*** {target} cannot import several databases safely: moving key by key.")
+        return False
     session.complain(
         f"*** Atomic migration from {source} to {target} can lose writes if the cluster bus stalls."
     )

@@ -11,11 +11,12 @@ from collections.abc import Sequence
 
 from gossamer.ops.cluster.check import check, tell_keys
 from gossamer.ops.cluster.key_mover import KeyMover
+from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import Move, refusal
 from gossamer.ops.cluster.rolling import best_replica, refuse_diverged
 from gossamer.ops.cluster.session import Session, Stop
-from gossamer.ops.cluster.slot_mover import Mover
-from gossamer.ops.cluster.view import ClusterView, Member, counts, ranges_of, slots_of, wait_for
+from gossamer.ops.cluster.slot_mover import Mover, demand
+from gossamer.ops.cluster.view import ClusterView, Member, counts, ranges_of, ranges_text, slots_of, wait_for
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import Node
 from gossamer.ops.data.dataset import DataError
@@ -42,13 +43,15 @@ def run_fix(session: Session) -> int:
                 fixer.close_slots(lost.intersection(view.open_slots()).difference(view.uncovered()))
             if session.options.search_multiple_owners:
                 fixer.settle_owners()
+                view.reread()
+            has_no_strays = fixer.collect_strays()
         except (Refused, Unreachable, DataError) as error:
             raise Stop(f"[ERR] {error}") from None
         session.document["actions"] = fixer.actions
         if session.options.dry_run:
             return 0
         wait_for(view.settled, HEAL_TIMEOUT_S if fixer.actions else 0)
-        return 0 if view.agrees() and not view.open_slots() and not view.uncovered() else 1
+        return 0 if has_no_strays and view.agrees() and not view.open_slots() and not view.uncovered() else 1
 
 
 class Fixer:
@@ -58,6 +61,7 @@ class Fixer:
         self.session = session
         self.view = view
         self.actions: list[str] = []
+        self.primaries = view.primaries()
 
     def act(self, text: str, reason: str) -> bool:
         """Print a decision. Returns whether to carry it out: not in a dry run."""
@@ -65,6 +69,54 @@ class Fixer:
         self.session.say(f"    because {reason}")
         self.actions.append(f"{text}: {reason}")
         return not self.session.options.dry_run
+
+    def count(self, member: Member, slots: Sequence[int]) -> dict[int, int]:
+        """The node's keys in the slots. Redis 8 hides those of a slot that it neither owns nor imports, so such a
+        slot is set to importing, and stays so if it has keys."""
+        product, version, _ = product_of(member)
+        others = [other for other in self.view.primaries() if other is not member]
+        if (
+            product != "redis"
+            or int(version.partition(".")[0]) < 8
+            or self.session.options.dry_run
+            or not others
+        ):
+            return counts(member, slots)
+        hidden = sorted(set(slots) - member.slots() - set(member.me.importing))
+        owners = self.view.owners()
+        demand(
+            member, [("SETSLOT", slot, "IMPORTING", owners.get(slot, others)[0].node_id) for slot in hidden]
+        )
+        found = counts(member, slots)
+        demand(member, [("SETSLOT", slot, "STABLE") for slot in hidden if slot not in found])
+        return found
+
+    def check_roles(self) -> None:
+        """Raise Stop after a failover: the counts of a former primary say nothing about its successor."""
+        self.view.reread()
+        for member in self.primaries:
+            if not member.is_primary and all(member.me.primary != other.node_id for other in self.primaries):
+                raise Stop(f"[ERR] {member} has failed over meanwhile; run the same command again.")
+
+    def collect_strays(self) -> bool:
+        """Find keys in closed slots of other nodes, as a failover in a move leaves them. False if some stay."""
+        owners = self.view.owners()
+        strays: set[int] = set()
+        for member in self.view.primaries():
+            before = sum(member.databases().values())
+            own = member.slots()
+            if sum(counts(member, sorted(own)).values()) < min(before, sum(member.databases().values())):
+                strays.update(self.count(member, sorted(set(owners) - own)))
+        if self.session.options.dry_run:
+            strays.difference_update(self.view.open_slots())
+        self.check_roles()
+        if strays:
+            self.session.say(f"*** Slots {ranges_text(strays)} have keys on nodes that do not own them.")
+            question = "Move these keys to the owners? (type 'yes' to accept): "
+            if not self.session.options.dry_run and not self.session.agreed(question):
+                return False
+            self.close_slots(strays)
+        return True
 
     # -- open slots -----------------------------------------------------------------------------------------
 
@@ -77,7 +129,8 @@ class Fixer:
         """Finish the interrupted move or undo it, depending on the state of the nodes."""
         session, primaries = self.session, self.view.primaries()
         session.say(f">>> Fixing open slot {slot}")
-        keys = {member.node_id: counts(member, [slot]).get(slot, 0) for member in primaries}
+        keys = {member.node_id: self.count(member, [slot]).get(slot, 0) for member in primaries}
+        self.check_roles()
         migrating = [member for member in primaries if slot in member.me.migrating]
         importing = [member for member in primaries if slot in member.me.importing]
         for state, members in (("migrating", migrating), ("importing", importing)):
@@ -168,8 +221,9 @@ class Fixer:
             )
         holders: dict[int, list[tuple[int, Member]]] = {slot: [] for slot in uncovered}
         for member in view.primaries():
-            for slot, count in counts(member, uncovered).items():
+            for slot, count in self.count(member, uncovered).items():
                 holders[slot].append((count, member))
+        self.check_roles()
         groups = self.groups(holders)
         texts = (
             ("have no keys across the cluster", "covering with a random node"),

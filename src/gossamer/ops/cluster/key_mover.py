@@ -32,6 +32,9 @@ CONVERTED_AT_ONCE: Final = 50
 CONVERSION_PAUSE_MS: Final = 5000  # ends by itself if the tool is killed
 CONVERSION_TRIES: Final = 10
 NOT_LOADED: Final = ("payload version", "Bad data format")
+TRANSIENT: Final = ("CLUSTERDOWN", "TRYAGAIN", "LOADING")
+RETRY_S: Final = 0.2
+RETRY_FOR_S: Final = 30.0
 KEPT_FILE: Final = "kept-keys.jsonl"
 
 
@@ -93,13 +96,17 @@ class KeyMover:
         )
         words = migrate_words(place, source.database, options.timeout_ms, options.access, replaces)
         source.connection.set_timeout(options.timeout_ms / 1000 * 2 + 5)
-        try:
-            source.call(*words, "KEYS", *keys)
-        except Refused as error:
-            if not any(part in refusal(error) for part in ("BUSYKEY", *NOT_LOADED)):
-                raise
-            return False
-        return True
+        deadline_s = time.monotonic() + min(options.timeout_ms / 1000, RETRY_FOR_S)
+        while True:
+            try:
+                source.call(*words, "KEYS", *keys)
+                return True
+            except Refused as error:
+                if any(part in refusal(error) for part in ("BUSYKEY", *NOT_LOADED)):
+                    return False
+                if time.monotonic() > deadline_s or not any(part in refusal(error) for part in TRANSIENT):
+                    raise
+            time.sleep(RETRY_S)
 
     def convert(self, keys: Sequence[bytes]) -> None:
         """Copy keys in a format that the target reads, then delete them. Writes to the source wait meanwhile."""

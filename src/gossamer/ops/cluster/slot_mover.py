@@ -144,6 +144,8 @@ class Mover:
             for database, found in left.items():
                 for slot in found:
                     keys.drain(slot, database, lambda: None)
+        if not taken.issuperset(moved) and source.info("replication").get("role") != "master":
+            raise Stop(f"\n[ERR] {source} has failed over meanwhile; run the same command again to resume")
         self.settle(moved, source, target)
         if refused:
             raise Stop(
