@@ -129,8 +129,8 @@ class Admission:
                 return PAUSED
             if (
                 client.queued is not None
-                and command.name in UNSUBSCRIBING
                 and client.limits.compat.refuses_idle_unsubscribe
+                and command.name in UNSUBSCRIBING
             ):
                 if not client.gate & GATE_SUBSCRIBED:
                     return not_subscribed(command.name)

@@ -11,7 +11,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
-from gossamer.commands.table import DENYOOM, LOADING, NO_ASYNC_LOADING, STALE, WRITE, Command
+from gossamer.commands.table import DENYOOM, LOADING, NO_ASYNC_LOADING, NOSCRIPT, STALE, WRITE, Command
 from gossamer.engine.client import Client
 from gossamer.engine.scripts.functions import Functions
 from gossamer.engine.scripts.run import COMPATIBLE, NO_WRITES, RUNNING_SCRIPTS, command_flags, read_first_line
@@ -24,6 +24,8 @@ MAY_REPLICATE: Final = frozenset((b"publish", b"spublish", b"pfcount", b"eval", 
 def request_flags(functions: Functions, client: Client, command: Command, argv: list[bytes]) -> i64:
     """The flags of the command as this request uses it."""
     flags: i64 = command.flags
+    if not flags & NOSCRIPT:  # which scripts and EXEC have
+        return flags
     if command.name in RUNNING_SCRIPTS:
         said: i64 = script_flags(functions, command, argv)
         if said & COMPATIBLE == 0:

@@ -51,7 +51,8 @@ class Watches:
             if not watching:
                 del room[watch.key]
             self.count -= 1
-        client.watches = []
+        if client.watches:
+            client.watches = []
         client.watch_dirty = False
 
     def touch(self, key: bytes, db_index: i64) -> None:

@@ -15,11 +15,12 @@ from gossamer.base.crc16 import key_slot
 from gossamer.base.intrinsics import hash_of, lent, load, prefetch_item, prefetch_slot, prefetch_span
 from gossamer.datatypes.buckets import DIRECTORY_SLOT_BYTES, META_ARENA, TAG_SHIFT, reference_before
 from gossamer.datatypes.packed_table import PackedTable
-from gossamer.keyspace.slot_tables import SlotTables
+from gossamer.keyspace.slot_tables import GROUP_BITS, SlotTables
 
 BATCH_KEYS: Final = 32
 # A smaller database is in the cache; interpreted code cannot prefetch.
 PREFETCH_MIN_BYTES: Final[i64] = 1 << 19 if compiled() else 1 << 61
+TABLE_BYTES: Final = 240
 DIRECTORY_BYTES: Final = 72  # with the header of the bucket's object
 
 
@@ -31,29 +32,31 @@ class Prefetcher:
         self.count: i64 = 0
         self.idle: PackedTable = PackedTable(0)  # so that no table is kept alive from here
         self.tables: list[PackedTable] = [self.idle] * BATCH_KEYS
-        self.indexes: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # of the buckets
+        self.indexes: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # the hash slot, then the bucket
         self.found: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # the hash, then the entry, then the handle
 
-    def add(self, table: PackedTable, by_slot: SlotTables | None, key: bytes) -> None:
+    def add(self, by_slot: SlotTables | None, key: bytes) -> None:
         if self.count == BATCH_KEYS:
-            self.finish()
+            return
         if by_slot is not None:
-            table = by_slot.peek(key_slot(key))
-        hashed: i64 = hash_of(key)
-        index = table.bucket_of(hashed)
-        prefetch_slot(table.buckets, index)
-        self.tables[self.count] = table
-        self.indexes[self.count] = index
-        self.found[self.count] = hashed
+            slot = key_slot(key)
+            self.indexes[self.count] = slot
+            prefetch_item(by_slot.shared, slot >> GROUP_BITS, TABLE_BYTES)
+        self.found[self.count] = hash_of(key)
         self.count += 1
 
-    def finish(self) -> None:
+    def finish(self, table: PackedTable, by_slot: SlotTables | None) -> None:
         count: i64 = self.count
         self.count = 0
         tables = self.tables
         indexes = self.indexes
         found = self.found
-        arena = tables[0].arena  # the tables of a database share it
+        arena = table.arena  # the tables of a database share it
+        for i in range(count):
+            tables[i] = table if by_slot is None else by_slot.peek(indexes[i])
+            indexes[i] = tables[i].bucket_of(found[i])
+        for i in range(count):
+            prefetch_slot(tables[i].buckets, indexes[i])
         for i in range(count):
             prefetch_item(tables[i].buckets, indexes[i], DIRECTORY_BYTES)
         for i in range(count):

@@ -271,20 +271,20 @@ class Storage:
         prefetcher = self.prefetcher()
         if prefetcher is not None:
             while start < len(keys) and prefetcher.count < BATCH_KEYS:
-                prefetcher.add(self.table, self.by_slot, keys[start])
+                prefetcher.add(self.by_slot, keys[start])
                 start += step
-            prefetcher.finish()
+            prefetcher.finish(self.table, self.by_slot)
 
     def prefetch_requests(self, first: list[bytes], requests: list[list[bytes]]) -> None:
         """Announce requests. The first argument of nearly all is a key, and a wrong guess does no harm."""
         prefetcher = self.prefetcher()
         if prefetcher is not None:
             if len(first) > 1:
-                prefetcher.add(self.table, self.by_slot, first[1])
+                prefetcher.add(self.by_slot, first[1])
             for argv in requests:
                 if len(argv) > 1:
-                    prefetcher.add(self.table, self.by_slot, argv[1])
-            prefetcher.finish()
+                    prefetcher.add(self.by_slot, argv[1])
+            prefetcher.finish(self.table, self.by_slot)
 
     # -- walking ------------------------------------------------------------------------------------------------
 

@@ -31,7 +31,7 @@ class ReplyWriter:
         self.out: BytesWriter = BytesWriter()
         self.protocol: i64 = 2
         # A long string that belongs at an offset of `out` and was not copied there. Only a connection allows that, for
-        # one command, and sends it straight after.
+        # one command, and takes it straight after.
         self.may_attach: bool = False
         self.attached: bytes = b""
         self.attached_at: i64 = 0

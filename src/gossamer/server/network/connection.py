@@ -98,7 +98,7 @@ class ConnectionDoor(ClientDoor):
         self.connection.resume()
 
     def unsent_bytes(self) -> i64:
-        return self.connection.unsent.size
+        return self.connection.unsent.size + self.connection.gathered_bytes
 
     def input_bytes(self) -> i64:
         connection = self.connection
@@ -133,6 +133,8 @@ class Connection(Endpoint):
         self.client: Client = client
         self.parser: RequestParser = RequestParser(engine.limits)
         self.unsent: SendQueue = SendQueue()
+        self.gathered: list[bytes] = []  # replies with long strings, which come before those in the writer
+        self.gathered_bytes: i64 = 0
         self.tls: Transport | None = None
         self.closed: bool = False
         self.processing: bool = False
@@ -208,8 +210,10 @@ class Connection(Endpoint):
                 engine.execute(client, argv)
                 reply.may_attach = False
                 if reply.attached_bytes != 0:
-                    engine.doors.hooks.before_flush()
-                    self.flush()
+                    self.gather()
+                    if self.gathered_bytes > self.loop.reply_watch_bytes:
+                        engine.doors.hooks.before_flush()
+                        self.flush()
                 if client.gate != 0 or is_blocked(client) or is_closed(self):
                     if is_closed(self) or client.close_after_reply or is_blocked(client):
                         break
@@ -258,7 +262,9 @@ class Connection(Endpoint):
             return
         client = self.client
         out = client.reply.out
-        size: i64 = len(out) + client.reply.attached_bytes
+        if client.reply.attached_bytes != 0:
+            self.gather()
+        size: i64 = len(out) + self.gathered_bytes
         if size > self.loop.reply_watch_bytes and self.is_over_output_limit():
             self.close_over_limit()
             return
@@ -269,8 +275,8 @@ class Connection(Endpoint):
             self.engine.statistics.output_bytes += size
             rest = b""
             sent: i64 = 0
-            if client.reply.attached_bytes != 0:
-                self.send_pieces(client.reply.take_pieces())
+            if self.gathered_bytes != 0:
+                self.send_gathered()
             elif self.tls is None:
                 sent = self.send_now(out)
                 if sent < size:
@@ -290,7 +296,7 @@ class Connection(Endpoint):
 
         Replies to a client that has not logged in count only once the kernel refuses them.
         """
-        pending: i64 = len(self.client.reply.out) + self.client.reply.attached_bytes
+        pending: i64 = len(self.client.reply.out) + self.gathered_bytes
         if pending <= FREE_REPLY_BYTES or self.client.gate & GATE_AUTHENTICATION:
             return False
         return self.loop.hooks.output_limit_reached(self.client, pending + self.unsent.size)
@@ -313,7 +319,16 @@ class Connection(Endpoint):
         """Give bytes to the kernel, or keep what it does not take."""
         self.keep_rest(data, self.send_now(data))
 
-    def send_pieces(self, pieces: list[bytes]) -> None:
+    def gather(self) -> None:
+        for piece in self.client.reply.take_pieces():
+            self.gathered.append(piece)
+            self.gathered_bytes += len(piece)
+
+    def send_gathered(self) -> None:
+        self.gather()
+        pieces = self.gathered
+        self.gathered = []
+        self.gathered_bytes = 0
         sent = self.send_now(pieces)
         for piece in pieces:
             self.keep_rest(piece, sent)

@@ -178,14 +178,15 @@ class TlsTransport(Transport):
         if not self.established and not self.shake_hands():
             return b""
         pieces: list[bytes] = []
+        size = min(max(len(ciphertext), 256), READ_CHUNK_BYTES)  # so much is allocated for each read
         try:
             while True:
-                piece = self.object.read(READ_CHUNK_BYTES)
+                piece = self.object.read(size)
                 if not piece:
                     self.ended = True
                     break
                 pieces.append(piece)
-                if len(piece) < READ_CHUNK_BYTES and not self.arriving.pending:
+                if len(piece) < size and not self.arriving.pending:
                     break  # another read would only raise, which costs more than decrypting
         except ssl.SSLWantReadError:
             pass
@@ -218,14 +219,13 @@ class TlsTransport(Transport):
         return self.output()
 
     def encrypt(self, plaintext: bytes) -> None:
-        view = memoryview(plaintext)
-        written = 0
-        while written < len(view):
-            written += self.object.write(view[written:])
+        written = self.object.write(plaintext) if plaintext else 0
+        while written < len(plaintext):
+            written += self.object.write(memoryview(plaintext)[written:])
 
     def output(self) -> bytes:
         """What is to be sent to the peer now: handshake, alerts, session tickets."""
-        return self.leaving.read()
+        return self.leaving.read() if self.leaving.pending else b""
 
     def close(self) -> bytes:
         """The bytes that say goodbye; the connection may be closed once they are sent."""
