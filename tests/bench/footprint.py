@@ -67,6 +67,7 @@ SHAPES = (
         DELETE,
         20,
     ),
+    Shape("hash, 200 x 20 B", 12_000, several("HSET", 200, f"field# {text(20)}"), f"HGETALL {ANY}"),
     Shape("set, 2 x 80 B", 500_000, several("SADD", 2, f"#{text(79)}"), f"SMEMBERS {ANY}"),
     Shape("sorted set, 2 x 80 B", 500_000, several("ZADD", 2, f"# #{text(79)}"), f"ZRANGE {ANY} 0 -1"),
     Shape(
@@ -78,6 +79,7 @@ SHAPES = (
         20,
     ),
     Shape("list, 20 x 100 B", 70_000, several("RPUSH", 20, text(100)), f"LRANGE {ANY} 0 -1"),
+    Shape("list, 60 x 100 B", 15_000, several("RPUSH", 20, text(100)), f"LRANGE {ANY} 0 -1", FLUSH, 3),
     Shape("list, 500 x 100 B", 3000, several("RPUSH", 50, text(100)), f"LRANGE {ANY} 0 -1", DELETE, 10),
     Shape("stream, 500 x 300 B", 1000, f"XADD {EACH} * body {text(300)}", f"XRANGE {ANY} - +", FLUSH, 500),
     Shape("stream, 5 x 300 B", 50_000, f"XADD {EACH} * body {text(300)}", f"XRANGE {ANY} - +", FLUSH, 5),

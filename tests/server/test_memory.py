@@ -12,7 +12,7 @@ from gossamer.base.build import compiled
 from gossamer.resp.requests import request_bytes
 from support.servers import start_gossamer, wait_until
 
-KEYS = 6000
+KEYS = 12_000  # about 100 MB: some 10 MB stay with CPython however much was freed
 WRITES = {
     "strings": lambda n, value: ("SET", n, value * 20),
     "hashes with long values": lambda n, value: ("HSET", n, "a", value * 10, "b", value * 10),
@@ -57,8 +57,9 @@ def test_data_is_counted_shared_with_a_child_and_returned(shape: str) -> None:
             return kernel_figure(server.pid, "Anonymous")
 
         copied_when_empty, empty = copied_by_a_save(), resident()
-        for number in range(KEYS):
-            assert not client.call(*WRITES[shape](number, value)).is_error
+        for first in range(0, KEYS, 40):
+            replies = client.pipeline([WRITES[shape](number, value) for number in range(first, first + 40)])
+            assert not any(reply.is_error for reply in replies)
         growth = resident() - empty
         assert figure(client, "used_memory") == pytest.approx(growth, rel=0.15)
         assert copied_by_a_save() - copied_when_empty < 0.1 * growth

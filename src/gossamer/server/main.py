@@ -128,6 +128,7 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
     try:
         server = Server(config, log, host=host)
         server.launch = launch
+        server.allocator.owns_process = True
         server.reception.raise_descriptor_limit()
         server.listen()
     except (ListenError, ConfigError, UsersRefused) as refusal:

@@ -46,6 +46,9 @@ class SocketDebuggerDoor(DebuggerDoor):
         door = client.door
         assert isinstance(door, ConnectionDoor), "only clients with a socket may debug"
         connection = door.connection
+        if connection.gathered_bytes != 0:  # the debugger writes to the socket itself
+            self.engine.doors.hooks.before_flush()
+            connection.flush()
         if apart and not self.is_in_child(connection):
             connection.close()
             return False

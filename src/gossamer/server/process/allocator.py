@@ -3,6 +3,7 @@
 glibc keeps freed blocks until `malloc_trim` is called; the allocators of musl and macOS return them by themselves.
 """
 
+import gc
 import sys
 from collections.abc import Callable
 from typing import Final, final
@@ -30,6 +31,12 @@ def find_trim() -> Callable[[int], object]:
     return abs
 
 
+def empty_free_lists() -> None:
+    """Free the lists and floats that CPython keeps for reuse: each can hold an arena of 1 MiB back."""
+    gc.freeze()  # so that the collection walks nothing
+    gc.collect()
+
+
 @final
 class Allocator:
     """Trims the heap after `used_memory` has fallen, and on MEMORY PURGE."""
@@ -39,6 +46,7 @@ class Allocator:
         self.trim: Callable[[int], object] | None = None
         self.highest_bytes: i64 = 0  # of `used_memory`, since everything freed was last returned
         self.next_us: i64 = 0
+        self.owns_process: bool = False  # an embedded server leaves the garbage collector alone
 
     def on_cron(self, now_ms: i64) -> None:
         used: i64 = self.memory.used_bytes()
@@ -58,6 +66,8 @@ class Allocator:
         if self.trim is None:
             self.trim = find_trim()
         started_us: i64 = engine.clock.now_us()
+        if self.owns_process:
+            empty_free_lists()
         self.trim(0)
         now_us: i64 = engine.clock.now_us()
         if engine.state.lazyfree.pending() == 0:
