@@ -1,4 +1,4 @@
-# Gossamer's one entrance for people: `make` lists what there is.
+# `make` lists the targets.
 #
 # Every step leaves a stamp in .venv/.stamps and runs again only when what it depends on has changed.
 
@@ -40,13 +40,6 @@ export PYTHONUTF8 := 1
 # The tests start thousands of processes; without cached bytecode each would compile the package again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup up down test check format fuzz payloads conformance campaign crash replication hostile sentinels clusters kill chaos states failovers bench scaling slopes clean distclean partitions screenshots
-
-help: ## list the targets
-	@grep -E '^[a-z-]+:.*## ' $(firstword $(MAKEFILE_LIST)) | sed -E 's/^([a-z-]+):.*## (.*)/  make \1\t\2/' | expand -t 24
-
-setup: $(STAMPS)/installed ## make .venv with the gossamer command in it, hot modules compiled
-
 $(STAMPS)/venv:
 	@tools/make-venv $(VENV) $(PYTHON)
 	@mkdir -p $(STAMPS) && touch $@
@@ -56,7 +49,7 @@ $(WANTED): | $(STAMPS)/venv
 
 $(STAMPS)/build-tools: pyproject.toml | $(STAMPS)/venv
 	@echo "gossamer: installing the build tools and the run-time libraries into $(VENV)"
-	@$(BIN)/python tools/requirements.py build runtime ops testing > $(STAMPS)/requirements.txt
+	@$(BIN)/python tools/requirements.py build runtime ops regex testing > $(STAMPS)/requirements.txt
 	@$(BIN)/python -m pip install --quiet --requirement $(STAMPS)/requirements.txt
 	@touch $@
 
@@ -66,6 +59,20 @@ $(STAMPS)/installed: $(SOURCES) LICENSE README.md $(WANTED) $(STAMPS)/build-tool
 	@touch $@
 	@$(BIN)/python -c 'import gossamer; from gossamer.base import build; \
 		print("gossamer: installed", gossamer.__version__, build.mode())'
+
+$(STAMPS)/test-tools: pyproject.toml | $(STAMPS)/venv
+	@echo "gossamer: installing what the tests need into $(VENV)"
+	@$(BIN)/python tools/requirements.py test dev ops > $(STAMPS)/requirements-test.txt
+	@$(BIN)/python -m pip install --quiet --requirement $(STAMPS)/requirements-test.txt
+	@touch $@
+
+##@ Everyday
+.PHONY: help setup up down test check format docs peers clean distclean
+
+help: ## list the targets
+	@sed -nE 's/^##@ (.*)/\1:/p; s/^([a-z-]+):.*## (.*)/  make \1\t\2/p' $(firstword $(MAKEFILE_LIST)) | expand -t 24
+
+setup: $(STAMPS)/installed ## make .venv with the gossamer command in it, hot modules compiled
 
 up: setup ## start a server on port 6379 (PORT=...) that keeps its data in ./data (DATA=...); a cluster: CLUSTER=3 REPLICAS=1
 ifdef CLUSTER
@@ -79,21 +86,11 @@ down: ## stop what `make up` started
 	@if [ -d $(DATA)/cluster ]; then $(BIN)/gossamer cluster down --dir $(DATA)/cluster; fi
 	@tools/down $(PORT) $(DATA)
 
-$(STAMPS)/test-tools: pyproject.toml | $(STAMPS)/venv
-	@echo "gossamer: installing what the tests need into $(VENV)"
-	@$(BIN)/python tools/requirements.py test dev ops > $(STAMPS)/requirements-test.txt
-	@$(BIN)/python -m pip install --quiet --requirement $(STAMPS)/requirements-test.txt
-	@touch $@
-
 test: $(if $(filter interpreted,$(MODE)),$(STAMPS)/build-tools,$(STAMPS)/installed) $(STAMPS)/test-tools ## run the suite; MODE=interpreted runs the sources, TESTS=... ARGS=... narrow it
 	@env GOSSAMER_TEST_MODE=$(MODE) $(if $(filter interpreted,$(MODE)),PYTHONPATH=$(CURDIR)/src) \
 		$(BIN)/python -m pytest -n $(JOBS) --dist loadfile $(TESTS) $(ARGS)
 
-.PHONY: asan
-asan: $(STAMPS)/build-tools $(STAMPS)/test-tools ## run the suite under AddressSanitizer (Linux, GCC); TESTS=... ARGS=... narrow it
-	@PYTHON=$(BIN)/python tools/asan -n $(JOBS) --dist loadfile $(TESTS) $(ARGS)
-
-check: $(STAMPS)/build-tools $(STAMPS)/test-tools ## lint, formatting, strict types, the order of the layers, traps of the compiler
+check: $(STAMPS)/build-tools $(STAMPS)/test-tools ## lint, formatting, strict types, layering, mypyc pitfalls
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy --cache-dir $(VENV)/.mypy-cache src/gossamer
@@ -102,11 +99,10 @@ check: $(STAMPS)/build-tools $(STAMPS)/test-tools ## lint, formatting, strict ty
 		src/gossamer/testing src/gossamer/fakeredis src/gossamer/server/process/file_lock.py
 	PYTHONPATH=$(CURDIR)/src $(BIN)/python -m pytest -q tests/test_layers.py tests/test_dialect.py
 
-format: $(STAMPS)/test-tools ## let ruff format everything and mend what it can
+format: $(STAMPS)/test-tools ## let ruff format everything and fix what it can
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
-.PHONY: docs peers installs
 docs: $(STAMPS)/test-tools ## build the manual as a searchable site in build/site
 	$(BIN)/mkdocs build --strict
 
@@ -115,19 +111,53 @@ peers: $(STAMPS)/venv ## install the Redis and Valkey releases and the S3 server
 	@$(BIN)/python tools/requirements.py peers > $(STAMPS)/requirements-peers.txt
 	@$(BIN)/python -m pip install --quiet --requirement $(STAMPS)/requirements-peers.txt
 
-installs: setup ## install the wheel and the last commit outside the checkout; run a server, a backup and a fixture from each
-	@tools/try-install $(BIN)/python "$$(echo $(CURDIR)/build/wheel/*.whl)[ops,testing]"
-	@GOSSAMER_COMPILE=0 tools/try-install $(BIN)/python "gossamer[ops,testing] @ git+file://$(CURDIR)"
+clean: ## remove what was built; .venv and data stay
+	rm -rf build dist .pytest_cache .ruff_cache .mypy_cache .hypothesis src/*.egg-info
+	rm -f $(STAMPS)/installed
+	find src tests tools -name __pycache__ -type d -prune -exec rm -rf {} +
+
+distclean: clean ## remove .venv too
+	rm -rf $(VENV)
+
+##@ Simulators
+.PHONY: crash replication sentinels clusters scale
+
+crash: setup $(STAMPS)/test-tools ## load what a loss of power can leave, fail every file operation; STATES=... ARGS="--seed 1"
+	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m sim.disk.crash_campaign --states $(STATES) $(ARGS)
+
+replication: setup $(STAMPS)/test-tools ## simulate replication under faults, and catch its mutants; SEEDS=... ARGS="--seed 17"
+	@PYTHONHASHSEED=0 PYTHONPATH=$(if $(ARGS),src:)tests $(BIN)/python -m sim.replication.campaign --seeds $(SEEDS) $(or $(ARGS),--sound-only)
+	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.replication.campaign --broken)
+
+sentinels: setup $(STAMPS)/test-tools ## simulate Sentinels under faults, and catch their mutants; SEEDS=... ARGS="--seed 17"
+	@PYTHONPATH=tests $(BIN)/python -m sim.sentinel.campaign --seeds $(SEEDS) $(ARGS)
+
+clusters: setup $(STAMPS)/test-tools ## simulate clusters under faults, and catch their mutants; SEEDS=... ARGS="--seed 17"
+	@PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.compiled sim.cluster.campaign --seeds $(if $(filter file,$(origin SEEDS)),10000,$(SEEDS)) $(ARGS)
+	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.cluster.broken)
+	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m sim.cluster.migrations)
+	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.cluster.migrations --atomic)
+
+scale: setup $(STAMPS)/test-tools ## simulate clusters of 200 and 2,000 nodes that lose many primaries at once; ARGS="--shards 100 --killed 10"
+	@PYTHONPATH=src:tests $(BIN)/python -m sim.compiled sim.cluster.scale_runs $(ARGS)
+
+##@ Fuzzers
+.PHONY: fuzz packets payloads hostile
 
 fuzz: setup $(STAMPS)/test-tools ## a million damaged and split inputs for the request parser; INPUTS=... ARGS="--seed 1"
 	@PYTHONPATH=tests $(BIN)/python -m fuzz.parser_fuzz --inputs $(INPUTS) $(ARGS)
 
-.PHONY: packets
 packets: setup $(STAMPS)/test-tools ## send a million damaged packets to a node of a cluster; INPUTS=... ARGS="--seed 1"
 	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m fuzz.bus_fuzz --inputs $(INPUTS) $(ARGS)
 
 payloads: setup $(STAMPS)/test-tools ## restore a million damaged payloads and libraries, use what is taken; INPUTS=... ARGS="--seed 1"
 	@PYTHONPATH=tests $(BIN)/python -m fuzz.payload_fuzz --inputs $(INPUTS) $(ARGS)
+
+hostile: setup $(STAMPS)/test-tools ## be a hostile primary to real replicas, in every repl-diskless-load mode; INPUTS=... ARGS="--seed 1"
+	@PYTHONPATH=tests $(BIN)/python -m fuzz.hostile_campaign --inputs $(if $(filter file,$(origin INPUTS)),100000,$(INPUTS)) $(ARGS)
+
+##@ Comparisons with Redis and Valkey
+.PHONY: conformance campaign states conversions shells
 
 conformance: setup $(STAMPS)/test-tools ## compare every command group with the real servers, renew docs/compatibility.md; SEQUENCES=...
 	@PYTHONPATH=tests $(BIN)/python -m conformance.report --sequences $(SEQUENCES) \
@@ -138,32 +168,26 @@ campaign: setup $(STAMPS)/test-tools ## long random comparison with the real ser
 	@GOSSAMER_EXAMPLES=$(EXAMPLES) $(BIN)/python -m pytest -q -s tests/conformance \
 		tests/persistence/test_aof_damage.py tests/cluster/test_commands.py tests/cluster/test_captured_packets.py $(ARGS)
 
-crash: setup $(STAMPS)/test-tools ## load what a loss of power can leave, fail every file operation; STATES=... ARGS="--seed 1"
-	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m sim.disk.crash_campaign --states $(STATES) $(ARGS)
+states: setup $(STAMPS)/test-tools ## clients in every state with everything that ends one, beside a real server; ARGS="--peer valkey-server"
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.states $(ARGS)
 
-replication: setup $(STAMPS)/test-tools ## simulate replication while things go wrong, convict broken variants; SEEDS=... ARGS="--seed 17"
-	@PYTHONHASHSEED=0 PYTHONPATH=$(if $(ARGS),src:)tests $(BIN)/python -m sim.replication.campaign --seeds $(SEEDS) $(or $(ARGS),--sound-only)
-	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.replication.campaign --broken)
+conversions: setup $(STAMPS)/test-tools ## take 1,000 random data sets from each real server to all others by `gossamer rdb convert`; ARGS="--sets 50"
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.conversions $(ARGS)
 
-hostile: setup $(STAMPS)/test-tools ## be a hostile primary to real replicas, in every repl-diskless-load mode; INPUTS=... ARGS="--seed 1"
-	@PYTHONPATH=tests $(BIN)/python -m fuzz.hostile_campaign --inputs $(if $(filter file,$(origin INPUTS)),100000,$(INPUTS)) $(ARGS)
+shells: setup $(STAMPS)/test-tools ## 600 requests in every output format through gossamer cli, redis-cli and valkey-cli; ARGS="--program redis-cli"
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.shells $(ARGS)
 
-sentinels: setup $(STAMPS)/test-tools ## simulate Sentinels while things go wrong, convict broken ones; SEEDS=... ARGS="--seed 17"
-	@PYTHONPATH=tests $(BIN)/python -m sim.sentinel.campaign --seeds $(SEEDS) $(ARGS)
+##@ Campaigns on real processes
+.PHONY: toolbox transfers embedded kill chaos partitions pods
 
-clusters: setup $(STAMPS)/test-tools ## simulate clusters while things go wrong, convict broken nodes; SEEDS=... ARGS="--seed 17"
-	@PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.compiled sim.cluster.campaign --seeds $(if $(filter file,$(origin SEEDS)),10000,$(SEEDS)) $(ARGS)
-	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.cluster.broken)
-	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m sim.cluster.migrations)
-	@$(if $(ARGS),:,PYTHONHASHSEED=0 PYTHONPATH=src:tests $(BIN)/python -m sim.cluster.migrations --atomic)
+toolbox: setup $(STAMPS)/test-tools ## 500 rounds of backups, restores, copies and reshards on real servers; ARGS="--seeds 0-49 --results FILE"
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.toolbox.run $(ARGS)
 
-.PHONY: scale
-scale: setup $(STAMPS)/test-tools ## simulate clusters of 200 and 2,000 nodes that lose many primaries at once; ARGS="--shards 100 --killed 10"
-	@PYTHONPATH=src:tests $(BIN)/python -m sim.compiled sim.cluster.scale_runs $(ARGS)
+transfers: setup $(STAMPS)/test-tools ## a backup and a restore of five minutes each, through a throttled local S3 server
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.slow_transfers $(ARGS)
 
-.PHONY: cluster-costs
-cluster-costs: setup $(STAMPS)/test-tools ## measure what Cluster costs a server, a command and a key; ARGS="--only commands,memory"
-	@PYTHONPATH=tests $(BIN)/python -m bench.cluster_costs $(ARGS)
+embedded: setup $(STAMPS)/test-tools ## kill the openers and the server of gossamer.open(), look for acknowledged writes; ARGS="--rounds 20"
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.embedded_kills $(ARGS)
 
 kill: setup $(STAMPS)/test-tools ## kill -9 a server under load, look for acknowledged writes; CYCLES=... ARGS="--seed 1"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.kill_cycles --cycles $(CYCLES) $(ARGS)
@@ -171,66 +195,37 @@ kill: setup $(STAMPS)/test-tools ## kill -9 a server under load, look for acknow
 chaos: setup $(STAMPS)/test-tools ## trees of Gossamer, Redis and Valkey under load, cuts and kills; RUNS=... SECONDS=... PARALLEL=... ARGS="--seed 1"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.chaos --runs $(or $(RUNS),100) --seconds $(SECONDS) --parallel $(PARALLEL) $(ARGS)
 
-states: setup $(STAMPS)/test-tools ## clients in every state with everything that ends one, beside a real server; ARGS="--peer valkey-server"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.states $(ARGS)
-
-failovers: setup $(STAMPS)/test-tools ## time failovers of our Sentinels and of redis-sentinel side by side; RUNS=... ARGS="--server valkey-server"
-	@PYTHONPATH=tests $(BIN)/python -m bench.failover_times --runs $(or $(RUNS),20) $(ARGS)
-
-.PHONY: cluster-figures
-cluster-figures: setup $(STAMPS)/test-tools ## measure failovers, moves and troubles of clusters beside the real ones; RUNS=... ARGS="--only 26,28"
-	@PYTHONPATH=tests $(BIN)/python -m bench.cluster_figures --runs $(or $(RUNS),100) $(ARGS)
-
 partitions: setup $(STAMPS)/test-tools ## cut real networks between nodes or Sentinels, servers and clients, beside Redis; RUNS=... ARGS="--seed 7"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.partitions --runs $(or $(RUNS),5) --parallel $(PARALLEL) $(ARGS)
 
-.PHONY: moves
-moves: setup $(STAMPS)/test-tools ## move a cluster to Valkey and back while clients write; ARGS="--megabytes 1000"
-	@PYTHONPATH=tests $(BIN)/python -m bench.move_times $(ARGS)
-
-.PHONY: pods
 pods: setup $(STAMPS)/test-tools ## pods without Kubernetes: servers that come and go behind a DNS name; RUNS=... ARGS="--seed 7"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.pods --runs $(or $(RUNS),50) --parallel $(PARALLEL) $(ARGS)
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.manifests cluster --scale
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.manifests sentinel
 
-.PHONY: reshards
-reshards: setup $(STAMPS)/test-tools ## time a reshard beside valkey-cli, and what clients feel of it; ARGS="--server valkey-server-9"
-	@PYTHONPATH=tests $(BIN)/python -m bench.reshard_times $(ARGS)
+##@ Benchmarks
+.PHONY: bench kit failovers reshards moves cluster-costs cluster-figures scaling slopes
 
 bench: setup $(STAMPS)/test-tools ## speed and memory beside Redis and Valkey, about 8 minutes; ARGS="--rows sessions" narrows it
 	@PYTHONPATH=tests $(BIN)/python -m bench $(ARGS)
 
-.PHONY: kit
 kit: setup $(STAMPS)/test-tools ## measure the test kit beside fakeredis and redis-server; ARGS="--failovers 100"
 	@PYTHONPATH=tests $(BIN)/python -m bench.kit_times $(ARGS)
 
-.PHONY: versions
-versions: $(STAMPS)/venv ## test the kit with old and new Python, redis-py, valkey-py and pytest, and scripts on Lua 5.1; ARGS="oldest"
-	@$(BIN)/python tools/try_versions.py $(ARGS)
+failovers: setup $(STAMPS)/test-tools ## time failovers of our Sentinels and of redis-sentinel side by side; RUNS=... ARGS="--server valkey-server"
+	@PYTHONPATH=tests $(BIN)/python -m bench.failover_times --runs $(or $(RUNS),20) $(ARGS)
 
-.PHONY: embedded
-embedded: setup $(STAMPS)/test-tools ## kill the openers and the server of gossamer.open(), look for acknowledged writes; ARGS="--rounds 20"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.embedded_kills $(ARGS)
+reshards: setup $(STAMPS)/test-tools ## time a reshard beside valkey-cli, and what clients feel of it; ARGS="--server valkey-server-9"
+	@PYTHONPATH=tests $(BIN)/python -m bench.reshard_times $(ARGS)
 
-screenshots: setup $(STAMPS)/test-tools ## take the pictures of the monitor in docs/images; needs chromium, redis-server, valkey-server
-	@PYTHONPATH=tests $(BIN)/python -m support.screenshots $(ARGS)
+moves: setup $(STAMPS)/test-tools ## move a cluster to Valkey and back while clients write; ARGS="--megabytes 1000"
+	@PYTHONPATH=tests $(BIN)/python -m bench.move_times $(ARGS)
 
-.PHONY: conversions
-conversions: setup $(STAMPS)/test-tools ## take 1,000 random data sets from each real server to all others by `gossamer rdb convert`; ARGS="--sets 50"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.conversions $(ARGS)
+cluster-costs: setup $(STAMPS)/test-tools ## measure what Cluster costs a server, a command and a key; ARGS="--only commands,memory"
+	@PYTHONPATH=tests $(BIN)/python -m bench.cluster_costs $(ARGS)
 
-.PHONY: toolbox
-toolbox: setup $(STAMPS)/test-tools ## 500 rounds of backups, restores, copies and reshards on real servers; ARGS="--seeds 0-49 --results FILE"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.toolbox.run $(ARGS)
-
-.PHONY: transfers
-transfers: setup $(STAMPS)/test-tools ## a backup and a restore of five minutes each, through a throttled local S3 server
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.slow_transfers $(ARGS)
-
-.PHONY: shells
-shells: setup $(STAMPS)/test-tools ## 600 requests in nine forms through gossamer cli, redis-cli and valkey-cli; ARGS="--program redis-cli"
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.shells $(ARGS)
+cluster-figures: setup $(STAMPS)/test-tools ## measure failovers, migrations and partitions of clusters beside Redis and Valkey; RUNS=... ARGS="--only 26,28"
+	@PYTHONPATH=tests $(BIN)/python -m bench.cluster_figures --runs $(or $(RUNS),100) $(ARGS)
 
 scaling: setup $(STAMPS)/test-tools ## measure every command at N and 4N, print what grows faster than on redis-server; ARGS="--only zadd"
 	@PYTHONPATH=tests $(BIN)/python -m scaling $(ARGS)
@@ -238,14 +233,21 @@ scaling: setup $(STAMPS)/test-tools ## measure every command at N and 4N, print 
 slopes: setup $(STAMPS)/test-tools ## memory over a thousand rounds of whatever makes and drops objects; ARGS="--only watches"
 	@PYTHONPATH=tests $(BIN)/python -m scaling.slopes $(ARGS)
 
-.PHONY: proof
-proof: setup $(STAMPS)/test-tools ## every campaign at full size on one commit, some hours; ARGS="--only chaos,pods"; goes on where it was stopped
+##@ Before a release
+.PHONY: installs versions asan screenshots proof
+
+installs: setup ## install the wheel and the last commit outside the checkout; run a server, a backup and a fixture from each
+	@tools/try-install $(BIN)/python "$$(echo $(CURDIR)/build/wheel/*.whl)[ops,testing]"
+	@GOSSAMER_COMPILE=0 tools/try-install $(BIN)/python "gossamer[ops,testing] @ git+file://$(CURDIR)"
+
+versions: $(STAMPS)/venv ## test the kit with old and new Python, redis-py, valkey-py and pytest, and scripts on Lua 5.1; ARGS="oldest"
+	@$(BIN)/python tools/try_versions.py $(ARGS)
+
+asan: $(STAMPS)/build-tools $(STAMPS)/test-tools ## run the suite under AddressSanitizer (Linux, GCC); TESTS=... ARGS=... narrow it
+	@PYTHON=$(BIN)/python tools/asan -n $(JOBS) --dist loadfile $(TESTS) $(ARGS)
+
+screenshots: setup $(STAMPS)/test-tools ## take the pictures of the monitor in docs/images; needs chromium, redis-server, valkey-server
+	@PYTHONPATH=tests $(BIN)/python -m support.screenshots $(ARGS)
+
+proof: setup $(STAMPS)/test-tools ## every campaign at full size on one commit, some hours; ARGS="--only chaos,pods"; resumable
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.proof $(ARGS)
-
-clean: ## remove what was built; .venv and data stay
-	rm -rf build dist .pytest_cache .ruff_cache .mypy_cache .hypothesis src/*.egg-info
-	rm -f $(STAMPS)/installed
-	find src tests tools -name __pycache__ -type d -prune -exec rm -rf {} +
-
-distclean: clean ## remove .venv too
-	rm -rf $(VENV)

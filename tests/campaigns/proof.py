@@ -37,6 +37,7 @@ CAMPAIGNS: Final = {
     "conversions": "snapshots from every server to every other",
     "toolbox": "backups, restores, copies and reshards under restrictions and events",
     "transfers": "a backup and a restore over a slow link",
+    "embedded": "killed openers and servers of gossamer.open()",
     "shells": "command lines beside redis-cli",
     "chaos": "trees of servers under load, cuts and kills",
     "partitions": "real networks that are cut",
