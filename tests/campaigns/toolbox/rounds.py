@@ -292,6 +292,8 @@ class Round:
         if not run.succeeds():
             if self.plan.is_ordinary():
                 raise Violation("an ordinary case was refused")
+            if "NOT EQUAL" in run.output() and self.plan.job == "compare":
+                raise Violation("compare calls equal data different")
             raise Refusal(run.output().strip().splitlines()[-1])
 
     def read(self, system: System, allows_copies: bool = False) -> Content:
