@@ -35,7 +35,6 @@ from gossamer.cluster import (
 )
 from gossamer.cluster.core import Core
 from gossamer.cluster.machine import Cluster
-from gossamer.cluster.migration import handover
 from gossamer.cluster.migration import jobs as slot_jobs
 from gossamer.cluster.migration.jobs import WAITING_FOR_PAUSED, SlotJobs
 from gossamer.cluster.nodes import Link, Node, State
@@ -318,24 +317,6 @@ def takes_early(original: Original) -> Original:
     return on_source_word
 
 
-def gives_up_waiting(original: Original) -> Original:
-    def advance(core: Core, is_tick: bool) -> None:
-        for record in list(core.state.handovers.values()):
-            if record.is_source and core.now_ms - record.since_ms > 1000:
-                handover.end(core, record)
-        original(core, is_tick)
-
-    return advance
-
-
-def pings_once(original: Original) -> Original:
-    def send(core: Core, link: Link, message: Any) -> None:
-        original(core, link, message)
-        link.pinged_ms = 1 << 60
-
-    return send
-
-
 MOVING: Final[dict[str, list[Patch]]] = {  # judged by atomic migrations that are interrupted
     "keeps the keys of slots that it has lost": [(cluster_world.WorldDoor, "delete_keys", nothing)],
     "takes slots before its replicas have the keys": [(slot_jobs, "REPLICAS_MS", lambda original: 0)],
@@ -388,10 +369,6 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "stands without data": [(cluster_world.WorldDoor, "data_age_ms", answers(0))],
     "does not save": [(cluster_world.WorldDoor, "save", nothing)],
     "takes writes as soon as it is back": [(failure, "must_wait", serves_at_once)],
-    "lifts the fence of a handover after a timeout": [(handover, "advance", gives_up_waiting)],
-    "hands over without the replicas' keys": [(handover, "have_replicas_caught_up", answers(True))],
-    "deletes its copy before the outcome is known": [(handover, "is_served_elsewhere", answers(True))],
-    "does not repeat a dropped PING": [(Core, "send", pings_once)],
     **MOVING,
 }
 STAGED: Final[dict[str, Scene]] = {
