@@ -9,6 +9,7 @@ from gossamer.base.compat import REDIS_88
 from gossamer.base.limits import Limits
 from gossamer.datatypes.arrays import Array, ArrayWalk
 from gossamer.engine.debug.digest import value_digest
+from gossamer.fakeredis import FakeRedis, FakeServer
 from support.engines import new_client
 from support.replicas import pairs
 from support.servers import start_gossamer
@@ -55,8 +56,26 @@ def test_digest_and_payload_are_those_of_redis():
     assert client.answer("SCAN", 0, "TYPE", "array")[1] == [b"k"]
 
 
+def test_an_older_mode_takes_newer_data_only_if_allowed():
+    client, source = new_client(), new_client(REDIS_88)
+    source.call("ARSET", "k", 1, "a")
+    payload = source.answer("DUMP", "k")
+    client.call("SET", "k", "kept")
+    for words in (("ARSET", "new", 0, "a"), ("RESTORE", "k", 0, payload, "REPLACE")):
+        assert b"needs 'compat redis:8.8'" in client.call(*words).raw
+    assert client.answer("GET", "k") == b"kept" and client.answer("DBSIZE") == 1
+    client.call("CONFIG", "SET", "allow-newer-data", "yes")
+    assert client.answer("ARSET", "new", 0, "a") == 1
+
+
+@pytest.mark.parametrize("config", [None, {"databases": 4}])
+def test_a_fake_server_of_any_version_has_arrays(config):
+    client = FakeRedis(server=FakeServer(version=7, config=config))
+    assert client.execute_command("ARSET", "k", 0, "a") == 1
+
+
 def test_regular_expressions_do_not_backtrack_and_name_their_library(monkeypatch):
-    client = new_client()
+    client = new_client(REDIS_88)
     client.call("ARSET", "k", 0, "a" * 5000 + "!", "aa")
     assert client.answer("ARGREP", "k", "-", "+", "RE", "^(a+)+$") == [1]
     for pattern, error in (("(", b"Missing ')'"), ("[a", b"Missing ']'"), (r"(a)\1", b"backreferences")):

@@ -40,6 +40,7 @@ OURS = {
     "rdb-version",
     "aof-checksum-enabled",
     "safe-start-guard",
+    "allow-newer-data",
 } | {
     f"commandlog-{name}"
     for name in (

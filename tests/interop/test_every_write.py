@@ -12,7 +12,6 @@ pytestmark = pytest.mark.peers
 
 VECTOR_SETS = {"VADD", "VREM", "VSETATTR"}  # not implemented: the replica reports divergence
 CLUSTER_ONLY = {"CLUSTER FLUSHSLOT", "TRIMSLOTS"}  # in test_failovers.py
-NEEDS_REDIS_88 = (":array", "XNACK", "XCFGSET", "XIDMPRECORD")
 
 
 def tokens(arguments):
@@ -82,10 +81,7 @@ def test_every_write_replicates_in_both_directions(compat):
         accepted = replicate(peer, replicas, cases(ON_KEYS), target)
         assert list(uncovered(start(peer.client()), accepted)) == []
 
-        # Gossamer also takes commands of other releases, and must translate all whose data this one can hold.
-        beyond = NEEDS_REDIS_88 + ((":fields",) if compat == "redis:7.2" else ())
-        chosen = [
-            case for case in cases(ON_KEYS) if case in accepted or not any(word in case for word in beyond)
-        ]
+        # Gossamer also takes commands of other releases, and must translate or refuse all but field expiry.
+        chosen = [case for case in cases(ON_KEYS) if compat != "redis:7.2" or ":fields" not in case]
         ours = replicate(start(start_gossamer(compat)), [start(start_peer(compat))], chosen, target)
         assert set(accepted) - set(ours) == set()

@@ -1,10 +1,12 @@
 """Sentinels and clusters of mixed makes promote replicas that have the data, and only those."""
 
 import contextlib
+import time
 
 import pytest
 
 from interop.writes import fill
+from support.clusters import ClusterOfProcesses
 from support.replicas import catch_up, data_of
 from support.sentinels import NAME, SentinelGroup
 from support.servers import CURRENT_PEERS, ServerProcess, wait_until
@@ -95,3 +97,26 @@ def test_a_diverged_cluster_replica_does_not_stand_for_election():
         call(primary, *VECTOR)
         wait_until(lambda: b"replica_diverged:1" in call(replica, "INFO").raw, 30)
         assert b"diverged" in call(replica, "CLUSTER", "FAILOVER", "FORCE").raw
+
+
+def test_an_election_passes_over_a_diverged_replica_that_has_restarted():
+    kinds = ["redis-server-8.8"] * 3 + ["gossamer"] + ["redis-server-8.8"] * 2
+    arguments = ["--cluster-replica-validity-factor", "0", "--repl-diskless-sync-delay", "0"]
+    with ClusterOfProcesses(kinds, 3, 1, [*arguments, "--cluster-node-timeout", "5000"]) as cluster:
+        primary, replica = cluster.nodes[0], cluster.nodes[3]
+        wait_until(lambda: b"master_link_status:up" in call(replica, "INFO").raw, 60)
+        assert not call(primary, "VADD", "b", *VECTOR[2:]).is_error
+        wait_until(lambda: b"replica_diverged:1" in call(replica, "INFO").raw, 30)
+        replica.crash()
+        primary.crash()
+        replica.start()
+        wait_until(lambda: b"master,fail " in call(replica, "CLUSTER", "NODES").raw, 60, pause_s=0.2)
+        time.sleep(3)  # an eligible replica asks for votes within a second
+        assert b"auth-req_sent" not in call(replica, "CLUSTER", "INFO").raw
+        assert call(replica, "ROLE").plain()[0] == b"slave"
+
+        # The recorded fault is all that holds it back.
+        replica.crash()
+        (replica.directory / "dump.rdb.diverged").unlink()
+        replica.start()
+        wait_until(lambda: call(replica, "ROLE").plain()[0] == b"master", 60, pause_s=0.2)

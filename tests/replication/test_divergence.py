@@ -77,6 +77,46 @@ def test_a_failed_write_is_never_acknowledged_and_a_full_sync_repairs_it(server,
         assert client.info()["slave_priority"] == 100 and "replica_diverged" not in client.info()
 
 
+def restart(server, primary):
+    server.crash()
+    server.arguments += ["--replicaof", "127.0.0.1", str(primary.port)]
+    server.start()
+
+
+def test_a_divergence_survives_a_restart_until_a_full_sync():
+    with ServerProcess("gossamer") as server, synced(server) as (primary, client), ScriptedPrimary() as other:
+        client.save()
+        primary.say(stream_of(("LPUSH", "k", "x")))
+        wait_until(lambda: "replica_diverged" in client.info())
+        restart(server, other)
+        assert client.info()["slave_priority"] == 0 and "lpush" in client.info()["replica_diverged_reason"]
+        assert other.await_psync() == [b"PSYNC", b"?", b"-1"]
+        other.say(full_answer(snapshot(b"new")))
+        other.await_acknowledgement(0)
+        restart(server, other)
+        assert client.info()["slave_priority"] == 100
+
+
+def test_writes_of_a_newer_primary_mean_the_same_after_a_partial_sync_and_in_the_aof():
+    with ServerProcess("gossamer") as server, synced(server) as (primary, client), ScriptedPrimary() as other:
+        resync(primary, snapshot(more=lambda writer: writer.aux(b"redis-ver", b"8.8.0")))
+        primary.await_acknowledgement(0)
+        client.save()
+        restart(server, other)
+        other.await_psync()
+        other.say(b"+CONTINUE\r\n")
+        client.config_set("appendonly", "yes")
+        wait_until(lambda: not client.info()["aof_rewrite_in_progress"], 30)
+        stream = stream_of(*map(str.split, ["XGROUP CREATE s g 0 MKSTREAM ENTRIESREAD 9", "ARSET a 0 x"]))
+        other.say(stream)
+        other.await_acknowledgement(len(stream))
+        assert client.xinfo_groups("s")[0]["entries-read"] == 0
+        server.terminate()
+        server.arguments = ["--appendonly", "yes"]
+        server.start()
+        assert client.xinfo_groups("s")[0]["entries-read"] == 0 and client.type("a") == b"array"
+
+
 def test_a_failed_command_that_changes_no_data_is_no_divergence(server):
     with synced(server) as (primary, client):
         stream = stream_of(("CLUSTER", "SETSLOT", "1", "STABLE"), ("SET", "k", "new"))

@@ -39,6 +39,8 @@ def reply_index(session: Session, index: int) -> None:
 
 def lookup_array(session: Session, key: bytes, for_write: bool) -> Array:
     """The array at key, or a new empty one; raises WRONGTYPE."""
+    if for_write:
+        session.check_newer_data(b"writing an array")
     value = session.db.lookup_write(key) if for_write else session.db.lookup_read(key)
     if value is None:
         return Array(session.limits)

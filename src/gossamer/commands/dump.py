@@ -117,6 +117,9 @@ def restore(session: Session, argv: list[bytes]) -> None:
         value = restore_payload(argv[3], session.limits, deep)
     except CorruptError:
         raise CommandError(BAD_FORMAT) from None
+    if needs_newer_rdb(value):
+        session.check_newer_data(b"this value")
+        session.state.may_need_newer_rdb = True
     old_type = db.found_type_name() if options.replace and db.locate(key) else b""
     replaced = options.replace and db.delete_any(key)
     expire_ms: i64 = NO_EXPIRE
@@ -137,8 +140,6 @@ def restore(session: Session, argv: list[bytes]) -> None:
         db.set_string(key, value, expire_ms, False)
     else:
         db.store_with_expire(key, value, expire_ms)
-    if needs_newer_rdb(value):
-        session.state.may_need_newer_rdb = True
     set_access(session, key, options)
     propagate_restore(session, argv, value, 0 if options.absolute_ttl else expire_ms)
     session.changed(key, NOTIFY_GENERIC, b"restore")

@@ -6,6 +6,7 @@ the shared keyspace, and the four things it may say: changed, propagate, block, 
 
 from mypy_extensions import i64
 
+from gossamer.base.errors import CommandError
 from gossamer.base.limits import SANITIZE_NOBODY, Limits
 from gossamer.base.rng import Random64
 from gossamer.datatypes.value import Value
@@ -122,6 +123,15 @@ class Session:
         else:
             self.changed(key, NOTIFY_GENERIC, b"del")
         self.propagate_removal(key, self.limits.lazyfree_lazy_expire)
+
+    def check_newer_data(self, what: bytes) -> None:
+        """Refuse a write that has no translation, and that a real replica of the emulated release would skip."""
+        limits = self.limits
+        if not (limits.compat.holds_rdb_14_data or limits.allow_newer_data or self.state.is_replaying()):
+            raise CommandError(
+                b"ERR %b needs 'compat redis:8.8', or 'allow-newer-data yes' if every replica is Gossamer "
+                b"or Redis 8.8" % what
+            )
 
     def propagate(self, argv: list[bytes]) -> None:
         """Send this to AOF and replicas in place of the command; call again for each further command."""

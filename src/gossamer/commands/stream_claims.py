@@ -324,6 +324,7 @@ class NackOptions:
 
 def xnack(session: Session, argv: list[bytes]) -> None:
     """XNACK key group SILENT | FAIL | FATAL IDS numids id [id ...] [RETRYCOUNT count] [FORCE]"""
+    session.check_newer_data(b"XNACK")
     stream = lookup_stream(session, argv[1], True)
     group = stream.groups.get(argv[2]) if stream is not None else None
     if stream is None or group is None:

@@ -83,10 +83,15 @@ def parse_group_options(argv: list[bytes], creates: bool) -> GroupOptions:
     return options
 
 
-def entries_read_of(session: Session, stream: Stream, options: GroupOptions) -> i64:
-    if session.limits.compat.caps_entries_read and stream.entries_added >= 0:
-        return min(options.entries_read, stream.entries_added)
-    return options.entries_read
+def entries_read_of(session: Session, stream: Stream, options: GroupOptions, argv: list[bytes]) -> i64:
+    """Redis 8.8 caps the count but propagates it uncapped, so a replica follows its primary's rule."""
+    compat = session.state.primary_compat or session.limits.compat
+    if not (compat.caps_entries_read and 0 <= stream.entries_added < options.entries_read):
+        return options.entries_read
+    if not session.limits.compat.caps_entries_read:  # this server would not cap it when it loads its AOF
+        flags: list[bytes] = [b"MKSTREAM"] if options.makes_stream else []
+        session.propagate(argv[:5] + flags + [b"ENTRIESREAD", b"%d" % stream.entries_added])
+    return stream.entries_added
 
 
 def stream_of_group(session: Session, argv: list[bytes]) -> Stream:
@@ -121,7 +126,7 @@ def xgroup_create(session: Session, argv: list[bytes]) -> None:
         stream = new_stream(session)
     elif argv[3] in stream.groups:
         raise CommandError(_BUSY_GROUP)
-    stream.add_group(argv[3], last_id, entries_read_of(session, stream, options))
+    stream.add_group(argv[3], last_id, entries_read_of(session, stream, options, argv))
     session.db.store(key, stream)
     if creates:
         session.changed(key, NOTIFY_STREAM, b"xgroup-create")
@@ -146,7 +151,7 @@ def xgroup_setid(session: Session, argv: list[bytes]) -> None:
     if len(argv) > 7:
         raise CommandError(wrong_shape(argv[1], b"XGROUP"))
     group.last_id = stream.last_id if argv[4] == b"$" else group_id_argument(argv[4])
-    group.entries_read = entries_read_of(session, stream, options)
+    group.entries_read = entries_read_of(session, stream, options, argv)
     note_change(session, argv[2], stream, 1)
     session.notify(NOTIFY_STREAM, b"xgroup-setid", argv[2])
     session.reply.ok()

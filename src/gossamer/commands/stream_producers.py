@@ -74,6 +74,7 @@ def record_message(
 
 def xcfgset(session: Session, argv: list[bytes]) -> None:
     """XCFGSET key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]; a change forgets all messages."""
+    session.check_newer_data(b"XCFGSET")
     stream = existing_stream(session, argv[1], True)
     given: dict[bytes, int] = {}
     for i in range(2, len(argv), 2):
@@ -101,6 +102,7 @@ def xcfgset(session: Session, argv: list[bytes]) -> None:
 
 def xidmprecord(session: Session, argv: list[bytes]) -> None:
     """XIDMPRECORD key producer-id idempotency-id entry-id"""
+    session.check_newer_data(b"XIDMPRECORD")
     stream_id = id_argument(argv[4])
     if not argv[2]:
         raise CommandError(b"ERR producer ID must be non-empty")

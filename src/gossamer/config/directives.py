@@ -270,6 +270,7 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     also(integer("replica-priority", 100, 0, INT_MAX), "slave-priority"),
     yes_no("replica-announced", True),
     yes_no("safe-start-guard", False),
+    limited(yes_no("allow-newer-data", False), "allow_newer_data"),
     choice("propagation-error-behavior", 0, numbered("ignore panic panic-on-replicas")),
     yes_no("replica-ignore-disk-write-errors", False),
     also(integer("min-replicas-to-write", 0, 0, INT_MAX), "min-slaves-to-write"),

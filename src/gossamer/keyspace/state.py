@@ -10,6 +10,7 @@ from librt.strings import BytesWriter
 from mypy_extensions import i64
 
 from gossamer.base.clock import Clock, no_delay
+from gossamer.base.compat import Compat
 from gossamer.base.limits import Limits
 from gossamer.base.rng import Random64
 from gossamer.keyspace.events import NOTIFY_HASH, NOTIFY_SUBKEYS, KeyspaceListener
@@ -46,6 +47,7 @@ class KeyspaceState:
         self.expiry_paused: bool = False  # CLIENT PAUSE: what is due is hidden and stays
         self.expires_now: bool = True
         self.hides_expired: bool = True
+        self.primary_compat: Compat | None = None  # on a replica, as its last snapshot says
         self.importing: bool = False  # import-mode on a primary: nothing expires or is evicted
         self.hidden_slots: frozenset[int] = (
             frozenset()

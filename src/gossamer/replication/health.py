@@ -1,24 +1,30 @@
 """Whether a replica is fit to be promoted, and how soon it may ask for another full sync.
 
 A full sync costs the primary a fork. While the same fault keeps returning, the pause between attempts doubles.
+A fault is also kept in a file, so that a restart does not make the replica eligible again.
 """
 
 from typing import Final, final
 
 from mypy_extensions import i64
 
+from gossamer.base.disk import Disk
 from gossamer.engine.doors import Facts
+from gossamer.engine.engine import Engine
 from gossamer.persistence.replay_errors import printable
 
 FIRST_PAUSE_US: Final = 500_000
 LONGEST_PAUSE_US: Final = 60_000_000
+FILE_MAX_BYTES: Final = 4096
 
 
 @final
 class ReplicaHealth:
     """Both texts are empty while all is well."""
 
-    def __init__(self) -> None:
+    def __init__(self, engine: Engine) -> None:
+        self.engine: Engine = engine
+        self.disk: Disk | None = None  # once the server has started
         self.divergence: str = ""  # why a write of the primary is missing here
         self.sync_error: str = ""  # why the last snapshot was not loaded
         self.pause_us: i64 = 0
@@ -28,8 +34,59 @@ class ReplicaHealth:
         return self.divergence != "" or self.sync_error != ""
 
     def recover(self) -> None:
-        self.divergence = ""
-        self.sync_error = ""
+        if self.is_unfit():
+            self.divergence = ""
+            self.sync_error = ""
+            self.save()
+
+    def note_divergence(self, reason: str) -> None:
+        self.divergence = reason
+        self.save()
+
+    def note_sync_error(self, reason: str) -> None:
+        self.sync_error = reason
+        self.save()
+
+    def file_name(self) -> str:
+        return self.engine.config.settings.dbfilename.decode("utf-8", "surrogateescape") + ".diverged"
+
+    def load(self, disk: Disk) -> None:
+        """Take over the fault of the previous run. A file that a crash left empty counts too."""
+        self.disk = disk
+        try:
+            file = disk.open(self.file_name())
+            if file is None:
+                return
+            try:
+                text = file.read(FILE_MAX_BYTES).decode("ascii", "replace")
+            finally:
+                file.close()
+        except OSError as error:
+            text = f"cannot read {self.file_name()}: {error}"
+        self.divergence, _, self.sync_error = text.partition("\n")
+        if not self.is_unfit():
+            self.divergence = "recorded before the restart"
+        self.engine.doors.log.warning(
+            f"This data set lacks writes of its primary: {self.divergence or self.sync_error}"
+        )
+
+    def save(self) -> None:
+        disk = self.disk
+        if disk is None:
+            return
+        try:
+            if self.is_unfit():
+                file = disk.create(self.file_name())
+                try:
+                    file.write(_info_text(self.divergence) + b"\n" + _info_text(self.sync_error))
+                    file.sync()
+                finally:
+                    file.close()
+            else:
+                disk.remove(self.file_name())
+            disk.sync_directory()
+        except OSError as error:
+            self.engine.doors.log.warning(f"Cannot update {self.file_name()}: {error}")
 
     def back_off(self, now_us: i64) -> None:
         self.retry_at_us = now_us + self.pause_us

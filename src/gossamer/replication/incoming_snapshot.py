@@ -30,7 +30,7 @@ from gossamer.persistence.loading import SnapshotLoading
 from gossamer.persistence.persistence import LoadingFailed, Persistence
 from gossamer.persistence.replay_errors import printable
 from gossamer.replication.doors import LinkDoor, Surroundings
-from gossamer.replication.position import position_of
+from gossamer.replication.position import position_of, primary_compat_of
 from gossamer.replication.primary_link import LOADING, PrimaryLink
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.snapshot_check import SnapshotCheck
@@ -272,7 +272,7 @@ class IncomingSnapshot(LinkDoor):
         reason = printable(error.message) if isinstance(error, CommandError) else str(error)
         self.log.warning(f"Cannot load the snapshot of the primary: {reason}")
         if not isinstance(error, OSError):
-            self.link.health.sync_error = reason
+            self.link.health.note_sync_error(reason)
             self.link.health.back_off(self.engine.turn.now_us)
 
     def keep_file(self) -> InputFile:
@@ -401,6 +401,7 @@ class IncomingSnapshot(LinkDoor):
         engine.state.dirty = 0
         self.end_loading("")
         self.take_moves(report.aux)
+        engine.state.primary_compat = primary_compat_of(report.aux)
         stands = position_of(report.aux, len(engine.keyspace.databases))
         self.link.snapshot_loaded(True, stands.database)
 
@@ -427,7 +428,7 @@ class IncomingSnapshot(LinkDoor):
             self.log.notice(problem)
             if self.replaced:
                 self.empty()
-                self.link.health.sync_error = self.link.health.sync_error or problem
+                self.link.health.note_sync_error(self.link.health.sync_error or problem)
         self.engine.gates.set(GATE_LOADING | GATE_ASYNC_LOADING, False)
         self.replaced = False
         self.persistence.replacing = False

@@ -10,11 +10,13 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
+from gossamer.base.compat import Compat, compat_for
 from gossamer.base.numbers import parse_int64
 
 ID_BYTES: Final = 40
 OFFSET_MAX: Final = 1 << 62
 NO_OFFSET: Final = -1
+PRIMARY_COMPAT_FIELD: Final = b"repl-primary-compat"
 
 
 @final
@@ -36,6 +38,17 @@ def offset_of(word: bytes) -> i64:
     """The offset that is spelled, or NO_OFFSET."""
     found, value = parse_int64(word)
     return value if found and 0 <= value <= OFFSET_MAX else i64(NO_OFFSET)
+
+
+def primary_compat_of(fields: dict[bytes, bytes]) -> Compat | None:
+    """The release whose writes follow a snapshot: its writer's, unless that is the replica of another release."""
+    product = b"valkey" if b"valkey-ver" in fields else b"redis"
+    name = fields.get(PRIMARY_COMPAT_FIELD, product + b":" + fields.get(product + b"-ver", b""))
+    product, _, version = name.partition(b":")
+    try:
+        return compat_for(product.decode(), version.decode())
+    except ValueError:
+        return None
 
 
 def position_of(fields: dict[bytes, bytes], databases: i64) -> Position:

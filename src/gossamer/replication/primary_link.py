@@ -89,7 +89,7 @@ class PrimaryLink:
         self.port: i64 = 0
         self.knows_history: bool = False  # and may ask to go on from where it stands
         self.incoming: IncomingStream = IncomingStream(engine, replicas.stream)
-        self.health: ReplicaHealth = ReplicaHealth()
+        self.health: ReplicaHealth = ReplicaHealth(engine)
         self.asked: list[i64] = []
         self.buffer: bytes = b""  # bytes that have arrived and are not parsed yet
         self.heard_us: i64 = 0  # when the last bytes came, or the state began
@@ -122,6 +122,7 @@ class PrimaryLink:
         self.host = b""
         self.enter(NO_PRIMARY)
         self.health.recover()
+        self.engine.state.primary_compat = None
         self.knows_history = False
 
     def leave(self) -> None:
@@ -467,7 +468,7 @@ class PrimaryLink:
         self.log.warning(f"This replica has diverged and needs a full sync: {reason}")
         self.knows_history = False
         self.has_data = False
-        self.health.divergence = reason
+        self.health.note_divergence(reason)
         self.health.back_off(self.engine.turn.now_us)
         self.break_off(reason)
 

@@ -20,7 +20,7 @@ from gossamer.persistence.persistence import Persistence
 from gossamer.replication.doors import Surroundings
 from gossamer.replication.incoming_snapshot import IncomingSnapshot
 from gossamer.replication.outgoing_snapshots import PIECE_BYTES, TURN_BYTES, OutgoingSnapshots, unsent
-from gossamer.replication.position import position_of
+from gossamer.replication.position import PRIMARY_COMPAT_FIELD, position_of, primary_compat_of
 from gossamer.replication.primary_link import CONNECTING, PrimaryLink
 from gossamer.replication.replica import BULK, ONLINE, WAIT_END, Replica
 from gossamer.replication.replicas import Replicas
@@ -64,9 +64,13 @@ class Replication:
         """The server has started and loaded its data set, whose file may say in which history it stands, and where."""
         stood = position_of(self.persistence.loaded_aux, len(self.engine.keyspace.databases))
         wanted = self.engine.config.primary() or self.find_primary()
+        self.link.health.load(self.persistence.disk)
         if wanted is not None:
+            self.engine.state.primary_compat = primary_compat_of(self.persistence.loaded_aux)
             self.role.begin_as_replica(wanted[0], wanted[1], stood)
-        elif stood.replication_id:
+            return
+        self.link.health.recover()
+        if stood.replication_id:
             self.replicas.go_on_from(stood.replication_id, stood.offset)
 
     def history_aux(self) -> list[tuple[bytes, bytes]]:
@@ -75,11 +79,15 @@ class Replication:
         if stream.backlog is None or (self.engine.is_replica and not self.link.knows_history):
             return []
         database = self.link.selected() if self.engine.is_replica else max(stream.database, 0)
-        return [
+        fields = [
             (b"repl-stream-db", b"%d" % database),
             (b"repl-id", stream.replication_id),
             (b"repl-offset", b"%d" % stream.offset()),
         ]
+        primary = self.engine.state.primary_compat
+        if primary is not None and primary.name != self.engine.limits.compat.name:
+            fields.append((PRIMARY_COMPAT_FIELD, primary.name.encode()))
+        return fields
 
     def resize_backlog(self) -> None:
         backlog = self.replicas.stream.backlog

@@ -70,7 +70,7 @@ class Role(RoleDoor):
     def begin_as_replica(self, host: bytes, port: i64, stood: Position) -> None:
         """Begin as a replica, at the start of the server. `stood` is the position in its file, if that has an id."""
         link = self.link
-        if stood.replication_id:
+        if stood.replication_id and not link.health.divergence:
             self.replicas.stream.restart(stood.replication_id, stood.offset)
             link.knows_history = True
             link.incoming.database = stood.database

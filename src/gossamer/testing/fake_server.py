@@ -69,6 +69,7 @@ class FakeServer:
                         name if isinstance(name, str) else name.decode(): value
                         for name, value in self.config.items()
                     }
+                    directives.setdefault("allow-newer-data", "yes")
                     self.started = Server(compat=self.compat, **directives).start()
                 else:
                     self.reusable = spares.take(self.compat)

@@ -23,11 +23,11 @@ spares: list[Reusable] = []
 
 
 class Reusable:
-    """A started server with the default configuration."""
+    """A started server with the default configuration of a fake server."""
 
     def __init__(self, compat: str) -> None:
         self.compat = compat
-        self.server = Server(compat=compat).start()
+        self.server = Server(compat=compat, allow_newer_data="yes").start()
         self.lasting: list[Command] = []
 
     def give_back(self) -> None:

@@ -43,7 +43,8 @@ class ScratchServer:
         self.log = self.folder / "log"
         product, _, version = server.partition(" ")
         compat = compat_for(product, version if version[:1].isdigit() else "7.2").name
-        command = shlex.split(program) or [sys.executable, "-m", "gossamer", "serve", "--compat", compat]
+        own = [sys.executable, "-m", "gossamer", "serve", "--compat", compat, "--allow-newer-data", "yes"]
+        command = shlex.split(program) or own
         command += ["--port", "0", "--unixsocket", self.address.path, "--save", "", "--dir", str(self.folder)]
         command += ["--databases", str(DATABASES), "--loglevel", "warning", "--rdbcompression", "no"]
         command += ["--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "0"]
