@@ -317,6 +317,8 @@ class IncomingSnapshot(LinkDoor):
             link = self.link
             same = link.coming_id == link.replicas.stream.replication_id
             self.beside = Keyspace(self.engine.state, len(self.engine.keyspace.databases))
+            if self.engine.keyspace.is_by_slot():
+                self.beside.keep_by_slot()
             self.persistence.replacing = True
             self.engine.gates.set(GATE_ASYNC_LOADING if same else GATE_LOADING, True)
             self.load_from(arriving, self.beside)
