@@ -7,6 +7,7 @@ from gossamer.keyspace.events import NOTIFY_EXPIRED, KeyspaceListener
 from gossamer.keyspace.expiry import SLICE_US, ExpireCycle
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.state import KeyspaceState
+from support.engines import new_client
 
 START_MS = 1_700_000_000_000
 
@@ -128,3 +129,13 @@ def test_nothing_is_removed_where_the_primary_decides() -> None:
     keyspace.state.expires_now = False
     assert cycle.slow() == 100
     assert keyspace.size() == 1 and not recorder.removed
+
+
+def test_the_cycle_finishes_a_hash_that_takes_many_steps() -> None:
+    client = new_client()
+    engine, fields = client.engine, range(0, 16000, 2)
+    client.call("HSET", "h", *range(16000))
+    client.call("HPEXPIRE", "h", 10, "FIELDS", len(fields), *fields)
+    engine.state.set_time(engine.state.now_ms + 20)
+    ExpireCycle(engine.keyspace, engine.clock).sweep(SLICE_US)
+    assert engine.state.expired_fields == len(fields) and engine.keyspace.size() == 0
