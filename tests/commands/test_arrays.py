@@ -57,15 +57,15 @@ def test_digest_and_payload_are_those_of_redis():
 
 
 def test_an_older_mode_takes_newer_data_only_if_allowed():
-    client, source = new_client(), new_client(REDIS_88)
+    source = new_client(REDIS_88)
     source.call("ARSET", "k", 1, "a")
-    payload = source.answer("DUMP", "k")
-    client.call("SET", "k", "kept")
-    for words in (("ARSET", "new", 0, "a"), ("RESTORE", "k", 0, payload, "REPLACE")):
-        assert b"needs 'compat redis:8.8'" in client.call(*words).raw
-    assert client.answer("GET", "k") == b"kept" and client.answer("DBSIZE") == 1
-    client.call("CONFIG", "SET", "allow-newer-data", "yes")
-    assert client.answer("ARSET", "new", 0, "a") == 1
+    with start_gossamer("redis:7.2", "--appendonly", "yes") as server, server.client() as client:
+        client.call("SET", "k", "kept")
+        for words in (("ARSET", "new", 0, "a"), ("RESTORE", "k", 0, source.answer("DUMP", "k"), "REPLACE")):
+            assert b"needs 'compat redis:8.8'" in client.call(*words).raw
+        assert client.call("GET", "k").value == b"kept" and client.call("DBSIZE").value == 1
+        client.call("CONFIG", "SET", "allow-newer-data", "yes")
+        assert client.call("ARSET", "new", 0, "a").value == 1
 
 
 @pytest.mark.parametrize("config", [None, {"databases": 4}])

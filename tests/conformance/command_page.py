@@ -16,7 +16,8 @@ HEAD = """# Supported commands
 
 The last column names the [compatibility modes](compatibility.md) that have the command. `COMMAND DOCS name`, or
 `help name` in `gossamer cli`, shows its syntax. Commands of modules (JSON, search, time series, probabilistic types and
-vector sets) are not supported. Sentinel's commands are in [Sentinel](sentinel.md).
+vector sets) are not supported. Sentinel's commands are in [Sentinel](sentinel.md). Outside `redis:8.8`, array
+writes, `XNACK`, `XCFGSET` and `XIDMPRECORD` need [`allow-newer-data yes`](replication.md#mixing-releases).
 """
 
 

@@ -16,12 +16,14 @@ DIRECTIONS = pytest.mark.parametrize("direction", ["to Gossamer", "from Gossamer
 
 @pytest.fixture(scope="module", params=CURRENT_PEERS)
 def filled(request):
-    """A real server, and Gossamer with its default settings but for the file version that Valkey needs."""
+    """A real server, and Gossamer in its default mode, with the file version that Valkey needs."""
     compat = request.param
     version = ["--rdb-version", "80"] if compat.startswith("valkey") else []
     with (
         start_peer(compat, "--repl-diskless-sync-delay", "0") as peer,
-        ServerProcess("gossamer", ["--repl-diskless-sync-delay", "0", *version]) as ours,
+        ServerProcess(
+            "gossamer", ["--repl-diskless-sync-delay", "0", "--allow-newer-data", "yes", *version]
+        ) as ours,
     ):
         for server in (peer, ours):
             fill(server, compat != "redis:7.2", compat == "redis:8.8")

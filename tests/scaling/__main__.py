@@ -59,7 +59,9 @@ def command_in(name: str) -> str:
 def running(commands: dict[str, list[str]]) -> Iterator[dict[str, ServerStage]]:
     many = ["--maxclients", "50000"]
     servers = {
-        SUBJECT: BenchmarkServer(SUBJECT, commands[SUBJECT], [*many, "--compat", "redis:7.0"]),
+        SUBJECT: BenchmarkServer(
+            SUBJECT, commands[SUBJECT], [*many, "--compat", "redis:7.0", "--allow-newer-data", "yes"]
+        ),
         REFERENCE: BenchmarkServer(REFERENCE, commands[REFERENCE], many),
     }
     try:

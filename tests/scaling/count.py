@@ -35,6 +35,7 @@ class EngineStage(Stage):
 
     def __init__(self) -> None:
         self.engine = new_engine()
+        self.engine.limits.allow_newer_data = 1
         self.clients: dict[int, Client] = {}
         self.begun_at = 0
 

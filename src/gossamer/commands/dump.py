@@ -118,7 +118,8 @@ def restore(session: Session, argv: list[bytes]) -> None:
     except CorruptError:
         raise CommandError(BAD_FORMAT) from None
     if needs_newer_rdb(value):
-        session.check_newer_data(b"this value")
+        if session.listener.wants_effects():  # otherwise it is like loading a file
+            session.check_newer_data(b"this value")
         session.state.may_need_newer_rdb = True
     old_type = db.found_type_name() if options.replace and db.locate(key) else b""
     replaced = options.replace and db.delete_any(key)
