@@ -19,6 +19,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Sequence
+from functools import cache
 from pathlib import Path
 
 from hypothesis import HealthCheck, Phase, given, seed, settings
@@ -135,14 +136,21 @@ def try_sequence(
 def compare_group(pool: ServerPool, name: str, compat: str, sequences: int, starting: int) -> Tally:
     """Random sequences of one group, half of them in each protocol."""
     tally, group = Tally(name), load(name)
+    ours = theirs = None
     for protocol in (2, 3):
-        compare_in_protocol(tally, pool, group, compat, protocol, max(1, sequences // 2), starting + protocol)
+        for snippets in sequences_of(name, max(1, sequences // 2), starting + protocol):
+            if ours is None or not (ours.alive() and theirs.alive()):
+                ours = ProcessTarget(pool.get("gossamer", compat), "gossamer")
+                theirs = ProcessTarget(pool.get("peer", compat), compat)
+            try_sequence(tally, ours, theirs, group, snippets, protocol)
     return tally
 
 
-def compare_in_protocol(
-    tally: Tally, pool: ServerPool, group: Group, compat: str, protocol: int, sequences: int, starting: int
-) -> None:
+@cache
+def sequences_of(name: str, sequences: int, starting: int) -> list[list[Snippet]]:
+    """Generating a sequence costs more than running it, so all releases get the same ones."""
+    found: list[list[Snippet]] = []
+
     @settings(
         max_examples=sequences,
         database=None,
@@ -151,13 +159,12 @@ def compare_in_protocol(
         phases=[Phase.generate],
     )
     @seed(starting)
-    @given(group.sequences())
-    def run(snippets: list[Snippet]) -> None:
-        ours = ProcessTarget(pool.get("gossamer", compat), "gossamer")
-        theirs = ProcessTarget(pool.get("peer", compat), compat)
-        try_sequence(tally, ours, theirs, group, snippets, protocol)
+    @given(load(name).sequences())
+    def collect(snippets: list[Snippet]) -> None:
+        found.append(snippets)
 
-    run()
+    collect()
+    return found
 
 
 def version_of(pool: ServerPool, compat: str) -> str:
