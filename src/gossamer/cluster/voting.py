@@ -10,7 +10,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_WARNING
-from gossamer.cluster import quorum
+from gossamer.cluster import ownership, quorum
 from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.wire import AUTH_ACK, FORCE_ACK, Message, slots_of
@@ -26,6 +26,14 @@ def on_request(core: Core, message: Message, sender: Node) -> None:
     refusal = refusal_of(core, message, sender)
     if refusal:
         core.log(LOG_WARNING, b"Failover auth denied to %b: " % sender.node_id + refusal)
+        known = sender.primary
+        if (
+            known is not None
+            and known.votes()
+            and known.config_epoch > message.config_epoch
+            and not state.is_in_doubt()
+        ):
+            ownership.send_update(core, sender, known)  # its primary may be unable to tell it the newer epoch
         return
     primary = sender.primary
     assert primary is not None
