@@ -1,4 +1,4 @@
-"""Every cut of an append only file loads the longest complete prefix, and every flipped bit under check sums is found.
+"""Every cut of an append only file loads the longest complete prefix, and every flipped bit under checksums is found.
 
 With GOSSAMER_EXAMPLES in the environment each cut and each flip is loaded for real; without, some of them are, and
 the rest are judged by the scanner, which alone decides what is complete and what is damaged.
@@ -64,7 +64,7 @@ def test_every_cut_ends_at_the_longest_complete_prefix(
     fresh = range(0, len(data) + 1, FRESH_CUTS_STRIDE)
     for cut in fresh:
         assert scan(data[:cut]).complete_end == complete_end(recording, cut)
-    kind = "with check sums" if recording.checksums else "without check sums"
+    kind = "with checksums" if recording.checksums else "without checksums"
     tell(
         capsys,
         f"AOF {kind}, {recording.commands} commands: {len(data)} of {len(data)} cuts judged right, "
@@ -124,7 +124,7 @@ def test_every_flipped_bit_is_found(capsys: pytest.CaptureFixture[str]) -> None:
         with pytest.raises(CorruptError) as caught:
             scan(flipped(data, bit))
         assert 0 <= caught.value.offset < len(data), bit
-    tell(capsys, f"AOF with {lines} check sum lines: {bits} of {bits} flipped bits found")
+    tell(capsys, f"AOF with {lines} checksum lines: {bits} of {bits} flipped bits found")
 
 
 def test_every_flipped_bit_keeps_the_file_from_loading(capsys: pytest.CaptureFixture[str]) -> None:
@@ -140,7 +140,7 @@ def test_every_flipped_bit_keeps_the_file_from_loading(capsys: pytest.CaptureFix
 
 
 def test_every_flipped_bit_of_a_file_with_one_line_is_found() -> None:
-    """Nothing before its only line tells that the file has check sums."""
+    """Nothing before its only line tells that the file has checksums."""
     recording = Recording(checksums=True)
     recording.unit(command(b"SET", b"key", b"value"))
     recording.unit(command(b"RPUSH", b"list", b"1"), command(b"LPOP", b"list"))

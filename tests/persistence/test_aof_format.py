@@ -161,7 +161,7 @@ def test_an_exec_alone_is_a_command_like_others() -> None:
 
 
 def test_commands_without_lines_are_covered_by_the_next_line() -> None:
-    """As when a server without check sums has written on."""
+    """As when a server without checksums has written on."""
     sums = ChecksumState()
     sums.add(PING)
     data = PING + sums.line() + PING + PING

@@ -112,8 +112,8 @@ FORMS = {
     "fsync always": ["--appendfsync", "always"],
 }
 OWN_FORMS = {
-    "check sums": ["rewrite", "--aof-checksum-enabled", "yes"],
-    "check sums and time stamps": [
+    "checksums": ["rewrite", "--aof-checksum-enabled", "yes"],
+    "checksums and time stamps": [
         "--aof-checksum-enabled",
         "yes",
         "--aof-timestamp-enabled",

@@ -123,5 +123,5 @@ def test_bytes_behind_the_end_are_refused() -> None:
 
 def test_a_wrong_check_sum_is_refused() -> None:
     data = small((0, b"k", -1, -1, -1))
-    with pytest.raises(CorruptError, match="check sum"):
+    with pytest.raises(CorruptError, match="checksum"):
         loaded(data[:-1] + bytes([data[-1] ^ 1]), new_keyspace())

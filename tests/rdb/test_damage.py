@@ -63,7 +63,7 @@ def refused(data: bytes) -> bool:
 
 
 def test_every_flipped_bit_is_refused() -> None:
-    """Version 11 is the harder one: one bit makes it version 1, which knows no check sum."""
+    """Version 11 is the harder one: one bit makes it version 1, which knows no checksum."""
     data = small_file(11)
     assert not refused(data)
     assert 2000 < len(data) < 6000

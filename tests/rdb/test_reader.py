@@ -21,7 +21,7 @@ def limits_of(compat: Compat) -> Limits:
 
 
 def frame(body: bytes, version: bytes = b"REDIS0010") -> bytes:
-    """A file of that body, with its end and a right check sum."""
+    """A file of that body, with its end and a right checksum."""
     data = version + body + b"\xff"
     return data + crc64(data).to_bytes(8, "little")
 
@@ -167,7 +167,7 @@ def test_another_magic_or_version_is_refused(version: bytes) -> None:
 def test_a_zero_check_sum_means_that_none_was_kept() -> None:
     data = b"REDIS0010\x00\x01k\x01v\xff"
     assert collect(data + b"\x00" * 8).databases == {0: {b"k": b"v"}}
-    with pytest.raises(CorruptError, match="check sum"):
+    with pytest.raises(CorruptError, match="checksum"):
         collect(data + b"\x01" * 8)
 
 

@@ -1,34 +1,34 @@
-"""The bytes of the append only file: commands and annotations, check sums, and where a complete prefix ends.
+"""The bytes of the append only file: commands and annotations, checksums, and where a complete prefix ends.
 
 A file is a row of items: commands, as a client sends them, and annotations, lines that begin with "#".
 
     *3\\r\\n$3\\r\\nSET\\r\\n$1\\r\\nk\\r\\n$1\\r\\nv\\r\\n        a command
     #TS:1700000000\\r\\n                             the time from here on, in seconds
-    #CRC64:00000000000001f4:9a3d5c0e8b7f6a21\\r\\n   a check sum line: its own offset in the file, and the CRC-64 of
+    #CRC64:00000000000001f4:9a3d5c0e8b7f6a21\\r\\n   a checksum line: its own offset in the file, and the CRC-64 of
                                                  the bytes since the end of the last such line (or the beginning)
 
-Other annotations are passed over, as Redis does; so does Redis with the check sum lines.
+Other annotations are passed over, as Redis does; so does Redis with the checksum lines.
 
 What is damage and what is a tear. A crash leaves a prefix of what was written. So an item that is incomplete at the
 end of the file is a tear: cut off there, the file is the longest complete prefix. Everything else that is wrong is
-damage, which is refused with its offset. In a file with check sums a flipped bit must not pass for a tear, and cannot:
+damage, which is refused with its offset. In a file with checksums a flipped bit must not pass for a tear, and cannot:
 
-1.  Bytes in front of a check sum line that was read are summed, and the line says where it stands; a wrong sum or a
+1.  Bytes in front of a checksum line that was read are summed, and the line says where it stands; a wrong sum or a
     wrong place is damage of the bytes since the last line. So are bytes that are missing or stand twice.
-2.  Damage to a length can make a command swallow what follows, check sum lines included, up to the end of the file
+2.  Damage to a length can make a command swallow what follows, checksum lines included, up to the end of the file
     and further: it looks like a tear. But then a line that states its own place stands where no line was read. Such
     a line behind the last one that was read, at the file's end or in the item that is incomplete, is damage.
-3.  A check sum line that is damaged itself is one that begins as one but is wrong; or, should its first bytes be
+3.  A checksum line that is damaged itself is one that begins as one but is wrong; or, should its first bytes be
     damaged, an annotation of its length that has most of its shape. The last line, and the only one, too are found so.
     What is left of a torn line must be a prefix of the very line that belongs there.
 4.  Commands behind the last line are accepted when they are complete: a torn batch, or the work of a server that
-    writes no check sums (the next line then covers them).
+    writes no checksums (the next line then covers them).
 
-So each single bit that flips in a file that ends with a check sum line is found. The price: a value that spells a
-check sum line for exactly the place where it stands in the file, and is torn by a crash behind that line, is taken
+So each single bit that flips in a file that ends with a checksum line is found. The price: a value that spells a
+checksum line for exactly the place where it stands in the file, and is torn by a crash behind that line, is taken
 for damage; `check-aof --fix` cuts it off.
 
-In files without check sums a tear is what Redis takes for one. Stricter than Redis: lengths are plain digits, every
+In files without checksums a tear is what Redis takes for one. Stricter than Redis: lengths are plain digits, every
 line and argument ends with CR LF. As in Redis an annotation has at most 1,023 bytes. Unlike Redis, a torn annotation
 is cut off too: what is appended behind it would become part of it.
 
@@ -58,7 +58,7 @@ MAX_ARGUMENTS: Final = 0x7FFFFFFF
 
 CHECKSUM_MARK: Final = b"#CRC64:"
 _CHECKSUM_SHAPE: Final = b"#CRC64:hhhhhhhhhhhhhhhh:hhhhhhhhhhhhhhhh\r\n"
-DAMAGED_MAX_BYTES: Final = 8  # so many bytes may differ from the shape in what was a check sum line once
+DAMAGED_MAX_BYTES: Final = 8  # so many bytes may differ from the shape in what was a checksum line once
 _TIMESTAMP_MARK: Final = b"#TS:"
 _INCOMPLETE: Final = -1
 _DIGITS_MAX: Final = 18
@@ -86,7 +86,7 @@ class ChecksumState:
         self.offset += i64(len(data))
 
     def pending_bytes(self) -> i64:
-        """How many bytes no check sum line covers yet."""
+        """How many bytes no checksum line covers yet."""
         return self.offset - self.covered_from
 
     def expected_line(self) -> bytes:
@@ -142,7 +142,7 @@ class AofScanner:
         self.item_sums: ChecksumState | None = None  # at the item's begin, once `sums` went past it
         self.checksum_lines: i64 = 0
         self.hopeless: bool = False  # the item ends behind the file's end
-        self.line_behind: i64 = -1  # where a check sum line stands that was not read
+        self.line_behind: i64 = -1  # where a checksum line stands that was not read
 
     def feed(self, data: bytes) -> None:
         """Take the next bytes of the file."""
@@ -214,7 +214,7 @@ class AofScanner:
             raise CorruptError(f"{reason}{self.sums.covered_from}, in the item", int(self.offset))
 
     def complete_sums(self) -> ChecksumState:
-        """The check sum of the file if it is cut at `complete_end`: what goes on behind it."""
+        """The checksum of the file if it is cut at `complete_end`: what goes on behind it."""
         if self.unit_sums is not None:
             return self.unit_sums.copy()
         return self._sums_at_item()
@@ -319,10 +319,10 @@ class AofScanner:
             self.complete_end = self.end_offset
         return kind
 
-    # -- check sums ---------------------------------------------------------------------------------------
+    # -- checksums ---------------------------------------------------------------------------------------
 
     def _check_sum(self, line: bytes) -> None:
-        """Hold a check sum line against what belongs there."""
+        """Hold a checksum line against what belongs there."""
         if not has_checksum_shape(line, 0):
             raise self._fail("Check sum line is damaged", self.position)
         sums = self.sums
@@ -359,17 +359,17 @@ class AofScanner:
         return sums
 
     def _check_torn_annotation(self) -> None:
-        """What is left of a check sum line must be the beginning of the one that belongs there."""
+        """What is left of a checksum line must be the beginning of the one that belongs there."""
         if self.remaining > 0 or self.position >= i64(len(self.buffer)) or self.buffer[self.position] != 35:
             return
         rest = self.buffer[self.position :]
         if has_checksum_shape(rest[:CHECKSUM_LINE_BYTES], DAMAGED_MAX_BYTES):
             raise self._fail("Check sum line is damaged", self.position)
         if rest.startswith(CHECKSUM_MARK) and not self._sums_at_item().expected_line().startswith(rest):
-            raise self._fail("Torn check sum line does not belong here", self.position)
+            raise self._fail("Torn checksum line does not belong here", self.position)
 
     def _look_for_line(self, data: bytes, origin: i64, start: i64) -> None:
-        """Look for a check sum line that states its own place; `origin` is where `data` begins in the file."""
+        """Look for a checksum line that states its own place; `origin` is where `data` begins in the file."""
         at: i64 = data.find(CHECKSUM_MARK, start)
         while at >= 0 and self.line_behind < 0:
             line = data[at : at + CHECKSUM_LINE_BYTES]
@@ -388,7 +388,7 @@ class AofScanner:
             self._look_behind(b"")
 
     def _look_behind(self, data: bytes) -> None:
-        """Look for check sum lines in what cannot be read, and keep no more of it than may begin one."""
+        """Look for checksum lines in what cannot be read, and keep no more of it than may begin one."""
         whole = self.buffer + data
         start: i64 = self.sums.covered_from - self.origin
         self._look_for_line(whole, self.origin, start if start > 0 else 0)
@@ -406,7 +406,7 @@ class AofScanner:
             self.item_sums = self.sums.copy()
 
     def _take_waiting(self) -> None:
-        """Join what was fed to what is not read yet, and to so much before it as a check sum line has."""
+        """Join what was fed to what is not read yet, and to so much before it as a checksum line has."""
         if self.remaining > 0:
             self._sum_item_begin()
         self._sum_up_to(self.origin + self.position)
@@ -436,7 +436,7 @@ def is_timestamp(line: bytes) -> bool:
 
 
 def has_checksum_shape(line: bytes, differing_max: i64) -> bool:
-    """Whether a line has the length of a check sum line and its form, but for so many bytes."""
+    """Whether a line has the length of a checksum line and its form, but for so many bytes."""
     if len(line) != CHECKSUM_LINE_BYTES:
         return False
     differing: i64 = 0

@@ -111,7 +111,7 @@ class _Head(Visitor):
 
 @final
 class EntryReader:
-    """The entries of one file, in batches. Damage raises CorruptError, a wrong check sum at the very end."""
+    """The entries of one file, in batches. Damage raises CorruptError, a wrong checksum at the very end."""
 
     def __init__(
         self, read: Callable[[int], bytes], verify_checksum: bool = True, gatherer: Gatherer | None = None

@@ -9,7 +9,7 @@ A file, from its first byte to its last:
 
     VALKEY files begin with `VALKEY` and three digits: `VALKEY080`.
 
-The check sum covers every byte before it; eight zero bytes mean that the writer kept none.
+The checksum covers every byte before it; eight zero bytes mean that the writer kept none.
 
 A key is its optional attributes, a type byte, the name, and the value:
 

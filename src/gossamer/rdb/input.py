@@ -1,6 +1,6 @@
 """Reads the primitive forms of RDB (bytes, lengths, strings, times) from a payload or from a stream.
 
-Owns the position in the input, the running check sum of what was consumed, and the rule that every declared
+Owns the position in the input, the running checksum of what was consumed, and the rule that every declared
 length is held against the bytes that remain before anything is allocated. Knows no value type.
 
 Invariant: whatever the bytes are, the only exception raised is CorruptError, with the offset in the input.

@@ -1,4 +1,4 @@
-"""DUMP payloads: one value with its type, the version of its writer, and a check sum.
+"""DUMP payloads: one value with its type, the version of its writer, and a checksum.
 
     | type | value ... | version u16 LE | CRC64 u64 LE |
 
@@ -47,7 +47,7 @@ def newest_version(limits: Limits) -> int:
 
 
 def is_sound(payload: bytes, max_version: int = VERSION_LAST, look_at_sum: bool = True) -> bool:
-    """Whether footer, version and check sum of a payload are right."""
+    """Whether footer, version and checksum of a payload are right."""
     size: i64 = len(payload)
     if size < PAYLOAD_FOOTER_BYTES:
         return False

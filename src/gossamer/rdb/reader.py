@@ -1,9 +1,9 @@
 """Reads an RDB file from a stream and tells a visitor what stands in it, in order.
 
-Owns the frame of the file: header, opcodes, attributes of keys, end, check sum. The values are `values.py`'s.
+Owns the frame of the file: header, opcodes, attributes of keys, end, checksum. The values are `values.py`'s.
 It judges the bytes and nothing else: whether a key has expired, or stands twice, is the visitor's to say.
 
-Invariant: damage ends the reading with CorruptError(reason, offset). A wrong check sum is found only at the
+Invariant: damage ends the reading with CorruptError(reason, offset). A wrong checksum is found only at the
 end of the file; a visitor that must not keep half a file discards it on the error.
 """
 
@@ -102,7 +102,7 @@ class Visitor:
         """A key whose value is a module's, passed over."""
 
     def on_end(self) -> None:
-        """The file is complete and its check sum, if it has one, is right."""
+        """The file is complete and its checksum, if it has one, is right."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -139,7 +139,7 @@ class Reader:
         self.passer: Passer | None = passer
 
     def read_all(self) -> None:
-        """Read up to and including the end mark and the check sum; what follows is left unread."""
+        """Read up to and including the end mark and the checksum; what follows is left unread."""
         self.begin()
         while not self.advance(_ALL):
             pass
@@ -212,7 +212,7 @@ class Reader:
     def _read_opcode(self, code: i64) -> None:
         source = self.source
         if code < OPCODE_EXPIRE_TIME_MS and self.version < VERSION_WITH_AUX:
-            # One wrong bit turns version 0011 into 0001, which has no check sum: this finds it all the same.
+            # One wrong bit turns version 0011 into 0001, which has no checksum: this finds it all the same.
             if self.version < VERSION_WITH_CHECKSUM:
                 raise source.fail_at(_EARLY_OPCODE, source.offset() - 1)
             source.tolerate(_EARLY_OPCODE)
@@ -270,4 +270,4 @@ class Reader:
         offset = source.offset()
         stated = source.uint64()
         if self.verify_checksum and stated != 0 and stated != computed:
-            raise source.fail_at("Wrong check sum of the file", offset)
+            raise source.fail_at("Wrong checksum of the file", offset)

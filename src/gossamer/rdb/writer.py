@@ -1,4 +1,4 @@
-"""Writes an RDB file into a sink: header, auxiliary fields, functions, databases, keys, end, check sum.
+"""Writes an RDB file into a sink: header, auxiliary fields, functions, databases, keys, end, checksum.
 
 The caller says what stands in it, in that order; nothing here walks a keyspace or opens a file.
 """
@@ -158,7 +158,7 @@ class Writer:
             output.byte(frequency)
 
     def end(self) -> None:
-        """The end mark and the check sum; eight zero bytes where none is kept."""
+        """The end mark and the checksum; eight zero bytes where none is kept."""
         output = self.output
         output.raw(b"".join(self.after_keys))
         output.byte(OPCODE_EOF)

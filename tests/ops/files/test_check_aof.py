@@ -291,7 +291,7 @@ def test_what_a_check_sum_puts_in_doubt_is_kept_on_demand(case: Case):
 def test_check_sums_that_hold_are_said_to_vouch_for_all_bytes(case: Case):
     data, _ = checksummed()
     case.put(LAST, data)
-    assert case.check() and "check sums   2 lines, all bytes verified" in case.said
+    assert case.check() and "checksums    2 lines, all bytes verified" in case.said
     case.put(LAST, data + SET)
     assert case.check()
     assert f"2 lines hold, up to offset {len(data)}; {len(SET)} bytes behind not verified" in case.said

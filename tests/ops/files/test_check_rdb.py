@@ -56,7 +56,7 @@ def test_a_sound_file_is_counted(tmp_path: Path):
     sound, said = said_of(path)
     assert sound
     assert said.splitlines()[0] == f"{path}: sound, {len(data)} bytes"
-    assert "check sum    right" in said
+    assert "checksum     right" in said
     assert "format       REDIS version 10" in said
     assert 'aux          ctime = "1700000000" (2023-11-14 22:13:20 UTC)' in said
     assert "keys         6, 2 of them with an expiry (1 expired already)" in said
@@ -154,7 +154,7 @@ def test_a_wrong_check_sum_is_told_from_damage_of_a_key(tmp_path: Path):
     path.write_bytes(damaged)
     sound, said = said_of(path)
     assert not sound
-    assert f"Wrong check sum of the file, at offset {len(data) - 8} of {len(data)} bytes" in said
+    assert f"Wrong checksum of the file, at offset {len(data) - 8} of {len(data)} bytes" in said
     assert "every key can be read, but some byte of the file has changed" in said
 
 
@@ -169,7 +169,7 @@ def test_a_file_without_a_check_sum_is_sound_and_said_to_have_none(tmp_path: Pat
     path = tmp_path / "dump.rdb"
     path.write_bytes(write_all(small_file()[1], checksum=False))
     sound, said = said_of(path)
-    assert sound and "check sum    none: the writer kept no check sum" in said
+    assert sound and "checksum     none: the writer kept no checksum" in said
     path.write_bytes(read_data("legacy/plain"))
     assert said_of(path)[0]
 

@@ -394,7 +394,7 @@ HELP: Final = (
     b"SET-DISABLE-DENY-SCRIPTS <0|1>",
     b"    Let scripts call what is not for scripts.",
     b"SET-SKIP-CHECKSUM-VALIDATION <0|1>",
-    b"    Let RESTORE take payloads whose check sum is wrong.",
+    b"    Let RESTORE take payloads whose checksum is wrong.",
     b"SLEEP <seconds>",
     b"    Do nothing for so long, as a slow command would.",
     b"STRINGMATCH-LEN <len> <pattern>",

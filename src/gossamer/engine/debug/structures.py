@@ -23,7 +23,7 @@ from gossamer.keyspace.state import ACCESS_LFU
 from gossamer.rdb.payload import dump
 from gossamer.resp.errors import NO_SUCH_KEY
 
-PAYLOAD_ENVELOPE_BYTES: Final = 11  # type byte, version and check sum of a DUMP payload
+PAYLOAD_ENVELOPE_BYTES: Final = 11  # type byte, version and checksum of a DUMP payload
 STRING_HEADER_BYTES: Final = 33  # what CPython puts around the bytes of a string
 FIRST_POOL_BYTES: Final = 1 << 15
 LAST_POOL_BYTES: Final = 1 << 32

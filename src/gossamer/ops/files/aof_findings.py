@@ -8,11 +8,11 @@ MULTI are damage here, as for redis-check-aof.
 Where a damaged file is cut:
 
     torn                after the last complete unit, as a server does when it loads the file
-    damage that a       after the last correct check sum line: any byte from there on may be wrong
-    check sum covers
+    damage that a       after the last correct checksum line: any byte from there on may be wrong
+    checksum covers
     other damage        after the last complete unit before the damage
 
-Invariants: `keep_bytes` never ends inside an item or a unit. Bytes that a check sum proves wrong are not
+Invariants: `keep_bytes` never ends inside an item or a unit. Bytes that a checksum proves wrong are not
 kept.
 """
 
@@ -56,7 +56,7 @@ _NAME: Final = re.compile(rb"[A-Za-z][A-Za-z0-9._|-]*\Z")
 class Fault:
     """What is wrong. A cut at `keep_bytes` keeps `keep_commands`, and loses `lost_commands` complete ones.
 
-    Everything up to `readable_bytes` can be read. This is more than `keep_bytes` if a check sum puts a part
+    Everything up to `readable_bytes` can be read. This is more than `keep_bytes` if a checksum puts a part
     of it in doubt. At least `found_commands` of the lost commands follow the damage, from `found_offset` on;
     there may be more, since the search skips what it cannot read.
     """
@@ -95,7 +95,7 @@ class AofFindings:
     commands: int = 0
     units: int = 0  # complete transactions, MULTI ... EXEC
     checksum_lines: int = 0
-    verified_bytes: int = 0  # the part that check sum lines confirm
+    verified_bytes: int = 0  # the part that checksum lines confirm
     first_timestamp_s: int = -1
     last_timestamp_s: int = -1
     fault: Fault | None = None
@@ -111,7 +111,7 @@ class AofScan:
         self.findings = AofFindings(name, size_bytes)
         self.scanner = AofScanner(0, size_bytes)
         self.in_unit = False
-        # The longest complete prefix of the file, and the longest one that a check sum line confirms.
+        # The longest complete prefix of the file, and the longest one that a checksum line confirms.
         self.complete_end = 0
         self.complete_commands = 0
         self.verified_end = 0
@@ -226,7 +226,7 @@ class AofScan:
         )
 
     def in_doubt(self) -> bool:
-        """Whether a check sum covers the damage: any byte after the last correct line may then be wrong."""
+        """Whether a checksum covers the damage: any byte after the last correct line may then be wrong."""
         scanner = self.scanner
         if scanner.line_behind >= 0:
             return True
@@ -334,7 +334,7 @@ def find_item(file: BinaryIO, start: int) -> int:
 
 
 def find_checksum_line(file: BinaryIO, start: int) -> int:
-    """The offset of the next check sum line that states its own offset correctly; -1 if there is none."""
+    """The offset of the next checksum line that states its own offset correctly; -1 if there is none."""
     for offset, line in matches(file, start, _CHECKSUM_LINE, CHECKSUM_LINE_BYTES):
         if int(line[len(CHECKSUM_MARK) : len(CHECKSUM_MARK) + 16], 16) == offset:
             return offset

@@ -240,7 +240,7 @@ def content_lines(findings: AofFindings) -> list[str]:
     if snapshot is not None:
         lines.append(
             f"snapshot     RDB version {snapshot.version}, {number_of(findings.snapshot_bytes, 'byte')}, "
-            f"{number_of(snapshot.keys, 'key')}; check sum {checksum_text(snapshot)}"
+            f"{number_of(snapshot.keys, 'key')}; checksum {checksum_text(snapshot)}"
         )
     if findings.commands or snapshot is None:
         text = f"commands     {findings.commands:,}"
@@ -248,7 +248,7 @@ def content_lines(findings: AofFindings) -> list[str]:
             text += f" ({number_of(findings.units, 'transaction')} among them)"
         lines.append(text)
     if findings.checksum_lines:
-        text = f"check sums   {number_of(findings.checksum_lines, 'line')}"
+        text = f"checksums    {number_of(findings.checksum_lines, 'line')}"
         rest = findings.size_bytes - findings.verified_bytes
         if rest == 0:
             text += ", all bytes verified"
@@ -290,7 +290,7 @@ def fault_lines(findings: AofFindings) -> list[str]:
     if fault.readable_bytes > fault.keep_bytes:
         lines.append(
             f"of that {number_of(fault.readable_commands - fault.keep_commands, 'command')}, up to offset "
-            f"{fault.readable_bytes:,}, can be read, but a check sum says that something is wrong there or near: "
+            f"{fault.readable_bytes:,}, can be read, but a checksum says that something is wrong there or near: "
             "--keep-unverified keeps them"
         )
     if fault.found_commands:

@@ -106,9 +106,9 @@ def aux_text(name: bytes, value: bytes) -> str:
 
 def checksum_text(findings: RdbFindings) -> str:
     if findings.version < VERSION_WITH_CHECKSUM:
-        return f"none: version {findings.version} has no check sum"
+        return f"none: version {findings.version} has no checksum"
     if findings.checksum == 0:
-        return "none: the writer kept no check sum (rdbchecksum no)"
+        return "none: the writer kept no checksum (rdbchecksum no)"
     return f"right (CRC-64 {findings.checksum:016x})"
 
 
@@ -178,7 +178,7 @@ def report_lines(scan: RdbScan, head: bytes, trailing: int) -> Iterable[str]:
     damage = findings.damage
     if damage is None and not trailing:
         yield f"{findings.name}: sound, {findings.size_bytes:,} bytes"
-        yield f"{INDENT}check sum    {checksum_text(findings)}"
+        yield f"{INDENT}checksum     {checksum_text(findings)}"
     elif damage is not None and damage.is_newer:
         yield f"{findings.name}: not checked: {damage.reason}"
     else:

@@ -52,7 +52,7 @@ class RdbDamage:
     reason: str
     offset: int
     doing: str
-    at_checksum: bool  # only the check sum at the end is wrong
+    at_checksum: bool  # only the checksum at the end is wrong
     ends_early: bool  # the file is shorter than its content says
     is_newer: bool = False  # no damage is known: the version is newer than we read
 
@@ -79,7 +79,7 @@ class RdbFindings(Visitor):
     last_key: bytes = b""
     last_offset: int = -1  # offset of the type byte of the last complete key
     end_offset: int = HEADER_BYTES  # end of the last complete key, or of the header
-    complete: bool = False  # everything is there, with end mark and check sum
+    complete: bool = False  # everything is there, with end mark and checksum
     checksum: int = 0  # as stored in the file; 0: none
     damage: RdbDamage | None = None
 
@@ -168,7 +168,7 @@ def damage_of(file: BinaryIO, findings: RdbFindings, reader: Reader, error: Corr
         doing = key_under_way(file, findings.size_bytes, begun, int(attributes.value_type))
         doing += f", which begins at offset {begun:,}, in database {attributes.db_index}"
     elif reader.source.offset() - error.offset == CHECKSUM_BYTES:
-        doing = "while comparing the check sum at the end"
+        doing = "while comparing the checksum at the end"
         at_checksum = True
     elif findings.keys == 0:
         doing = "while reading what stands before the first key"
