@@ -8,7 +8,7 @@ import signal
 import time
 from datetime import UTC, datetime
 
-from campaigns.toolbox.data import FUNCTIONS, content, fill
+from campaigns.toolbox.data import FUNCTIONS, TTL_STEP_MS, content, fill
 from campaigns.toolbox.rounds import Refusal, Round, Run, Violation, steady
 from campaigns.toolbox.systems import HOT_TAGS, PASSWORD, USER, WAIT_S, call
 from support.servers import ServerProcess
@@ -207,7 +207,14 @@ def compare(round_: Round) -> None:
     fill(round_.target, random.Random(round_.plan.seed), round_.plan.features, "first")
     round_.expect_copy()
     round_.restrict()
-    round_.tool("compare", "SOURCE", "TARGET", side="both")
+    if round_.is_event_due:
+        if run := round_.disturbed(round_.resolved(("compare", "SOURCE", "TARGET"))):
+            run.succeeds()
+        system = getattr(round_, round_.plan.side)
+        for (database, key), value in round_.wanted.items():  # a slow MIGRATE really shifts expire times
+            if (database, key) != FUNCTIONS and value[1] > 0:
+                system.write([("PEXPIREAT", key, value[1] * TTL_STEP_MS)], database)
+    round_.tool("compare", "SOURCE", "TARGET")
     database, key = round_.chance.choice(sorted(round_.wanted.keys() - {FUNCTIONS}))
     changes = [
         ("DEL", key),

@@ -286,6 +286,8 @@ class Round:
             run = self.disturbed(self.resolved(words))
             if run is not None and run.succeeds():
                 return
+            if run is None and words[0] == "restore" and content(self.target.primaries()) == self.wanted:
+                return  # killed after its last write: a second run rightly finds the target occupied
         self.require(self.start_tool(*words))
 
     def require(self, run: Run) -> None:
