@@ -14,6 +14,7 @@ from gossamer.persistence.aof_format import ChecksumState
 from gossamer.persistence.manifest import ManifestError
 from persistence.aof_content import command, timestamp
 from rdb.content import Collector, write_all
+from support.servers import ServerProcess
 
 SET = command(b"SET", b"k", b"v")
 BASE = "appendonly.aof.1.base.rdb"
@@ -385,3 +386,16 @@ def test_any_bytes_give_a_verdict_and_never_a_traceback(case: Case, capsys: pyte
         for other, content in whole.items():
             case.put(other, content)
     capsys.readouterr()
+
+
+def test_the_file_of_a_running_server_is_not_cut(case: Case):
+    with ServerProcess("gossamer", ["--appendonly", "yes"], directory=case.directory.parent):
+        torn = SET + timestamp(200) + SET + SET[:9]
+        case.put(LAST, torn)
+        for options in (FIX, FIX_YES, Options(until_s=100, yes=True)):
+            for path in (MANIFEST, LAST, ".."):
+                with pytest.raises(CheckError, match="in use by a running server"):
+                    case.check(options, path)
+        assert case.read(LAST) == torn
+    case.put(LAST, torn)
+    assert case.check(FIX_YES) and case.read(LAST) == torn[:-9]

@@ -4,16 +4,24 @@ Invariant: the file is changed only after the copy (if one is wanted) is safely 
 still the same file that was checked.
 """
 
+import errno
+import fcntl
 import os
+import re
 import shutil
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.whole_file import sync_directory
 from gossamer.ops.files.check_rdb import CheckError
+from gossamer.persistence.aof_rewrite import lock_name
 
 BACKUP_SUFFIX: Final = ".before-fix"
+PART_SUFFIX: Final = re.compile(r"\.\d+\.(base\.(rdb|aof)|incr\.aof)\Z")
+_NO_LOCK: Final = (errno.ENOENT, errno.ENAMETOOLONG, errno.ENOLCK, errno.ENOTSUP, errno.ENOSYS)
 _BACKUPS_MAX: Final = 1000
 
 
@@ -26,6 +34,29 @@ class CutRequest:
     keep_bytes: int
     backup: bool
     careful: bool
+
+
+@contextmanager
+def servers_excluded(path: str) -> Iterator[None]:
+    """Hold the lock that a Gossamer server takes on the AOF with this file. Raises CheckError if one has it."""
+    locks = set()
+    for spelling in (os.path.abspath(path), os.path.realpath(path)):  # the directory may be a link
+        directory, name = os.path.split(spelling)
+        parent, directory_name = os.path.split(directory)
+        locks.add(
+            os.path.realpath(os.path.join(parent, lock_name(directory_name, PART_SUFFIX.sub("", name))))
+        )
+    with ExitStack() as held:
+        for lock in locks:
+            try:
+                # A shared lock excludes the server's, and on NFS it needs no write permission.
+                fcntl.flock(held.enter_context(open(lock, "rb")), fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise CheckError(f"{path} is in use by a running server: stop it first") from None
+            except OSError as error:
+                if error.errno not in _NO_LOCK:
+                    raise
+        yield
 
 
 def cut_file(request: CutRequest) -> str:

@@ -7,7 +7,6 @@ Invariant: only the last file of a data set is ever cut. Files after a cut would
 """
 
 import os
-import re
 import sys
 import time
 from collections.abc import Callable
@@ -17,7 +16,7 @@ from typing import Final
 from gossamer.ops.common.console import ask, complain, say
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.files.aof_findings import DAMAGED, SNAPSHOT_DAMAGED, SNAPSHOT_NEWER, AofFindings, AofScan
-from gossamer.ops.files.aof_repair import CutRequest, cut_file
+from gossamer.ops.files.aof_repair import PART_SUFFIX, CutRequest, cut_file, servers_excluded
 from gossamer.ops.files.check_rdb import (
     CheckError,
     checksum_text,
@@ -32,7 +31,6 @@ MANIFEST_SUFFIX: Final = ".manifest"
 DEFAULT_DIRECTORY: Final = "appendonlydir"
 MANIFEST_MAX_BYTES: Final = 1 << 24
 INDENT: Final = "  "
-_OURS: Final = re.compile(r"\.\d+\.(base\.(rdb|aof)|incr\.aof)\Z")
 
 
 @dataclass
@@ -135,7 +133,7 @@ def unlisted_files(manifest_path: str, manifest: Manifest) -> list[str]:
     found = []
     for name in sorted(os.listdir(os.path.dirname(manifest_path) or ".")):
         plain = name.removeprefix("temp-")
-        is_part = plain.startswith(prefix) and _OURS.fullmatch(plain[len(prefix) :])
+        is_part = plain.startswith(prefix) and PART_SUFFIX.fullmatch(plain[len(prefix) :])
         is_temporary = name.startswith(("temp-rewriteaof-", "temp-" + prefix))
         if name not in listed and (is_part or is_temporary):
             found.append(name)
@@ -410,12 +408,15 @@ def agree_and_cut(
         f"This will shrink {request.path} from {request.size_bytes} bytes, with {lost_bytes} bytes, to "
         f"{request.keep_bytes} bytes. No server may be running on it."
     )
-    if not options.yes:
-        answer = ask("Type yes to give that up: " if request.careful else "Continue? [y/N]: ").strip().lower()
-        if answer != "yes" and (request.careful or answer != "y"):
-            say("Aborted, nothing was changed")
-            return False
-    kept = cut_file(request)
+    with servers_excluded(request.path):
+        if not options.yes:
+            answer = (
+                ask("Type yes to give that up: " if request.careful else "Continue? [y/N]: ").strip().lower()
+            )
+            if answer != "yes" and (request.careful or answer != "y"):
+                say("Aborted, nothing was changed")
+                return False
+        kept = cut_file(request)
     say(f"Cut to {request.keep_bytes} bytes" + (f"; the file as it was is {kept}" if kept else ""))
     examine(member, 0, -1, Progress(sys.stderr, False))
     faulty = [other for other in data_set.members if is_faulty(other)]
