@@ -140,6 +140,14 @@ def diff(arguments: Arguments) -> None:
     )
 
 
+def accepted_losses(arguments: Arguments, is_strict: bool) -> tuple[str, ...]:
+    from gossamer.ops.files.rdb_files import ANY_LOSS, BOOKKEEPING, DOWNGRADES
+
+    if arguments.allow_loss:
+        return ANY_LOSS
+    return (BOOKKEEPING,) if is_strict else DOWNGRADES
+
+
 def convert(arguments: Arguments) -> None:
     from gossamer.ops.common.progress import Progress
     from gossamer.ops.files import rdb_files
@@ -159,7 +167,7 @@ def convert(arguments: Arguments) -> None:
             progress,
             arguments.force,
             arguments.keep_modules,
-            arguments.allow_loss,
+            accepted_losses(arguments, arguments.strict),
         )
     )
 
@@ -176,7 +184,7 @@ def merge(arguments: Arguments) -> None:
             arguments.duplicates,
             Progress(sys.stderr, arguments.progress),
             arguments.force,
-            arguments.allow_loss,
+            accepted_losses(arguments, arguments.strict),
         )
     )
 
@@ -199,7 +207,15 @@ def split(arguments: Arguments) -> None:
     progress = Progress(sys.stderr, arguments.progress)
     sources = find(arguments, arguments.sources)
     say_all(
-        rdb_files.split(sources, paths, ranges, arguments.to, progress, arguments.force, arguments.allow_loss)
+        rdb_files.split(
+            sources,
+            paths,
+            ranges,
+            arguments.to,
+            progress,
+            arguments.force,
+            accepted_losses(arguments, is_strict=True),
+        )
     )
 
 
@@ -279,6 +295,9 @@ TO_HELP: Final = (
 )
 TO: Final = Option("--to", default="", metavar="SERVER", help=f"{TO_HELP} (default: as the sources)")
 ALLOW_LOSS: Final = flag("--allow-loss", help="write the file even if it cannot hold everything")
+STRICT: Final = flag(
+    "--strict", help="fail rather than lose field TTLs, libraries or module keys", not_with="--allow-loss"
+)
 FORCE: Final = flag("--force", help="overwrite an existing file")
 
 REPORT: Final = Subcommand(
@@ -328,6 +347,7 @@ SUBCOMMANDS: Final = (
             flag("--keep-modules", help="keep module values and aux data; the server must have the modules"),
             FORCE,
             ALLOW_LOSS,
+            STRICT,
             PROGRESS,
         ],
         Writes.FILES,
@@ -351,6 +371,7 @@ SUBCOMMANDS: Final = (
             TO,
             FORCE,
             ALLOW_LOSS,
+            STRICT,
             PROGRESS,
         ],
         Writes.FILES,

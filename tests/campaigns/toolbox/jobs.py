@@ -155,7 +155,7 @@ def convert(round_: Round) -> None:
     round_.restrict()
     kind = round_.plan.target[0]
     name = FORMATS.get(kind, kind.replace("-server", ""))
-    round_.tool("rdb", "convert", "SOURCE", "dump.rdb", "--to", name, "--force", side="source")
+    round_.tool("rdb", "convert", "SOURCE", "dump.rdb", "--to", name, "--force", "--strict", side="source")
     with ServerProcess(kind, directory=round_.folder) as server:
         round_.expect(round_.wanted, content([server]), "exit status 0, but the file differs")
 

@@ -40,7 +40,7 @@ def plain(path: Path, with_times: bool = True) -> dict:
 @pytest.mark.parametrize("target", TARGETS)
 def test_a_converted_snapshot_has_the_content_or_says_what_it_lost(name, target, tmp_path, capfd):
     source, made = DATA / f"{name}.rdb", tmp_path / "made.rdb"
-    status, account = run(capfd, "convert", "--allow-loss", "--to", target, source, made)
+    status, account = run(capfd, "convert", "--to", target, source, made)
     assert status == 0
     is_whole = "nothing is lost" in account
     assert plain(made, is_whole) == plain(source, is_whole)
@@ -52,10 +52,7 @@ def test_a_converted_snapshot_has_the_content_or_says_what_it_lost(name, target,
 @pytest.mark.parametrize("name", ["redis-8.0", "valkey-9.1"])
 @pytest.mark.parametrize("target", PEERS)
 def test_the_real_server_loads_what_was_made_for_it(name, target, tmp_path, capfd):
-    assert (
-        run(capfd, "convert", "--allow-loss", "--to", target, DATA / f"{name}.rdb", tmp_path / "dump.rdb")[0]
-        == 0
-    )
+    assert run(capfd, "convert", "--to", target, DATA / f"{name}.rdb", tmp_path / "dump.rdb")[0] == 0
     try:
         with ServerProcess(PEERS[target], directory=tmp_path) as server, server.client() as client:
             sizes = client.call("INFO", "keyspace").plain().decode()
@@ -125,3 +122,14 @@ def test_a_split_like_a_live_cluster_gives_each_shard_the_keys_that_it_serves(tm
             content = collect((tmp_path / f"shard-{shard}.rdb").read_bytes()).databases
             key = next(iter(content[0]))
             assert cluster.call(shard, "EXISTS", key) == b":0\r\n", "no MOVED: the slot is its own"
+
+
+@pytest.mark.parametrize("subcommand", ["convert", "merge"])
+def test_a_downgrade_lists_its_losses_and_fails_only_if_strict(subcommand, tmp_path, capfd):
+    words = ["--to", "redis-6.2", DATA / "redis-8.0.rdb", tmp_path / "made.rdb"]
+    for strict in ([subcommand, "--strict"], ["split", "--into", 1]):
+        status, error = run(capfd, *strict, *words)
+        assert status == 1 and "no longer expire" in error and not list(tmp_path.iterdir())
+    status, report = run(capfd, subcommand, *words)
+    assert status == 0 and re.search(r"lost: \d+ hashes whose fields no longer expire: \S", report)
+    assert plain(tmp_path / "made.rdb", False) == plain(DATA / "redis-8.0.rdb", False)

@@ -18,6 +18,7 @@ from gossamer.rdb.conversion import Losses
 MARKER: Final = b"gossamer:restore:unfinished"  # in a target while a job writes to it; never data
 PARTIAL_PREFIX: Final = b"gossamer:restore:partial:"  # a large value that is being assembled
 AUX_OMITTED: Final = b"gossamer-omitted"  # an RDB aux field: something that SCAN could not read
+LOST_FIELD_EXPIRY: Final = "hashes whose fields no longer expire"  # as `rdb/hashes.py` reports it
 SHOWN_BYTES: Final = 120
 TIME_MAX_MS: Final = (1 << 63) - 1
 

@@ -16,7 +16,7 @@ from gossamer.base.crc16 import key_slot
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
 from gossamer.ops.common.client import Refused, Reply
-from gossamer.ops.data.dataset import PARTIAL_PREFIX, DataError, key_text, now_ms
+from gossamer.ops.data.dataset import LOST_FIELD_EXPIRY, PARTIAL_PREFIX, DataError, key_text, now_ms
 from gossamer.ops.data.digest import visit
 from gossamer.ops.data.router import Interrupted, Request, Router
 from gossamer.ops.data.server_facts import is_unknown
@@ -31,7 +31,7 @@ PIECE_BYTES: Final = 1 << 18  # the smallest limit that a server can be configur
 WORD_OVERHEAD_BYTES: Final = 32
 ADDING: Final = {KIND_LIST: b"RPUSH", KIND_SET: b"SADD", KIND_ZSET: b"ZADD", KIND_HASH: b"HSET"}
 LOST_WITHOUT: Final = {
-    b"HPEXPIREAT": "hashes whose fields no longer expire",
+    b"HPEXPIREAT": LOST_FIELD_EXPIRY,
     b"XNACK": "streams without their released entries",
     b"XCFGSET": "streams without their idempotency ids and limits",
     b"XIDMPRECORD": "streams without their idempotency ids and limits",

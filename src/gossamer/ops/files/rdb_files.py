@@ -17,10 +17,10 @@ from gossamer.ops.common.discovery import discover
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, TargetError, parse_target
-from gossamer.ops.data.dataset import key_text, loss_lines
+from gossamer.ops.data.dataset import LOST_FIELD_EXPIRY, key_text, loss_lines
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.key_table import KeyTable
-from gossamer.ops.data.snapshot_file import SnapshotFile
+from gossamer.ops.data.snapshot_file import LOST_FUNCTIONS, SnapshotFile
 from gossamer.ops.data.sources import Source
 from gossamer.ops.files.key_parts import KeyParts, parts_for
 from gossamer.ops.files.rdb_reading import Head, Selection, ToolError, read_source
@@ -49,9 +49,13 @@ TARGETS: Final = {
 }
 KEPT_AUX: Final = ("redis-ver", "valkey-ver", "redis-bits", "ctime")
 BOOKKEEPING: Final = "streams without"  # losses of counters and times, which leave entries and groups whole
+# Scripts rely on convert and merge to list these losses and succeed.
+DOWNGRADES: Final = (BOOKKEEPING, LOST_FIELD_EXPIRY, LOST_FUNCTIONS, LOST_MODULE)
+ANY_LOSS: Final = ("",)
 DUPLICATES: Final = ("refuse", "first", "last")
 
 Ranges = Sequence[tuple[int, int]]
+Accepted = tuple[str, ...]  # the losses that are no error, by the beginning of their descriptions
 
 
 def target_version(name: str) -> int:
@@ -89,15 +93,15 @@ class Transfer:
         for file in self.files:
             file.add_extras(self.extras, self.keeps_modules)
 
-    def run(self, sources: Sequence[Source], progress: Progress, allows_loss: bool) -> list[str]:
-        """Complete the files, and return the report. A loss raises ToolError unless `allows_loss`."""
+    def run(self, sources: Sequence[Source], progress: Progress, accepted: Accepted) -> list[str]:
+        """Complete the files, and return the report. A loss raises ToolError unless it is accepted."""
         for source in sources:
             read_source(source, self.converter, TransferHead(self, source is sources[0]), progress)
         converter, losses = self.converter, self.converter.losses
         self.read += losses.counts.get(LOST_MODULE, 0)
         dropped = self.read - self.filtered - converter.keys
         self.files[0].report(self.extras, losses, self.keeps_modules)
-        if not allows_loss and not all(what.startswith(BOOKKEEPING) for what in losses.counts):
+        if not all(what.startswith(accepted) for what in losses.counts):
             drops_modules = not self.keeps_modules and (self.extras.modules or LOST_MODULE in losses.counts)
             advice = "--keep-modules carries the data of modules, " if drops_modules else ""
             raise ToolError(
@@ -174,13 +178,13 @@ def convert(
     progress: Progress,
     replaces: bool,
     keeps_modules: bool,
-    allows_loss: bool,
+    accepted: Accepted,
 ) -> list[str]:
     """Write a snapshot for another server. Returns the report."""
     version = target_version(target)
     with SnapshotFile(path, version, replaces) as file:
         transfer = Transfer([file], lambda database, key: file.writer, keeps_modules)
-        return transfer.run([source], progress, allows_loss)
+        return transfer.run([source], progress, accepted)
 
 
 def equal_ranges(parts: int) -> list[Ranges]:
@@ -207,7 +211,7 @@ def split(
     target: str,
     progress: Progress,
     replaces: bool,
-    allows_loss: bool,
+    accepted: Accepted,
 ) -> list[str]:
     """Write each key into the file of its slot. Keys outside all ranges are omitted, which is reported."""
     version = known_version(sources, target)
@@ -231,7 +235,7 @@ def split(
             return writer
 
         transfer = Transfer(files, route)
-        _, *losses = transfer.run(sources, progress, allows_loss)
+        _, *losses = transfer.run(sources, progress, accepted)
     left_out = transfer.filtered
     lines = [
         f"{path}: {count:,} keys{' would be written' * is_dry_run()}" for path, count in counts.items()
@@ -261,7 +265,7 @@ def merge(
     duplicates: str,
     progress: Progress,
     replaces: bool,
-    allows_loss: bool,
+    accepted: Accepted,
 ) -> list[str]:
     """Write several snapshots into one file."""
     if any(source.size_bytes < 0 for source in sources):
@@ -286,4 +290,4 @@ def merge(
             wanted = repeated[name] - 1 if duplicates == "first" else 0
             return file.writer if left[name] == wanted else None
 
-        return Transfer([file], route).run(sources, progress, allows_loss)
+        return Transfer([file], route).run(sources, progress, accepted)
