@@ -1,8 +1,10 @@
 """A restore that exits 0 has put everything into the target; otherwise it names what is missing."""
 
+import gzip
 import random
 import subprocess
 import sys
+import tracemalloc
 from pathlib import Path
 
 import pytest
@@ -283,3 +285,60 @@ def test_a_full_disk_is_blamed_on_the_file(tmp_path):
             *words, MODULES / "stack74-plain.rdb", *["-f"] * (len(words) > 1), tmp_path / "full.rdb"
         )
         assert "full.rdb: No space left" in output
+
+
+@pytest.mark.parametrize("options", [[], ["--db", 0], ["--into-db", 0]])
+def test_if_empty_does_not_take_half_of_an_older_backup_for_data(
+    source, target, monkeypatch, tmp_path, options
+):
+    def interrupt():
+        raise KeyboardInterrupt
+
+    do(source, *(f"SET key:{n} {n}" for n in range(700)))
+    succeeds("backup", source, tmp_path)
+    after_first_batch(monkeypatch, interrupt)
+    words = ["restore", tmp_path, target, "--if-empty", *options]
+    fails(*words, status=130)
+    succeeds("backup", source, tmp_path)
+    assert "interrupted" in fails(*words)
+    succeeds(*words, "--replace")
+    assert data(target) == data(source)
+
+
+def test_a_database_in_the_address_never_merges_databases(source, target, tmp_path):
+    do(source, "SET order:1 a", "SELECT 3", "SET cart:1 b")
+    succeeds("backup", source, tmp_path / "store")
+    succeeds("restore", source, tmp_path / "a.rdb")
+    (tmp_path / "a.rdb.gz").write_bytes(gzip.compress((tmp_path / "a.rdb").read_bytes()))
+    for origin in (tmp_path / "a.rdb.gz", tmp_path / "store", source):
+        words = ["restore", origin, f"redis://{at(target)}/5"]
+        assert "databases 0, 3" in fails(*words) and not data(target)
+        succeeds(*words, "--keys", "cart:*")
+        assert data(target) == {(5, b"cart:1"): (b"b", False)}
+        do(target, "FLUSHALL")
+
+
+def test_a_huge_value_is_not_in_memory_beside_the_existing_one(source, target, tmp_path):
+    size = 40 << 20
+    do(source, "CONFIG SET rdbcompression no", f"SETRANGE big {size} a")
+    do(target, "CONFIG SET rdbcompression no")
+    succeeds("restore", source, tmp_path / "a.rdb")
+    for last, status in (("a", 0), ("b", 1)):
+        do(target, f"SETRANGE big {size} {last}")
+        tracemalloc.start()
+        try:
+            fails("restore", tmp_path / "a.rdb", target, "--keys", "big", status=status)
+            assert tracemalloc.get_traced_memory()[1] < 2.33 * size
+        finally:
+            tracemalloc.stop()
+        assert do(target, "GETRANGE big -1 -1") == last.encode()
+
+
+def test_compare_tells_stream_bookkeeping_from_content(source, target):
+    do(source, "XADD s 1 a b", "XGROUP CREATE s g 0")
+    succeeds("restore", source, target)
+    words = ["compare", source, target, "--rechecks", 0]
+    do(source, "XAUTOCLAIM s g idle 0 0")
+    assert "without pending entries: s" in fails(*words, status=3)
+    do(source, "XREADGROUP GROUP g idle STREAMS s >")
+    assert "different value: s" in fails(*words, status=3)

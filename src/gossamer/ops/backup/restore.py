@@ -48,6 +48,9 @@ class Options(Choice):
     def is_selective(self) -> bool:
         return bool(self.keys) or self.db >= 0
 
+    def needs_one_database(self) -> bool:
+        return not self.merges and self.db < 0 <= self.into_db
+
     def scope(self) -> Scope:
         return Scope(self.keys, self.db, self.into_db)
 
@@ -141,6 +144,7 @@ class ServerRestore:
         databases = Census(self.router).databases()
         count = databases.total() if options.into_db < 0 else databases[options.into_db]
         marker = self.on_marker("GET")
+        is_unfinished = False  # what --if-empty finds is half a restore, not data
         if isinstance(marker, bytes):
             begun = marked(marker)
             if {name: begun.get(name) for name in self.plan} == self.plan:
@@ -151,14 +155,15 @@ class ServerRestore:
                     f"{self.target}: resuming; {self.done} of {len(self.parts)} parts are already written"
                 )
                 return True
-            if not begun.get("scope") and not options.is_selective() and not options.replaces:
+            is_unfinished = options.if_empty and begun.get("scope") in (None, self.plan["scope"])
+            if (is_unfinished or not (begun.get("scope") or options.is_selective())) and not options.replaces:
                 raise DataError(
                     f"{self.target}: another restore or copy is running there or was interrupted; "
                     "finish that one, use --replace, or empty it first"
                 )
             if options.is_selective() and not begun.get("scope"):
                 self.marks = False  # the other job still needs its marker
-        if count and options.if_empty:
+        if count and options.if_empty and not is_unfinished:
             self.say(f"{self.target} holds {count:,} keys: nothing to do")
             return False
         if count and not options.replaces and not options.is_selective():
@@ -173,12 +178,18 @@ class ServerRestore:
 
     def check_source(self, reads_all: bool) -> None:
         """Find what can be found before the first write: damage, and databases that the target lacks."""
-        is_single = not self.options.merges and self.scope.db < 0 <= self.scope.into_db
+        is_single = self.options.needs_one_database()
         databases: set[int] = set()
         for part in self.parts:
-            if part.databases is not None and not (reads_all and part.size_bytes >= 0):
-                databases.update(part.databases)
-            elif part.size_bytes >= 0 and (reads_all or is_single or self.router.is_cluster()):
+            if is_single:  # worth a second pass of any source; only the matching keys count
+                reads = part.is_repeatable and (not part.is_live or len(part.databases or ()) > 1)
+            else:
+                reads = part.size_bytes >= 0 and (
+                    reads_all or (part.databases is None and self.router.is_cluster())
+                )
+            if not reads:
+                databases.update(part.databases or ())
+            else:
                 reader = DataReader([part], Scope(self.scope.patterns), Ledger(), self.progress)
                 databases.update(entry.db_index for entry in reader.entries())
         if is_single:
@@ -235,6 +246,8 @@ class ServerRestore:
         current = self.done
         with closing(timed_entries(reader, self.options.ttl)) as entries:
             for entry in entries:
+                if len(reader.databases) > 1 and self.options.needs_one_database():
+                    self.scope.for_one_database(reader.databases)  # a pipe could not be checked in advance
                 if reader.index > current:
                     destination.writer.flush()
                     self.mark(current := reader.index)

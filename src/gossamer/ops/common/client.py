@@ -206,7 +206,10 @@ class Connection:
             send_large(self, requests[-1])
         else:
             self.send_bytes(b"".join([encode(words) for words in requests]))
-        return [self.receive() for _ in requests]
+        replies = [self.receive() for _ in requests]
+        if not self.reader.buffered_bytes():
+            self.reader.feed(b"")  # frees its buffer, which is as large as the last reply
+        return replies
 
     def send(self, words: Sequence[Word]) -> None:
         self.send_bytes(encode(words))

@@ -21,7 +21,7 @@ from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import MARKER, Ledger, Name, Part, Say, Scope, label, library_name, now_ms
 from gossamer.ops.data.destination import CLOCK_TOLERANCE_MS
 from gossamer.ops.data.digest import Digest, digest_of
-from gossamer.ops.data.key_reader import KeyReader
+from gossamer.ops.data.key_reader import KeyReader, make_entry
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.live_source import LiveSource, is_forbidden
 from gossamer.ops.data.reader import DataReader
@@ -29,15 +29,18 @@ from gossamer.ops.data.router import Router, SystemRouter
 from gossamer.ops.data.server_facts import libraries_of, search_indexes_of
 from gossamer.rdb.conversion import Losses
 from gossamer.rdb.entries import Entry
+from gossamer.rdb.measure import KIND_STREAM
 
 MISSING: Final = "keys only in the source"
 EXTRA: Final = "keys only in the target"
 OTHER_TYPE: Final = "keys with a different type"
 OTHER_VALUE: Final = "keys with a different value"
+OTHER_BOOKKEEPING: Final = "streams that differ only in counters or in consumers without pending entries"
 OTHER_EXPIRY: Final = "keys with a different expiry time"
 CHANGING: Final = "keys that kept changing and were never seen equal"
 OTHER_LIBRARY: Final = "function libraries that are missing or different"
 OTHER_MODULE_DATA: Final = "module data outside keys that is missing or different"
+UNDECODED_BYTES: Final = 256
 SHIFT_SAMPLES: Final = 1001
 FIRST_PAUSE_S: Final = 0.1
 
@@ -106,6 +109,18 @@ class Suspect:
         return Suspect(source and Digest(*source), target and Digest(*target), part, is_changing)
 
 
+def summary_of(entry: Entry) -> tuple[Any, ...]:
+    """The digest of an entry. A small value stands for itself: it is decoded only if the other side differs."""
+    if len(entry.value) <= UNDECODED_BYTES:
+        return (False, entry.value_type, entry.value, entry.expire_at_ms)
+    return (True, *digest_of(entry))
+
+
+def digest_in(name: Name, summary: tuple[Any, ...]) -> Digest:
+    is_digest, *fields = summary
+    return Digest(*fields) if is_digest else digest_of(make_entry(name, *fields))
+
+
 class Comparison:
     """`scan`, then `recheck`, then read `differences`. Keys are named by their database in the target.
 
@@ -139,22 +154,21 @@ class Comparison:
         with KeyTable() as unmatched:
             for entry in filter(prepare, self.source_reader.entries()):
                 self.source_keys += 1
-                suspect = Suspect(digest_of(entry), None, self.source_reader.index)
-                unmatched.add((entry.db_index, entry.key), suspect.record())
+                record = (self.source_reader.index, entry.expire_at_ms, summary_of(entry))
+                unmatched.add((entry.db_index, entry.key), record)
             for entry in self.target_reader.entries():
                 self.target_keys += 1
                 name = (int(entry.db_index), entry.key)
-                record = unmatched.pop(name)
-                suspect = Suspect.of_record(record) if record else Suspect(None, None)
-                suspect.target = digest_of(entry)
-                if suspect.source and min(suspect.source.expire_at_ms, entry.expire_at_ms) >= 0:
-                    if len(samples[suspect.part]) < SHIFT_SAMPLES:
-                        samples[suspect.part].append(entry.expire_at_ms - suspect.source.expire_at_ms)
-                if suspect.source != suspect.target:
-                    self.suspects.add(name, suspect.record())
+                part, expire_at_ms, ours = unmatched.pop(name) or (0, -1, None)
+                if min(expire_at_ms, entry.expire_at_ms) >= 0 and len(samples[part]) < SHIFT_SAMPLES:
+                    samples[part].append(entry.expire_at_ms - expire_at_ms)
+                if ours != (theirs := summary_of(entry)):
+                    suspect = Suspect(digest_in(name, ours) if ours else None, digest_in(name, theirs), part)
+                    if suspect.source != suspect.target:
+                        self.suspects.add(name, suspect.record())
             for batch in unmatched.batches():
-                for name, record in batch.items():
-                    self.suspects.add(name, record)
+                for name, (part, _, ours) in batch.items():
+                    self.suspects.add(name, Suspect(digest_in(name, ours), None, part).record())
         for part, deltas in (
             samples.items() if self.ttl == "shift" and not self.source.parts[0].is_live else ()
         ):
@@ -173,7 +187,8 @@ class Comparison:
         if source.kind != target.kind:
             return OTHER_TYPE
         if not source.has_value_of(target, at_ms, CLOCK_TOLERANCE_MS):
-            return OTHER_VALUE
+            is_minor = source.kind == KIND_STREAM and source.content == target.content
+            return OTHER_BOOKKEEPING if is_minor else OTHER_VALUE
         if self.ttl == "ignore" or source.expire_at_ms == target.expire_at_ms:
             return ""
         return (

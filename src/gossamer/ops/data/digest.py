@@ -55,6 +55,7 @@ class Digest(NamedTuple):
     content: int  # without the fields that expire; 0 if there are no others
     fields: dict[int, int]  # hash of an expiring field with its value -> its expiry time
     counters: int  # of a stream; 0 if its encoding has none
+    consumers: int  # the names of those of a stream
     expire_at_ms: int
 
     def ends_ms(self, shift_ms: int = 0) -> int:
@@ -66,7 +67,9 @@ class Digest(NamedTuple):
 
     def has_value_of(self, other: Digest, at_ms: int, tolerance_ms: int = 0) -> bool:
         """Whether the values are equal, apart from fields that have expired by `at_ms`."""
-        if self[:2] != other[:2] or (self.counters and other.counters and self.counters != other.counters):
+        if self[:2] != other[:2] or self.consumers != other.consumers:
+            return False
+        if self.counters and other.counters and self.counters != other.counters:
             return False
         for field in self.fields.keys() | other.fields.keys():
             ours, theirs = self.fields.get(field, 0), other.fields.get(field, 0)
@@ -81,6 +84,7 @@ class Digester(ElementVisitor):
         self.content = 0
         self.fields: dict[int, int] = {}
         self.counters = 0
+        self.consumers = 0
 
     def chain(self, *items: object) -> None:
         self.content = hash((self.content, *items))
@@ -114,7 +118,8 @@ class Digester(ElementVisitor):
             self.chain(entry.stream_id, *entry.flat)
         counters: list[object] = [value.entries_added, value.max_deleted_id]
         for name, group in sorted(value.groups.items()):
-            self.chain(name, group.last_id, *sorted(group.consumers))
+            self.chain(name, group.last_id)
+            self.consumers = hash((self.consumers, *sorted(group.consumers)))
             counters.append(group.entries_read)
             for row in group.pending.rows():
                 pending = PendingEntry.of_row(row)
@@ -155,7 +160,9 @@ def digest_of(entry: Entry) -> Digest:
     digester = Digester(int(kind_of(entry.value_type)))
     visit(entry, digester)
     counters = 0 if entry.value_type == TYPE_STREAM_LISTPACKS else digester.counters
-    return Digest(digester.kind, digester.content, digester.fields, counters, entry.expire_at_ms)
+    return Digest(
+        digester.kind, digester.content, digester.fields, counters, digester.consumers, entry.expire_at_ms
+    )
 
 
 def ends_ms(entry: Entry) -> int:

@@ -89,6 +89,7 @@ class DataReader:
         self.ledger = ledger
         self.progress = progress
         self.extras = Extras()
+        self.databases: set[int] = set()  # of the entries so far, in the source
         self.index = 0
         self.is_releasing = False  # all parts are read, and the keys that were held back follow
         self.version = 0  # the RDB version of the current part
@@ -146,6 +147,7 @@ class DataReader:
             for entry in batch:
                 counts[entry.db_index] += 1
                 if self.scope.covers(entry.db_index, entry.key):
+                    self.databases.add(entry.db_index)
                     entry.db_index = self.scope.target_db(entry.db_index)
                     yield entry
                 else:

@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from gossamer.base.errors import CorruptError
 from gossamer.ops.common.client import LargeWord, Refused, Word, text_of
 from gossamer.ops.common.targets import Address
+from gossamer.ops.data.conflicts import already_held
 from gossamer.ops.data.dataset import DataError, Ledger, key_text, label, now_ms
 from gossamer.ops.data.digest import ends_ms, same_value
 from gossamer.ops.data.key_reader import KeyReader, entry_of_payload
@@ -116,25 +117,27 @@ class KeyWriter:
         if entries and self.before_batch is not None:
             self.before_batch(entries)
         while entries:
-            self.may_have_written = True
-            batch: list[tuple[Encoded, Request]] = []
-            small: list[Request] = []
-            for entry in entries:
-                if (encoded := self.encode(entry)) is None or encoded.entry is None:
-                    continue
-                request = Request(entry.db_index, entry.key, [self.restore_command(encoded.entry)])
-                if len(encoded.entry.value) < LARGE_BYTES:
-                    small.append(request)
-                elif not self.send_large(request):
-                    self.write_pieces(entry)
-                    continue
-                batch.append((encoded, request))
-            self.router.run(small)
-            self.may_have_written = self.ledger.written > 0 or not all(
-                request.error() for _, request in batch
-            )
-            entries = [encoded.original for encoded, request in batch if not self.settle(encoded, request)]
+            entries = self.write_batch(entries)
         self.settle_conflicts()
+
+    def write_batch(self, entries: list[Entry]) -> list[Entry]:
+        """Returns those that must be sent again in another encoding."""
+        self.may_have_written = True
+        batch: list[tuple[Encoded, Request]] = []
+        small: list[Request] = []
+        for entry in entries:
+            if (encoded := self.encode(entry)) is None or encoded.entry is None:
+                continue
+            request = Request(entry.db_index, entry.key, [self.restore_command(encoded.entry)])
+            if len(encoded.entry.value) < LARGE_BYTES:
+                small.append(request)
+            elif not self.send_large(request):
+                self.write_pieces(entry)
+                continue
+            batch.append((encoded, request))
+        self.router.run(small)
+        self.may_have_written = self.ledger.written > 0 or not all(request.error() for _, request in batch)
+        return [encoded.original for encoded, request in batch if not self.settle(encoded, request)]
 
     def encode(self, entry: Entry) -> Encoded | None:
         """The best encoding that the key's node has not rejected; None if the key was dealt with otherwise."""
@@ -239,20 +242,14 @@ class KeyWriter:
     def settle_conflicts(self) -> None:
         """A key with the same value is no conflict: an earlier run, or a repeated request, has written it."""
         conflicts, self.conflicts = self.conflicts, []
-        names = [(int(each.original.db_index), each.original.key) for each in conflicts]
-        for encoded, (name, present) in zip(conflicts, KeyReader(self.router).read(names), strict=True):
-            entry = encoded.entry
-            assert entry is not None
-            if (
-                present
-                and (present.expire_at_ms < 0) == (entry.expire_at_ms < 0)
-                and same_value(entry, present)
-            ):
+        entries = [each.entry for each in conflicts if each.entry]
+        for encoded, is_held in zip(conflicts, already_held(self.router, entries), strict=True):
+            if is_held:
                 self.ledger.identical += 1
                 self.stored(encoded)
             else:
                 self.ledger.existing += 1
-                self.ledger.losses.add(LOST_EXISTING, label(*name))
+                self.ledger.losses.add(LOST_EXISTING, label(encoded.original.db_index, encoded.original.key))
 
 
 class TrialWriter(KeyWriter):

@@ -1,0 +1,70 @@
+"""Finds out whether keys that exist in a target already have the values that a job would write.
+
+Reading or decoding a value takes twice its size. So a huge value waits in a temporary file while its
+counterpart is in memory.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from itertools import groupby
+from typing import Final
+
+from gossamer.ops.data.dataset import DataError, now_ms
+from gossamer.ops.data.digest import digest_of, same_value
+from gossamer.ops.data.key_reader import KeyReader
+from gossamer.ops.data.router import Router
+from gossamer.rdb.entries import Entry
+
+HUGE_BYTES: Final = 16 << 20
+
+
+def already_held(router: Router, entries: Sequence[Entry]) -> Iterator[bool]:
+    """For each entry, whether the target has its value."""
+    reader = KeyReader(router)
+    for is_huge, group in groupby(entries, lambda entry: len(entry.value) >= HUGE_BYTES):
+        batch = list(group)
+        if is_huge:
+            yield from (holds_huge(reader, entry) for entry in batch)
+        else:
+            yield from holds_each(reader, batch)
+
+
+def expire_alike(one: Entry, other: Entry) -> bool:
+    return (one.expire_at_ms < 0) == (other.expire_at_ms < 0)
+
+
+def holds_each(reader: KeyReader, entries: list[Entry]) -> Iterator[bool]:
+    found = reader.read([(entry.db_index, entry.key) for entry in entries])
+    for entry, (_, present) in zip(entries, found, strict=True):
+        yield present is not None and expire_alike(entry, present) and same_value(entry, present)
+
+
+def holds_huge(reader: KeyReader, entry: Entry) -> bool:
+    serialized = (entry.value_type, hash(entry.value))
+    with value_on_disk(entry):
+        [present] = reader.read_batch([(entry.db_index, entry.key)])
+        if present is None or not expire_alike(entry, present):
+            return False
+        if (present.value_type, hash(present.value)) == serialized:
+            return True
+        theirs = digest_of(present)
+        del present
+    return digest_of(entry).has_value_of(theirs, now_ms())
+
+
+@contextmanager
+def value_on_disk(entry: Entry) -> Iterator[None]:
+    try:
+        with tempfile.TemporaryFile() as file:
+            size = file.write(entry.value)
+            file.seek(0)
+            entry.value = b""
+            try:
+                yield
+            finally:
+                entry.value = file.read(size)
+    except OSError as error:
+        raise DataError(f"cannot use a temporary file (TMPDIR sets the directory): {error}") from None
