@@ -99,6 +99,9 @@ def report(arguments: Arguments) -> None:
     from gossamer.ops.files.rdb_summary import Wish
 
     sources = find(arguments, arguments.sources)
+    for path in filter(os.path.exists, filter(None, (arguments.file, arguments.html))):
+        if any(source.path and os.path.samefile(source.path, path) for source in sources):
+            raise UsageError(f"the output would overwrite the snapshot {path}")
     progress = Progress(sys.stderr, arguments.progress)
     selection = selection_of(arguments)
     if arguments.command is None:

@@ -89,8 +89,10 @@ def restore(arguments: Arguments) -> int:
         return run_restore(arguments.backup, target, access_of(arguments), options, progress)
     if isinstance(target, str) or os.path.isfile(arguments.backup) or os.path.isdir(arguments.backup):
         raise UsageError("--follow needs a live system on both sides")
-    if options.ttl == "drop":
-        raise UsageError("--ttl drop cannot be used with --follow: the source deletes the keys that expire")
+    if options.ttl in ("drop", "drop-all"):
+        raise UsageError(
+            f"--ttl {options.ttl} cannot be used with --follow: the source deletes the keys that expire"
+        )
     stop, switch = stop_event(), threading.Event()
     signal.signal(signal.SIGUSR1, lambda *_: switch.set())
     source = target_of(arguments, arguments.backup, uses_database=True)
@@ -119,9 +121,10 @@ OPTIONS: Final = (
     *DATA_SET_OPTIONS,
     Option(
         "--ttl",
-        choices=("shift", "keep", "drop"),
+        choices=("shift", "keep", "drop", "drop-all"),
         default="shift",
-        help="keys get the TTL they had left (default), their original expiry time, or none",
+        help="keys get the TTL they had left (default), their original expiry time, or none; "
+        "drop-all also removes the TTLs of hash fields",
     ),
     flag("--replace", help="overwrite existing keys; with --follow, restart an interrupted copy"),
     flag("--allow-loss", help="succeed even if the target evicts keys or cannot hold everything"),

@@ -1,6 +1,5 @@
 """A restore that exits 0 has put everything into the target; otherwise it names what is missing."""
 
-import gzip
 import random
 import subprocess
 import sys
@@ -305,14 +304,15 @@ def test_if_empty_does_not_take_half_of_an_older_backup_for_data(
     assert data(target) == data(source)
 
 
-def test_a_database_in_the_address_never_merges_databases(source, target, tmp_path):
+def test_a_database_in_the_address_never_merges_databases(source, target, tmp_path, monkeypatch):
     do(source, "SET order:1 a", "SELECT 3", "SET cart:1 b")
     succeeds("backup", source, tmp_path / "store")
     succeeds("restore", source, tmp_path / "a.rdb")
-    (tmp_path / "a.rdb.gz").write_bytes(gzip.compress((tmp_path / "a.rdb").read_bytes()))
-    for origin in (tmp_path / "a.rdb.gz", tmp_path / "store", source):
+    for origin in ("-", tmp_path / "store", source):
         words = ["restore", origin, f"redis://{at(target)}/5"]
+        monkeypatch.setattr(sys, "stdin", (tmp_path / "a.rdb").open())
         assert "databases 0, 3" in fails(*words) and not data(target)
+        monkeypatch.setattr(sys, "stdin", (tmp_path / "a.rdb").open())
         succeeds(*words, "--keys", "cart:*")
         assert data(target) == {(5, b"cart:1"): (b"b", False)}
         do(target, "FLUSHALL")
@@ -342,3 +342,44 @@ def test_compare_tells_stream_bookkeeping_from_content(source, target):
     assert "without pending entries: s" in fails(*words, status=3)
     do(source, "XREADGROUP GROUP g idle STREAMS s >")
     assert "different value: s" in fails(*words, status=3)
+
+
+def test_the_base_of_an_aof_is_not_taken_for_all_of_it(target, tmp_path):
+    base, write = (MODULES / "stack74-plain.rdb").read_bytes(), b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n"
+    (tmp_path / "dir").mkdir()
+    files = {"dir/a.1.base.rdb": base, "dir/a.1.incr.aof": write, "a.aof": base + write, "two": base * 2}
+    for name, content in {**files, "padded": base + bytes(9)}.items():
+        (tmp_path / name).write_bytes(content)
+    do(target, "SET mine 1")
+    for name, reason in (("dir", "append-only"), ("a.aof", "append-only"), ("two", "another snapshot")):
+        assert reason in fails("restore", tmp_path / name, target, "--replace")
+        assert reason in fails("rdb", "convert", "--to", "valkey-8", tmp_path / name, tmp_path / "made.rdb")
+        assert reason in succeeds("rdb", "-c", "json", tmp_path / name)
+    assert do(target, "DBSIZE") == 1
+    succeeds("compare", tmp_path / "padded", tmp_path / "dir/a.1.base.rdb")
+
+
+def test_a_linked_or_renamed_backup_is_not_taken_for_none(source, target, tmp_path):
+    do(source, "SET a 1")
+    (tmp_path / "key").write_text("ab" * 32)
+    succeeds("backup", source, tmp_path / "store", "--key-file", tmp_path / "key")
+    [backup] = (tmp_path / "store").glob("2*")
+    words = [target, "--key-file", tmp_path / "key", "--if-backup-exists"]
+    (tmp_path / "latest").symlink_to(backup)
+    succeeds("restore", tmp_path / "latest", *words)
+    assert data(target) == data(source)
+    assert "renamed backup" in fails("restore", backup.rename(tmp_path / "monday"), *words)
+
+
+@pytest.mark.parametrize("kind", [REDIS, "valkey-server-9"])
+def test_fields_that_expired_since_the_backup_are_named_and_can_be_recovered(
+    kind, target, tmp_path, monkeypatch
+):
+    with ServerProcess(kind, AT_ONCE) as source:
+        do(source, "HSET h a 1", f"HPEXPIREAT h {LATER_MS} FIELDS 1 a")
+        succeeds("backup", source, tmp_path)
+    for module in ("backup.restore", "data.writer"):
+        monkeypatch.setattr(f"gossamer.ops.{module}.now_ms", lambda: LATER_MS + 1)
+    assert "drop-all keeps them): h" in succeeds("restore", tmp_path, target)
+    succeeds("restore", tmp_path, target, "--ttl", "drop-all")
+    assert do(target, "HGET h a") == b"1" and do(target, "HTTL h FIELDS 1 a") == [-1]

@@ -133,3 +133,10 @@ def test_a_downgrade_lists_its_losses_and_fails_only_if_strict(subcommand, tmp_p
     status, report = run(capfd, subcommand, *words)
     assert status == 0 and re.search(r"lost: \d+ hashes whose fields no longer expire: \S", report)
     assert plain(tmp_path / "made.rdb", False) == plain(DATA / "redis-8.0.rdb", False)
+
+
+@pytest.mark.parametrize("options", [["-c", "json", "-f"], ["--html"]])
+def test_a_report_does_not_overwrite_its_snapshot(options, tmp_path, capfd):
+    path = Path(shutil.copy(DATA / "redis-7.0.rdb", tmp_path))
+    assert run(capfd, path, *options, path)[0] == 2
+    assert path.read_bytes() == (DATA / "redis-7.0.rdb").read_bytes()

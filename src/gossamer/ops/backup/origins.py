@@ -17,7 +17,7 @@ from gossamer.ops.backup.archive import (
     window_of,
     window_text,
 )
-from gossamer.ops.backup.records import Manifest, backups_at, open_shard, snapshot_damage
+from gossamer.ops.backup.records import MANIFEST, Manifest, backups_at, open_shard, snapshot_damage
 from gossamer.ops.backup.replay import Replayed
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import Connect
@@ -66,10 +66,15 @@ def parts_of(
             parts = LiveSource(parse_target(word, access), connect, say).parts()
         else:
             sources = sources_of([word], access, connect)
+            for source in sources:
+                if source.sequel:
+                    raise DataError(f"{source.name}: {source.sequel}")
             parts = [Part(s.name, s.size_bytes, 0, s.open, is_repeatable=s.size_bytes >= 0) for s in sources]
     except (NothingThere, Absent) as error:
         if "://" not in word:
             open_place(word).folders()  # raises if the path only looks absent: a broken link, no permission
+        if os.path.isfile(os.path.join(word, MANIFEST)):
+            raise DataError(f"{word} is a renamed backup: give it the name in its {MANIFEST} again") from None
         raise NoBackup(f"no backup: {error}") from None
     if choice.to_ms != NEWEST_SNAPSHOT or choice.system:
         raise DataError(f"{without_passwords(word)} is not a backup store, which --to and --system need")

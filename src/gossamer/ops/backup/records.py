@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import hmac
 import json
+import os
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime, timedelta
@@ -225,6 +226,8 @@ def backups_in(store: Store, key: bytes | None = None, system: str = "") -> list
 
 def backups_at(word: str, key: bytes | None = None, system: str = "") -> tuple[Store, list[Manifest]]:
     """The store and the backups that STORE or STORE/NAME refers to. Raises StoreError, as `backups_in`."""
+    if os.path.isfile(os.path.join(word, MANIFEST)) and not is_name(os.path.basename(word.rstrip("/"))):
+        word = os.path.realpath(word)  # a link such as `latest`, or `.`
     place, slash, name = word.rstrip("/").rpartition("/")
     if not is_name(name):
         store = open_place(word)

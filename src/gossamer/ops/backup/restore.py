@@ -19,17 +19,21 @@ from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, 
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, Target, without_passwords
-from gossamer.ops.data.dataset import MARKER, TIME_MAX_MS, DataError, Ledger, Part, Say, Scope, now_ms
+from gossamer.ops.data.dataset import MARKER, TIME_MAX_MS, DataError, Ledger, Part, Say, Scope, label, now_ms
 from gossamer.ops.data.destination import LOST_MISSING, Census, Destination, carry_libraries, check_databases
+from gossamer.ops.data.digest import WITH_FIELD_EXPIRY, digest_of
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.data.snapshot_file import SnapshotFile
-from gossamer.ops.data.writer import TrialWriter
+from gossamer.ops.data.writer import TrialWriter, encoded_for
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
 
 PASSES: Final = 3
+FIELDS_EXPIRED: Final = (
+    "hashes with fields that have expired since they were saved (--ttl drop-all keeps them)"
+)
 
 
 @dataclass
@@ -37,7 +41,7 @@ class Options(Choice):
     keys: tuple[bytes, ...] = ()  # patterns as for KEYS; none: all keys
     db: int = -1  # only this database
     into_db: int = -1
-    ttl: str = "shift"  # or "keep" or "drop"
+    ttl: str = "shift"  # or "keep", "drop" or "drop-all"
     replaces: bool = False
     if_empty: bool = False
     if_backup_exists: bool = False
@@ -55,12 +59,26 @@ class Options(Choice):
         return Scope(self.keys, self.db, self.into_db)
 
 
+def time_fields(entry: Entry, reader: DataReader, ttl: str) -> None:
+    """Remove the expiry times of a hash's fields, or note those that have passed since the snapshot."""
+    if ttl == "drop-all":
+        plain = encoded_for(entry, VERSION_OLDEST_WRITTEN, at_ms=0).entry
+        assert plain is not None
+        entry.value_type, entry.value = plain.value_type, plain.value
+    elif not reader.parts[reader.index].is_live:
+        taken_ms, at_ms = reader.taken_ms[reader.index], now_ms()
+        if any(taken_ms < each <= at_ms for each in digest_of(entry).fields.values()):
+            reader.ledger.notes.add(FIELDS_EXPIRED, label(entry.db_index, entry.key))
+
+
 def timed_entries(reader: DataReader, ttl: str) -> Generator[Entry]:
     """The entries with their expiry times in the target, without those that have expired."""
     begun_ms: dict[int, int] = {}
     with closing(reader.entries()) as entries:
         for entry in entries:
-            if ttl == "drop":
+            if entry.value_type in WITH_FIELD_EXPIRY and ttl != "keep":
+                time_fields(entry, reader, ttl)
+            if ttl in ("drop", "drop-all"):
                 entry.expire_at_ms = -1
             elif entry.expire_at_ms >= 0:
                 index = reader.index

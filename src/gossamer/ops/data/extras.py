@@ -17,6 +17,16 @@ AFTER_KEYS: Final = 2
 LOST_MODULE_DATA: Final = "module data outside keys (such as search indexes)"
 LOST_CONFLICT: Final = "libraries or module data that differ between the sources (the first was used)"
 LOST_UNREAD: Final = "items that SCAN could not read from the source"
+LOST_SEQUEL: Final = "files whose data continues beyond the snapshot"
+AOF_SEQUEL: Final = "it is only the base of an append-only file; start a server on that, and name the server"
+
+
+def sequel_of(source: Input) -> str:
+    """Describe the data that follows a snapshot. Padding and the end mark of a diskless sync are no data."""
+    first = b"" if source.at_end() else source.take(1)
+    if first in (b"*", b"#"):
+        return AOF_SEQUEL
+    return "another snapshot follows the first; name each file" if first in (b"R", b"V") else ""
 
 
 class ModuleRecord:
@@ -42,6 +52,7 @@ class Extras:
         self.libraries: dict[bytes, bytes] = {}  # name -> code
         self.modules: dict[tuple[bytes, bool], ModuleRecord] = {}
         self.omitted: set[bytes] = set()
+        self.continued: set[bytes] = set()  # the names of files with a sequel
         self.conflicts: set[bytes] = set()
 
     def add_library(self, code: bytes) -> None:
@@ -64,6 +75,7 @@ class Extras:
         """List what does not reach the target. No command loads module aux data; only a file carries it."""
         for what, names in (
             (LOST_CONFLICT, sorted(self.conflicts)),
+            (LOST_SEQUEL, sorted(self.continued)),
             (LOST_UNREAD, sorted(self.omitted)),
             (LOST_MODULE_DATA, [] if carries_modules else self.module_names()),
         ):

@@ -38,6 +38,7 @@ from gossamer.ops.common.targets import (
     without_passwords,
 )
 from gossamer.ops.data.dataset import DataError, Readable
+from gossamer.ops.data.extras import AOF_SEQUEL
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.stores.object_store import ExtraMissing, ObjectReader, is_object_url, is_signed, open_store
@@ -173,6 +174,7 @@ class Source:
         self.opener = opener
         self.is_live = is_live  # each reading gives a new snapshot
         self.database = -1  # the only one that its address selects
+        self.sequel = ""  # describes later data that belongs to it, and is not read
         self.path = ""  # only for a local file, which other processes can read too
 
     def open(self) -> Stream:
@@ -218,7 +220,11 @@ def sources_of_word(word: str, access: Access | None, connect: Connect) -> Itera
         )
         if not found:
             raise NothingThere(f"{word}: no .rdb file in this folder")
-        yield from map(file_source, found)
+        increments = map(file_source, glob.glob(os.path.join(glob.escape(word), "*.incr.aof")))
+        has_writes = any(each.size_bytes for each in increments)
+        for source in map(file_source, found):
+            source.sequel = AOF_SEQUEL if has_writes and source.name.endswith(".base.rdb") else ""
+            yield source
     elif os.path.lexists(word):
         yield file_source(word)
     elif glob.has_magic(word):

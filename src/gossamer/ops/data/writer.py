@@ -59,13 +59,14 @@ class Encoded(NamedTuple):
             )
 
 
-def encoded_for(entry: Entry, version: int) -> Encoded:
+def encoded_for(entry: Entry, version: int, at_ms: int = -1) -> Encoded:
+    """A version without field expiry leaves out the fields that have expired by `at_ms`; -1: by now."""
     is_valkey = entry.value_type == TYPE_HASH_2
     if can_hold(entry.value_type, version, is_valkey):
         return Encoded(entry, entry)
     losses = Losses()
     try:
-        payload = payload_for(entry, is_valkey, version, now_ms(), losses)
+        payload = payload_for(entry, is_valkey, version, now_ms() if at_ms < 0 else at_ms, losses)
     except CorruptError as error:
         raise DataError(f"cannot convert key {key_text(entry.key)}: {error.reason}") from None
     converted = None
