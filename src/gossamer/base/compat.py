@@ -140,6 +140,7 @@ class Compat:
         self.lag_counts_skipped: bool =         row(".   x   x   x   x   .   x", at)
         self.lag_of_trimmed_stream: bool =      row(".   x   x   x   x   .   .", at)
         self.xread_last_entry: bool =           row(".   .   x   x   x   x   x", at)
+        self.xread_error_names_plus: bool =     row(".   .   .   .   x   .   .", at)
 
         # Clients, transactions and pub/sub.
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1

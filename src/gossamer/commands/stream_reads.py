@@ -169,8 +169,10 @@ def unbalanced(session: Session, grouped: bool) -> bytes:
         name, symbol = b"'xreadgroup'", b">"
     else:
         name, symbol = b"'xread'", b"$"
-    text = b"ERR Unbalanced " + name + b" list of streams: for each stream key an ID or '"
-    return text + symbol + b"' must be specified."
+    text = b"ERR Unbalanced " + name + b" list of streams: for each stream key an ID"
+    if not grouped and session.limits.compat.xread_error_names_plus:
+        text += b", '+',"
+    return text + b" or '" + symbol + b"' must be specified."
 
 
 def find_wanted(session: Session, argv: list[bytes], options: ReadOptions) -> list[Wanted]:
