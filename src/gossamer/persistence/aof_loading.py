@@ -167,10 +167,10 @@ class AofClient:
         settings = self.engine.config.settings
         if not settings.aof_load_skip_failed or settings.propagation_error_behavior == b"panic":
             raise AofLoadError(
-                f"The command '{shown(command.full_name)}' at offset {offset} of the append only file "
-                f"{self.file_name} cannot be applied, so the data set would be incomplete. Check that 'databases' "
-                "and 'compat' match the server that wrote the file, or set 'aof-load-skip-failed yes' to load it "
-                "without the commands that fail"
+                f"The command '{shown(command.full_name)}' of the append only file {self.file_name} at offset "
+                f"{offset} cannot be applied, so the data set would be incomplete. Look for damage with check-aof, "
+                "check that 'databases' and 'compat' match the server that wrote the file, or set "
+                "'aof-load-skip-failed yes' to load it without the commands that fail"
             )
 
     def close(self) -> None:
