@@ -114,6 +114,8 @@ def carry_libraries(
 
 def load_libraries(router: Router, libraries: Mapping[bytes, bytes], replaces: bool, losses: Losses) -> None:
     """Load function libraries into every primary, including those without slots."""
+    if libraries:
+        router.refresh()  # a shard may have joined while the keys were written
     for code in libraries.values():
         for reason in set(router.on_primaries(partial(load_library, code, replaces)).values()) - {""}:
             losses.add(f"{LOST_LIBRARY} ({reason})", library_name(code))
