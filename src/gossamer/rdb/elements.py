@@ -183,9 +183,21 @@ def _pairs(source: Input, visitor: ElementVisitor, flat: list[bytes]) -> None:
         index += 2
 
 
+def _checked_score(source: Input, text: bytes) -> bytes:
+    """Visitors parse scores before the file's checksum can show that one is damaged."""
+    try:
+        float(text)
+    except ValueError:
+        raise source.fail("Sorted set has a score that is no number") from None
+    return text
+
+
 def _zset(source: Input, visitor: ElementVisitor, value_type: i64) -> None:
     if value_type != TYPE_ZSET and value_type != TYPE_ZSET_2:
-        _pairs(source, visitor, _unpacked(source, value_type == TYPE_ZSET_ZIPLIST))
+        flat = _unpacked(source, value_type == TYPE_ZSET_ZIPLIST)
+        for score in flat[1::2]:
+            _checked_score(source, score)
+        _pairs(source, visitor, flat)
         return
     count = source.count(2)
     while count > 0:
@@ -195,7 +207,7 @@ def _zset(source: Input, visitor: ElementVisitor, value_type: i64) -> None:
         else:
             size = source.byte()
             if size < SCORE_NAN:
-                visitor.pair(member, source.take(size), 0)
+                visitor.pair(member, _checked_score(source, source.take(size)), 0)
             elif size == SCORE_NAN:
                 raise source.fail("Sorted set has a score that is no number")
             else:
