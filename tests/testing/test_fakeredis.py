@@ -13,9 +13,12 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import redis
 
+import gossamer
 import gossamer.fakeredis as fakeredis
 from gossamer.engine.engine import Engine
 from gossamer.fakeredis import aioredis
+from gossamer.testing import spares
+from gossamer.testing.world import WORLDS
 
 
 def test_clients_share_a_server_or_have_their_own() -> None:
@@ -207,3 +210,75 @@ def test_pickled_settings_lead_to_the_same_server() -> None:
     client.set("a", 1)
     settings = {name: client.get_connection_kwargs()[name] for name in ("host", "server", "retry")}
     assert fakeredis.FakeRedis(**pickle.loads(pickle.dumps(settings))).get("a") == b"1"
+
+
+def test_a_finalizer_finds_the_data_and_leaves_none() -> None:
+    seen = []
+
+    class Application:
+        def __del__(self) -> None:
+            seen.append((fakeredis.FakeRedis().get("a"), self.client.incr("a")))
+
+    client = fakeredis.FakeRedis()
+    client.set("a", 1)
+    gc.collect()  # older objects are finalized first
+    application = Application()
+    application.client, application.cycle = client, application
+    del client, application
+    gc.collect()
+    assert seen == [(None, 2)]
+    for server in [fakeredis.FakeServer(7).server for _ in range(2)]:
+        assert server.execute("DBSIZE") == 0
+        assert server.world in WORLDS  # or a fork would overlook it
+
+
+def test_the_inner_server_outlives_its_fake_server() -> None:
+    server = fakeredis.FakeServer().server
+    gc.collect()
+    assert server.client().ping()
+
+
+def test_a_client_of_the_same_host_keeps_the_server() -> None:
+    first = fakeredis.FakeRedis()
+    first.set("a", 1)
+    second = fakeredis.FakeRedis.from_url(f"redis://{first.get_connection_kwargs()['host']}")
+    del first
+    gc.collect()
+    assert second.get("a") == b"1"
+
+
+def test_no_socket_path_is_no_address() -> None:
+    fakeredis.FakeRedis(unix_socket_path=None).set("a", 1)
+    assert fakeredis.FakeRedis(unix_socket_path=None).get("a") is None
+
+
+def test_a_reused_server_starts_at_the_present_time() -> None:
+    gc.collect()
+    spare = spares.Reusable("redis:7.2")
+    spare.server.clock.shift(86400)  # stands for a day of real time
+    spare.give_back()
+    assert spares.take("redis:7.2") is spare
+    with spare.server as server:
+        assert b"uptime_in_days:0" in server.execute("INFO")
+        assert server.execute("LASTSAVE") == pytest.approx(server.clock.time(), abs=3600)
+
+
+def test_a_mock_leaves_the_original_fakeredis_alone() -> None:
+    original = pytest.importorskip("fakeredis")
+    server = original.FakeServer()
+    client = original.FakeRedis(server=server)
+    client.set("a", 1)
+
+    async def read() -> bytes:
+        async with original.FakeAsyncRedis(server=server) as other:
+            return await other.get("a")
+
+    with gossamer.Server() as ours, ours.mocked():
+        assert client.get("a") == asyncio.run(read()) == b"1"
+
+
+def test_lua_modules_are_built_in_or_refused() -> None:
+    assert fakeredis.FakeRedis(lua_modules={"cjson"}).eval("return cjson.encode({1})", 0) == b"[1]"
+    for make in (fakeredis.FakeRedis, aioredis.FakeRedis.from_url, fakeredis.FakeConnection):
+        with pytest.raises(ValueError, match="lua_modules: cannot load.*lpeg"):
+            make("redis://127.0.0.1", lua_modules={"cjson", "lpeg"})

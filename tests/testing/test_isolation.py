@@ -223,3 +223,22 @@ def test_default_addresses_need_no_socket(monkeypatch):
                 await use(redis.asyncio.Redis())
 
     asyncio.run(scenario())
+
+
+def test_a_mock_covers_a_connection_that_a_mixin_opens() -> None:
+    class Traced:
+        def _connect(self):
+            return super()._connect()
+
+    class Connection(Traced, redis.Connection):
+        pass
+
+    with gossamer.Server() as real, gossamer.Server() as server:
+        pool = redis.ConnectionPool(connection_class=Connection, host="127.0.0.1", port=real.port)
+        client = redis.Redis(connection_pool=pool)
+        client.set("a", "real")
+        with server.mocked():
+            client.set("a", "mocked")
+        assert (client.get("a"), server.execute("GET", "a")) == (b"real", b"mocked")
+        assert Connection._connect is Traced._connect
+        pool.disconnect()

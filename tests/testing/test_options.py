@@ -132,3 +132,13 @@ def test_what_cannot_work_is_refused(kind, options):
 def test_another_process_has_no_clock_to_shift():
     with pytest.raises(RuntimeError, match="process=True"):
         gossamer.Server(process=True).clock.shift(1)
+
+
+def test_an_embedded_directory_is_loaded_from_its_append_only_file(tmp_path) -> None:
+    with gossamer.open(tmp_path) as db:
+        db.set("a", "old")
+        db.save()
+        db.set("a", "new")
+    for option in ("data", "dir"):
+        with gossamer.Server(**{option: tmp_path}) as server:
+            assert server.execute("GET", "a") == b"new"

@@ -133,7 +133,8 @@ class Options:
             shutil.copytree(data, target, dirs_exist_ok=True, ignore=ignored, copy_function=shutil.copyfile)
         else:
             shutil.copyfile(data, os.path.join(place, aof[1] if data.suffix == ".aof" else snapshot))
-        if has_aof(place, *aof) and not os.path.exists(os.path.join(place, snapshot)):
+        is_embedded = EmbeddedDirectory.NAME in names  # a snapshot there is older than the AOF
+        if has_aof(place, *aof) and (is_embedded or not os.path.exists(os.path.join(place, snapshot))):
             self.directives.setdefault("appendonly", True)
         if self.has("appendonly"):
             import_snapshot(place, snapshot, *aof)

@@ -10,7 +10,7 @@ and factory of the libraries assigns that attribute before it connects, and Fake
 from __future__ import annotations
 
 import inspect
-import itertools
+import os
 import warnings
 from functools import cache
 from importlib import import_module
@@ -29,10 +29,19 @@ from gossamer.testing.connections import (
 from gossamer.testing.fake_server import FakeServer, Version
 
 OWN_ARGUMENTS = ("server", "version", "server_type", "connected")
-UNUSED_ARGUMENTS = ("lua_modules", "client_class", "writer", "client_info")  # for fakeredis's internals
+UNUSED_ARGUMENTS = ("client_class", "writer", "client_info")  # for fakeredis's internals
 OLD_NAMES = {"charset": "encoding", "errors": "encoding_errors", "path": "unix_socket_path"}
-NUMBERS = itertools.count()
+LUA_MODULES = ("bit", "cjson", "cmsgpack", "math", "string", "struct", "table")
 RETRIES = 3  # as many as redis-py makes, but without a pause
+
+
+def take_lua_modules(options: dict[str, Any]) -> None:
+    """Remove the argument `lua_modules`. Raises ValueError unless scripts have these modules anyway."""
+    missing = sorted(set(options.pop("lua_modules", None) or ()).difference(LUA_MODULES))
+    if missing:
+        raise ValueError(
+            f"lua_modules: cannot load {missing}. As on Redis, scripts have only {', '.join(LUA_MODULES)}"
+        )
 
 
 class FakeConnectionBase(InProcess):
@@ -49,6 +58,7 @@ class FakeConnectionBase(InProcess):
         connected: bool = True,
         **options: Any,
     ) -> None:
+        take_lua_modules(options)
         for name in UNUSED_ARGUMENTS:
             options.pop(name, None)
         super().__init__(*args, **options)
@@ -87,6 +97,7 @@ class FakePool:
         if kind is not None or not (is_new or is_in_process(pool)):
             pool = in_process_pool(pool, type(client).connection_class, added, kind)
         state["connection_pool"] = pool
+        state["private_server"] = FakeServer.unnamed.get(pool.connection_kwargs.get("host"))  # keeps it alive
 
     def __delete__(self, client: FakeClient) -> None:
         del vars(client)["connection_pool"]
@@ -104,6 +115,7 @@ class FakeClient:
     def __init__(self, *args: Any, **options: Any) -> None:
         names, defaults, takes_any = signature_of(type(self))  # type: ignore[arg-type]
         options.update(zip(names, args, strict=False))
+        take_lua_modules(options)
         own = {name: options.pop(name) for name in OWN_ARGUMENTS if name in options}
         own.setdefault("server_type", self.default_server_type)
         kind = options.pop("connection_pool_class", None)
@@ -118,8 +130,8 @@ class FakeClient:
                 warnings.warn(f"{type(self).__name__} ignores the unknown argument {name!r}", stacklevel=2)
                 del options[name]
         is_new = not options.get("connection_pool")
-        if is_new and not options.keys() & {"host", "unix_socket_path"}:
-            options["host"] = f"fake-{next(NUMBERS)}"
+        if is_new and "host" not in options and not options.get("unix_socket_path"):
+            options["host"] = f"fake-{os.urandom(8).hex()}"  # unlike any name of a user or another process
             if own.get("server") is None:
                 own["server"] = FakeServer.private(
                     options["host"], own.get("version", (7,)), own["server_type"]
@@ -130,6 +142,7 @@ class FakeClient:
 
     @classmethod
     def from_url(cls, url: str, *args: Any, **options: Any) -> Self:
+        take_lua_modules(options)
         defaults = {"server_type": cls.default_server_type, "retry": signature_of(cls)[1]["retry"]}  # type: ignore[arg-type]
         options = {**defaults, **{OLD_NAMES.get(name, name): value for name, value in options.items()}}
         ours = in_process_class(options.pop("connection_class", None), cls.connection_class)

@@ -18,9 +18,11 @@ from gossamer.testing import spares
 from gossamer.testing.directives import Value
 from gossamer.testing.server import Server
 from gossamer.testing.sockets import ClientSocket
+from gossamer.testing.world import WORLDS
 
 SERVER_TYPES = ("redis", "valkey", "dragonfly", "kividb")  # the last two are accepted, but not imitated
 Version = tuple[int, ...] | int | str | float
+dropped: dict[weakref.ref[FakeServer], dict[str, Any]] = {}  # the attributes of finalized servers
 
 
 def parts_of(version: Version) -> tuple[int, ...]:
@@ -34,6 +36,17 @@ def compat_name(server_type: str, parts: tuple[int, ...]) -> str:
         raise ValueError(f"Unsupported server type: {server_type}")
     version = "{}.{}.0".format(*((7, 2) if parts == (7,) else parts), 0)
     return compat_for("valkey" if server_type == "valkey" else "redis", version).name
+
+
+def release_dropped(_: object = None) -> None:
+    """Reuse or stop the server of each FakeServer that is gone."""
+    for reference in list(dropped):
+        if reference() is None and (state := dropped.pop(reference, None)):
+            server, reusable = state.pop("started"), state.pop("reusable", None)
+            if reusable is not None:
+                reusable.give_back()
+            else:
+                server.stop()
 
 
 class FakeServer:
@@ -64,6 +77,7 @@ class FakeServer:
     def start(self) -> Server:
         with self.lock:
             if self.started is None:
+                release_dropped()  # not every Python calls back a weak reference that a finalizer has made
                 if self.config:
                     directives: dict[str, Any] = {
                         name if isinstance(name, str) else name.decode(): value
@@ -78,13 +92,11 @@ class FakeServer:
             return self.started
 
     def __del__(self, is_finalizing: Any = sys.is_finalizing) -> None:
-        server, reusable, self.started, self.reusable = self.started, self.reusable, None, None
-        if server is None or is_finalizing():
-            return
-        if reusable is not None:
-            reusable.give_back()
-        else:
-            server.stop()
+        """Other finalizers of the same garbage may still need the data, so wait until this object is gone."""
+        if self.started is not None and not is_finalizing():
+            self.started.owner = None
+            WORLDS.add(self.started.world)  # the garbage collector has cleared all weak references
+            dropped[weakref.ref(self, release_dropped)] = vars(self)
 
     def __copy__(self, memo: object = None) -> Self:
         """Copied settings still name the same server."""
@@ -102,7 +114,7 @@ class FakeServer:
     def server(self) -> Server:
         """The gossamer.Server inside, with its clock and faults."""
         server = self.start()
-        self.reusable = None
+        self.reusable, server.owner = None, self
         return server
 
     @classmethod

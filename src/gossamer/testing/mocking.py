@@ -36,7 +36,7 @@ class Mock:
 
     def has(self, connection: Any) -> bool:
         """Whether the connection is open and may be used. One that leads elsewhere is closed."""
-        if isinstance(connection, InProcess):
+        if is_fake(type(connection)):
             return True
         transport = transport_of(connection)
         if transport is not None and self.opened.get(connection) is not transport:
@@ -50,13 +50,22 @@ class Mock:
             return
         MOCKS.remove(self)
         while replaced and not MOCKS:
-            setattr(*replaced.pop())
+            owner, name, original = replaced.pop()
+            if original is None:
+                delattr(owner, name)
+            else:
+                setattr(owner, name, original)
         for connection in list(self.opened):
             if address_of(connection) in self.borrowed:
                 disconnect(connection)
             elif hasattr(connection, "_writer") and connection._writer is not None:
                 connection._writer.close_with_server(connection)
         self.opened.clear()
+
+
+def is_fake(kind: type) -> bool:
+    """Whether a connection class stays in this process anyway: one of ours, or of the original fakeredis."""
+    return any(base is InProcess or base.__module__.startswith("fakeredis.") for base in kind.__mro__)
 
 
 def transport_of(connection: Any) -> object:
@@ -106,14 +115,14 @@ def refuse_unknown(connection: Any) -> None:
 def patch(owner: type, connect: Any, names: tuple[str, ...] = ()) -> None:
     """Guard the named methods of a class, and replace `_connect` in it and in all its subclasses."""
     methods = {name: guarded(vars(owner)[name]) for name in names}
-    if "_connect" in vars(owner):
+    if getattr(owner, "_connect", None) is not connect:  # its own, or that of a mixin
         methods["_connect"] = connect
     for name, method in methods.items():
-        replaced.append((owner, name, vars(owner)[name]))
+        replaced.append((owner, name, vars(owner).get(name)))
         setattr(owner, name, method)
     subclasses: list[type] = owner.__subclasses__()
     for subclass in subclasses:
-        if not issubclass(subclass, InProcess):
+        if not is_fake(subclass):
             patch(subclass, connect)
 
 

@@ -80,6 +80,7 @@ class Server(Startable):
         self.own_seed = self.world.seed
         self.member: DataMember | None = None
         self.has_ended = False
+        self.owner: object = None  # kept alive, because its end would stop this server
         self.keeps_connections = False  # idle ones at the port survive reset()
         self.faults: list[Fault] = []
         self.history: History | None = None

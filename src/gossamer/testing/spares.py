@@ -64,6 +64,13 @@ class Reusable:
         engine.state.dirty = inside.memory.peak_bytes = 0
         engine.next_client_id = 1
 
+    def renew(self) -> None:
+        """Let the uptime and LASTSAVE count from now."""
+        engine = self.server.running().server.engine
+        engine.turn.begin()
+        engine.statistics.started_us = engine.turn.now_us
+        engine.doors.snapshots.last_save_s = engine.turn.now_us // 1_000_000
+
 
 def has_lasting_effect(command: Command) -> bool:
     categories = command.all_categories
@@ -82,5 +89,6 @@ def take(compat: str) -> Reusable:
                 spares.remove(spare)
             except ValueError:
                 continue  # another thread was faster
+            spare.renew()
             return spare
     return Reusable(compat)
