@@ -22,7 +22,6 @@ from gossamer.testing.world import WORLDS
 
 SERVER_TYPES = ("redis", "valkey", "dragonfly", "kividb")  # the last two are accepted, but not imitated
 Version = tuple[int, ...] | int | str | float
-dropped: dict[weakref.ref[FakeServer], dict[str, Any]] = {}  # the attributes of finalized servers
 
 
 def parts_of(version: Version) -> tuple[int, ...]:
@@ -38,15 +37,21 @@ def compat_name(server_type: str, parts: tuple[int, ...]) -> str:
     return compat_for("valkey" if server_type == "valkey" else "redis", version).name
 
 
-def release_dropped(_: object = None) -> None:
-    """Reuse or stop the server of each FakeServer that is gone."""
-    for reference in list(dropped):
-        if reference() is None and (state := dropped.pop(reference, None)):
-            server, reusable = state.pop("started"), state.pop("reusable", None)
-            if reusable is not None:
-                reusable.give_back()
-            else:
-                server.stop()
+class Cleanup:
+    """Reuses or stops a server when it is freed. Made by a finalizer, it outlasts all others of that collection."""
+
+    def __init__(self, server: Server, reusable: spares.Reusable | None) -> None:
+        self.server = server
+        self.reusable = reusable
+
+    def __del__(self, is_finalizing: Any = sys.is_finalizing) -> None:
+        if is_finalizing():
+            return
+        if self.reusable is None:
+            self.server.stop()
+        else:
+            WORLDS.add(self.server.world)  # the garbage collector may have cleared all weak references
+            self.reusable.give_back()
 
 
 class FakeServer:
@@ -77,7 +82,6 @@ class FakeServer:
     def start(self) -> Server:
         with self.lock:
             if self.started is None:
-                release_dropped()  # not every Python calls back a weak reference that a finalizer has made
                 if self.config:
                     directives: dict[str, Any] = {
                         name if isinstance(name, str) else name.decode(): value
@@ -95,8 +99,7 @@ class FakeServer:
         """Other finalizers of the same garbage may still need the data, so wait until this object is gone."""
         if self.started is not None and not is_finalizing():
             self.started.owner = None
-            WORLDS.add(self.started.world)  # the garbage collector has cleared all weak references
-            dropped[weakref.ref(self, release_dropped)] = vars(self)
+            self.cleanup = Cleanup(self.started, self.reusable)
 
     def __copy__(self, memo: object = None) -> Self:
         """Copied settings still name the same server."""
