@@ -11,6 +11,7 @@ from collections.abc import Generator, Iterator
 
 import pytest
 from hypothesis import settings
+from hypothesis.internal.conjecture import providers
 
 from gossamer.base import build
 from gossamer.base.compat import Compat
@@ -20,6 +21,10 @@ pytest_plugins = ["support.fixtures"]
 
 settings.register_profile("gossamer", deadline=None)  # a busy machine proves nothing about an example
 settings.load_profile("gossamer")
+# Hypothesis draws literals from whichever modules a process has imported, so a derandomized test would depend on
+# the tests that ran before it. It has no setting for that.
+if hasattr(providers, "_local_constants") and "GOSSAMER_EXAMPLES" not in os.environ:
+    providers._get_local_constants = lambda: providers._local_constants
 
 PEERS = ("redis-server", "redis-cli", "redis-benchmark", "valkey-server", "node")
 

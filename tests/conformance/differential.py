@@ -37,13 +37,14 @@ RUN IT. `pytest tests/conformance -k zsets`. Environment:
 from __future__ import annotations
 
 import itertools
+import re
 import time
 from collections.abc import Sequence
 from typing import Protocol
 
 from conformance.arguments import Group, Snippet, Step
 from conformance.comparison import UNIX_TIME_MS, equivalent, same_length
-from support.servers import ServerProcess
+from support.servers import ServerProcess, wait_until
 from support.wire import Reply, WireClient, encode
 
 DATABASES = 3  # those that sequences touch
@@ -200,12 +201,22 @@ def pipelined(client: Client, steps: Sequence[Step]) -> list[list[list[Reply]]]:
     return observed
 
 
+def is_flushing(target: Target) -> bool:
+    """Redis 7.4 and later flush in another thread, and block the client until that is done."""
+    return re.search(rb"flags=\w*b.* cmd=flush", target.control().call("CLIENT", "LIST").raw) is not None
+
+
 def stepwise(target: Target, clients: Sequence[Client], steps: Sequence[Step]) -> list[list[list[Reply]]]:
     """One step at a time; after each, what every client has received."""
     observed: list[list[list[Reply]]] = []
+    flushed = False
     for step in steps:
         clients[step.client].send_raw(encode(step.argv))
         target.settle()
+        flushed = flushed or step.argv[0].upper().startswith(b"FLUSH")
+        if flushed:  # now, or when its client is unblocked
+            wait_until(lambda: not is_flushing(target), 30, "the end of a flush")
+            target.settle()
         received = [client.available() for client in clients]
         for _ in range(LOOKS_AGAIN):
             if any(received):

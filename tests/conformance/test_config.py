@@ -39,6 +39,7 @@ OURS = {
     "cluster-voters",
     "rdb-version",
     "aof-checksum-enabled",
+    "aof-load-skip-failed",
     "safe-start-guard",
     "allow-newer-data",
 } | {
@@ -100,6 +101,8 @@ def differs_as_documented(compat: Compat, name: str, word: str) -> bool:
     """Values that the peer refuses and Gossamer takes; docs/configuration.md lists them."""
     if name == "cluster-announce-human-nodename":
         return ":" in word and compat.name in ("redis:7.2", "redis:7.4")
+    if name == "notify-keyspace-events":
+        return word == "a" and not compat.redis_88
     if name == "cluster-slot-stats-enabled":
         return compat.redis_88 and ("yes" in word or "mem" in word)
     if name.startswith("array-sparse"):
@@ -591,5 +594,5 @@ def test_our_own_directives_are_checked() -> None:
     config = Config(REDIS_72)
     with pytest.raises(ConfigError, match="immutable"):
         config.set([(b"compat", b"redis:7.0")])
-    with pytest.raises(ConfigError, match="between 9 and 12"):
-        config.set([(b"rdb-version", b"13")])
+    with pytest.raises(ConfigError, match="between 9 and 14"):
+        config.set([(b"rdb-version", b"15")])

@@ -301,7 +301,7 @@ def test_a_server_has_users_in_its_configuration_or_in_a_file_but_not_both():
 
 
 def test_acl_load_takes_all_of_a_file_or_nothing():
-    world = World(aclfile=b"users.acl")
+    world = World(VALKEY_80, aclfile=b"users.acl")
     world.files.content[b"users.acl"] = b"user bob on nopass +@all\nuser eve on nopass +@all ~*\n"
     world.start()
     bob, eve, admin = world.client(b"bob"), world.client(b"eve"), world.client()
