@@ -128,6 +128,13 @@ def test_the_event_loop_tells_how_busy_it_is() -> None:
             lambda: int(figures(client, "stats")["instantaneous_eventloop_cycles_per_sec"]) > 0,
             what="a sample",
         )
+        # A flush that the cron gets to first counts as the cron's time.
+        wait_until(
+            lambda: (
+                client.call("INCR", "n").plain()
+                and figures(client, "debug")["eventloop_duration_aof_sum"] != "0"
+            )
+        )
         found = {name: int(value) for name, value in figures(client, "debug").items()}
         assert found["eventloop_cmd_per_cycle_max"] > 1
         stats = figures(client, "stats")
