@@ -9,6 +9,8 @@ def test_damaged_payloads_are_refused_or_make_sound_values() -> None:
     fuzzer = campaign(3000, seed=1)
     assert fuzzer.refused > 500
     assert {name.split()[0] for name in fuzzer.taken} == {"string", "list", "set", "hash", "zset", "stream"}
+    for _ in range(1000):  # few damaged libraries still compile
+        fuzzer.restore_functions()
     assert fuzzer.functions_taken > 0
 
 

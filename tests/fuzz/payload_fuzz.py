@@ -31,6 +31,7 @@ from gossamer.rdb.input import Input
 from gossamer.rdb.output import Output
 from gossamer.rdb.payload import restore
 from gossamer.rdb.reader import KeyAttributes, Reader, Visitor
+from rdb.old_files import FILES
 from support.engines import EngineClient, Ticking, new_engine
 from support.wire import Reply
 
@@ -100,8 +101,8 @@ class BodyCollector(Visitor):
 def real_bodies() -> list[bytes]:
     """The type byte and the bytes of values of every type and encoding that servers have written, each kind often."""
     found: dict[int, list[bytes]] = {}
-    for path in sorted(DATA.rglob("*.rdb")):
-        collector = BodyCollector(path.read_bytes())
+    for data in [*(path.read_bytes() for path in sorted(DATA.rglob("*.rdb"))), *FILES.values()]:
+        collector = BodyCollector(data)
         try:
             Reader(collector.source, collector, Limits()).read_all()
         except CorruptError:

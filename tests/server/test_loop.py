@@ -27,6 +27,9 @@ class Broken(Transport):
 
     ended = False
 
+    def is_established(self) -> bool:
+        return True
+
     def receive(self, ciphertext: bytes) -> bytes:
         raise RuntimeError("planted")
 

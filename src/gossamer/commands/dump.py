@@ -15,7 +15,7 @@ from gossamer.datatypes.value import Value
 from gossamer.keyspace.database import NO_EXPIRE
 from gossamer.keyspace.events import NOTIFY_GENERIC
 from gossamer.keyspace.state import ACCESS_LFU
-from gossamer.rdb.format import TYPE_HASH_ZIPMAP, includes
+from gossamer.rdb.format import TYPE_HASH_ZIPMAP, VERSION_VALKEY, includes
 from gossamer.rdb.payload import dump as dump_payload
 from gossamer.rdb.payload import is_accepted
 from gossamer.rdb.payload import restore as restore_payload
@@ -41,9 +41,8 @@ def dump(session: Session, argv: list[bytes]) -> None:
 def own_payload(session: Session, value: bytes | Value) -> bytes:
     """A value in the RDB version of the emulated release."""
     compat = session.limits.compat
-    return dump_payload(
-        value, compat.dump_version, session.limits.rdb_compression != 0, compat.valkey_rdb_format
-    )
+    for_valkey = compat.valkey_rdb_format or session.limits.rdb_version == VERSION_VALKEY
+    return dump_payload(value, compat.dump_version, session.limits.rdb_compression != 0, for_valkey)
 
 
 def propagate_restore(session: Session, argv: list[bytes], value: bytes | Value, absolute_ms: i64) -> None:

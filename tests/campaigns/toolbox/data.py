@@ -26,6 +26,8 @@ def value_commands(chance: random.Random, key: bytes, number: int) -> Commands:
     stream += [
         ("XGROUP", "CREATE", key, "g", 0),
         ("XREADGROUP", "GROUP", "g", "c", "COUNT", 2, "STREAMS", key, ">"),
+        # Redis 7.2 does not replicate this counter with XREADGROUP: a failover would change the data.
+        ("XGROUP", "SETID", key, "g", f"{min(2, len(words))}-1", "ENTRIESREAD", min(2, len(words))),
     ]
     choices: list[Commands] = [
         [("SET", key, chance.choice((words[0], b"", -7)))],
