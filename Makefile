@@ -206,7 +206,7 @@ pods: setup $(STAMPS)/test-tools ## pods without Kubernetes: servers that come a
 ##@ Benchmarks
 .PHONY: bench kit failovers reshards moves cluster-costs cluster-figures scaling slopes
 
-bench: setup $(STAMPS)/test-tools ## speed and memory beside Redis and Valkey, about 8 minutes; ARGS="--rows sessions" narrows it
+bench: setup $(STAMPS)/test-tools ## speed and memory beside Redis and Valkey, about 10 minutes; ARGS="--rows sessions" narrows it
 	@PYTHONPATH=tests $(BIN)/python -m bench $(ARGS)
 
 kit: setup $(STAMPS)/test-tools ## measure the test kit beside fakeredis and redis-server; ARGS="--failovers 100"
