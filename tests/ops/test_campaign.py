@@ -12,6 +12,7 @@ PLANS = [
     Plan("backup", (R72, "cluster+replicas"), (V8, "single"), ("functions",), "deny source psync"),
     Plan("scan", (R74, "replicated"), (V9, "single"), ALL, "tls", "failover"),
     Plan("archive", (V9, "cluster+replicas"), (R88, "single"), ALL, event="atomic-reshard"),
+    Plan("archive", ("gossamer", "cluster"), (R74, "single"), ("functions",), event="atomic-reshard"),
     Plan("copy", ("gossamer", "single"), (R72, "single"), ("large",), "limits", "restart", "target"),
     Plan("live-copy", (R74, "cluster"), (R88, "single"), ("field-ttls",), event="new-shard"),
     Plan("import", (V8, "single"), (R74, "cluster"), ("functions",), event="reshard", side="target"),

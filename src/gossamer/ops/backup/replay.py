@@ -119,7 +119,8 @@ class Replayed:
                 self.imports[name] = slots_in(bounds)
             case [b"FINISH", b"STATE", state, b"NAME", name, *_]:
                 slots = self.imports.pop(name, set())
-                if state != b"SUCCESS":
+                # Gossamer names states in lower case, and sends a DEL for each key of a failed import that it drops.
+                if state.isupper() and state != b"SUCCESS":
                     self.delete_slots(slots)
             case [b"CONF", b"ASM-TASK", task] if b":import:" in task:  # Redis
                 name, *_, state, ranges = task.split(b":")
