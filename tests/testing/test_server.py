@@ -44,6 +44,7 @@ def state_of_process() -> dict[str, object]:
 
 def test_a_server_leaves_the_process_as_it_was(capfd: pytest.CaptureFixture[str]) -> None:
     os.umask(0o22)
+    gc.collect()  # closes what earlier tests have dropped
     before = state_of_process()
     with gossamer.Server(maxclients=100_000, appendonly=True) as server:
         client = server.client()
