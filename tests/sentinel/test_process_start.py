@@ -65,6 +65,7 @@ def test_a_wrong_line_is_told_as_the_real_ones_do(tmp_path: Path, compat: str, w
         "Reading the configuration file, at line 3",
         ">>> 'sentinel quorum main 2'",
         "Unrecognized sentinel configuration statement.",
+        "Hint: 'quorum' is unknown.",
     ]
 
 

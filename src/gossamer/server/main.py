@@ -21,8 +21,8 @@ from gossamer.engine.server_commands import may_shut_down_safely
 from gossamer.server.config_door import FileSystemDoor, embedded_directory
 from gossamer.server.host import Host
 from gossamer.server.log import Log
-from gossamer.server.network.connection import TlsError
 from gossamer.server.network.listener import ListenError
+from gossamer.server.network.reception import TLS_REFUSED
 from gossamer.server.process.life import Life
 from gossamer.server.process.process import (
     DEFAULT_PID_FILE,
@@ -174,7 +174,7 @@ def refuse_start(refusal: Exception, config: Config, log: Log) -> int:
         log.warning(line)
     if isinstance(refusal, ListenError):
         log.warning(f"Failed listening on port {config.settings.port} (TCP), aborting.")
-    elif isinstance(refusal.__cause__, TlsError):
+    elif str(refusal) == TLS_REFUSED:
         log.warning("Failed to configure TLS. Check logs for more info.")
     return 1
 

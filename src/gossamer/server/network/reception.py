@@ -27,6 +27,7 @@ TLS_DIRECTIVES: Final = (
     "tls-ca-cert-dir", "tls-auth-clients", "tls-cluster", "tls-replication", "tls-protocols", "tls-ciphers",
     "tls-ciphersuites", "tls-prefer-server-ciphers", "tls-session-caching",
 )  # fmt: skip
+TLS_REFUSED: Final = "Unable to update TLS configuration. Check server logs."
 DENIED: Final = (
     b"-DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the "
     b"default user. In this mode connections are only accepted from the loopback interface. If you want to connect "
@@ -188,7 +189,7 @@ class Reception:
             self.load_tls()
         except TlsError as error:
             self.log.warning(str(error))
-            raise ConfigError("Unable to update TLS configuration. Check server logs.") from error
+            raise ConfigError(TLS_REFUSED) from error
 
 
 def refuse(sock: socket.socket, message: bytes) -> None:
