@@ -238,7 +238,7 @@ slopes: setup $(STAMPS)/test-tools ## memory over a thousand rounds of whatever 
 
 installs: setup ## install the wheel and the last commit outside the checkout; run a server, a backup and a fixture from each
 	@tools/try-install $(BIN)/python "$$(echo $(CURDIR)/build/wheel/*.whl)[ops,testing]"
-	@GOSSAMER_COMPILE=0 tools/try-install $(BIN)/python "gossamer[ops,testing] @ git+file://$(CURDIR)"
+	@GOSSAMER_COMPILE=0 tools/try-install $(BIN)/python "gossamer[ops,testing] @ git+file://localhost$(CURDIR)"
 
 versions: $(STAMPS)/venv ## test the kit with old and new Python, redis-py, valkey-py and pytest, and scripts on Lua 5.1; ARGS="oldest"
 	@$(BIN)/python tools/try_versions.py $(ARGS)

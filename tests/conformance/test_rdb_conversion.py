@@ -46,6 +46,8 @@ def test_a_data_set_goes_over_to_the_other_make(source: str, target: str, name: 
 def test_random_data_sets_of_every_make_go_over_to_all_others_or_are_accounted_for() -> None:
     """`make conversions` takes a thousand."""
     with Campaign() as campaign:
+        if len(campaign.servers) < 2:
+            pytest.skip("fewer than two Redis or Valkey releases are installed")
         assert [text for seed in range(12) for text in campaign.run(seed)] == []
         assert campaign.conversions >= 12 and len(campaign.encodings) >= 10
         kind, server = next(iter(campaign.servers.items()))
