@@ -79,9 +79,9 @@ def jobs_of(member: Member) -> list[dict[str, object]]:
 
 def activity(member: Member) -> str:
     """What a node's migrations are doing; empty if there is none."""
-    if member.fenced_slots():
-        return HANDOVER
-    return ", ".join(sorted({text_of(job["state"]) for job in jobs_of(member)}.difference(ENDED)))
+    running = {text_of(job["state"]) for job in jobs_of(member)}.difference(ENDED)
+    # Asked second: a fence begins while its job runs, and can outlast it.
+    return HANDOVER if member.fenced_slots() else ", ".join(sorted(running))
 
 
 def wait_until_idle(session: Session, *members: Member) -> None:
