@@ -160,7 +160,8 @@ class SystemClusterDoor(ClusterDoor):
     def empty_data(self) -> None:
         for database in self.node.engine.keyspace.databases:
             database.clear()
-        self.node.engine.effects.add(0, [b"FLUSHALL"])  # else the AOF brings the keys back
+        if self.node.config.settings.appendonly:
+            self.node.engine.effects.add(0, [b"FLUSHALL"])  # else the AOF brings the keys back
 
     def slots_changed(self, slots: list[int]) -> None:
         self.node.engine.waiting.slots_moved = True
