@@ -1,8 +1,10 @@
 """The shell at a terminal: what it completes, tells, asks and keeps."""
 
+import gc
 import gzip
 import os
 import pickle
+import signal
 import sys
 
 import pytest
@@ -101,6 +103,10 @@ def at_terminal(shell, history, gate=-1):
     """A person before a new shell; with a gate, its editor is loaded when that opens."""
 
     def start():
+        # A fork of the test process: drop the handler that an earlier test's tool may have left, and the
+        # finalizers and collector callbacks in which a KeyboardInterrupt would be swallowed.
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        gc.disable()
         os.environ.update(TERM="xterm", REDISCLI_HISTFILE=str(history))
         if gate >= 0:
             for name in [
