@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from gossamer.ops.cluster.atomic_mover import has_migrateslots, wait_until_idle
 from gossamer.ops.cluster.check import check, describe
 from gossamer.ops.cluster.plan import (
     Cost,
@@ -64,6 +65,9 @@ def moves_left(session: Session, view: ClusterView, journal: Journal) -> list[Mo
     if not all(move.source in known and move.target in known for move in moves):
         session.say("*** An earlier run left a journal about nodes that are gone; starting over.")
         return None
+    wait_until_idle(session, *filter(has_migrateslots, view.primaries()))  # a handover can still roll back
+    for member in view.primaries():
+        member.read()
     owners = view.owners()
     moves = [after_failovers(view, owners, move) for move in moves]
     left = [m for m in moves if [o.node_id for o in owners.get(m.slot, [])] != [m.target]]
