@@ -20,8 +20,6 @@ from gossamer.ops.common.client import Connection, Refused, Word, text_of
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.dataset import DataError
-from gossamer.ops.data.digest import same_payload
-from gossamer.ops.data.key_copy import copy_keys
 from gossamer.resp.reply_reader import ErrorReply
 
 BATCH_S: Final = 0.02  # how long one MIGRATE may block its server at full speed
@@ -110,6 +108,8 @@ class KeyMover:
 
     def convert(self, keys: Sequence[bytes]) -> None:
         """Copy keys in a format that the target reads, then delete them. Writes to the source wait meanwhile."""
+        from gossamer.ops.data.key_copy import copy_keys
+
         source = self.source
         for _ in range(CONVERSION_TRIES):
             source.call("CLIENT", "PAUSE", CONVERSION_PAUSE_MS, "WRITE")
@@ -138,6 +138,8 @@ class KeyMover:
 
     def keep_other_copies(self, slot: int, keys: Sequence[bytes]) -> None:
         """Before copies at the target are replaced, write those that differ to a file, or raise Stop."""
+        from gossamer.ops.data.digest import same_payload
+
         doubled = {key: copies for key in keys if (copies := self.copies(key))}
         self.duplicates += len(doubled)
         differing = [key for key, copies in doubled.items() if not same_payload(*copies)]
@@ -164,6 +166,9 @@ class KeyMover:
         stray.cluster("SETSLOT", slot, "STABLE")
 
     def return_key(self, slot: int, key: bytes) -> None:
+        from gossamer.ops.data.digest import same_payload
+        from gossamer.ops.data.key_copy import copy_keys
+
         stray = self.source
         copies = self.copies(key)
         if copies is not None and not same_payload(*copies):

@@ -12,10 +12,7 @@ from gossamer.ops.cluster.view import ClusterView, Member, counts, counts_by_dat
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.progress import size_text
 from gossamer.ops.data.dataset import library_name
-from gossamer.ops.data.key_reader import entry_of_payload
 from gossamer.ops.data.server_facts import libraries_of, number_in, subfields
-from gossamer.ops.data.writer import encoded_for
-from gossamer.ops.files.rdb_files import TARGETS
 
 MEMORY_MARGIN: Final = 1.25  # sizes are estimates, and an eviction cannot be undone
 BUFFER_BYTES: Final = 1 << 20
@@ -29,6 +26,8 @@ KEEPS_KEYS: Final = frozenset((
 
 def product_of(member: Member) -> tuple[str, str, int]:
     """The kind of a server, its version, and the newest RDB version that it can load."""
+    from gossamer.ops.files.rdb_files import TARGETS
+
     fields = member.info("server")
     if "gossamer_version" in fields:
         return "gossamer", fields["gossamer_version"], READS_ALL
@@ -71,6 +70,9 @@ def check_memory(session: Session, view: ClusterView, moves: Sequence[Move], tar
 
 def check_target(slots: Sequence[int], source: Member, target: Member) -> None:
     """Raise Stop if the target lacks a database, or would lose a part of a value."""
+    from gossamer.ops.data.key_reader import entry_of_payload
+    from gossamer.ops.data.writer import encoded_for
+
     product, _, writes = product_of(source)
     target_product, version, reads = product_of(target)
     reads_all = reads == READS_ALL or (product == target_product and writes <= reads)

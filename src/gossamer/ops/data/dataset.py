@@ -10,10 +10,12 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from gossamer.base.glob import match
-from gossamer.rdb.conversion import Losses
+
+if TYPE_CHECKING:
+    from gossamer.rdb.conversion import Losses
 
 MARKER: Final = b"gossamer:restore:unfinished"  # in a target while a job writes to it; never data
 PARTIAL_PREFIX: Final = b"gossamer:restore:partial:"  # a large value that is being assembled
@@ -102,6 +104,8 @@ class Ledger:
     """What became of each key that a job read."""
 
     def __init__(self) -> None:
+        from gossamer.rdb.conversion import Losses  # here, so that the join agent loads no value types
+
         self.read = 0
         self.filtered = 0
         self.duplicates = 0

@@ -19,7 +19,6 @@ from gossamer.ops.common.client import (
 )
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.data.dataset import DataError
-from gossamer.rdb.functions import restore_functions
 
 
 class Server(Protocol):
@@ -104,6 +103,8 @@ def libraries_of(server: Server) -> list[bytes]:
         payload = server.call("FUNCTION", "DUMP")
         if not isinstance(payload, bytes):
             raise
+        from gossamer.rdb.functions import restore_functions
+
         return restore_functions(payload)
 
 
