@@ -26,9 +26,11 @@ def subject_of(pool: ServerPool, compat: str) -> Target:
     return ProcessTarget(pool.get("peer", chosen, 1), f"second {chosen}")
 
 
-@pytest.fixture(scope="session")
-def targets(servers: ServerPool) -> Pair:
+@pytest.fixture(scope="module")
+def targets(request: pytest.FixtureRequest) -> Pair:
     """compat -> (the subject, the real server); a server that has ended is started again."""
+    servers = ServerPool()  # not the shared one: other files change settings on one side only
+    request.addfinalizer(servers.stop)
     known: dict[str, tuple[Target, Target]] = {}
 
     def pair(compat: str) -> tuple[Target, Target]:
