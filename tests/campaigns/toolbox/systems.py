@@ -217,6 +217,10 @@ class System:
             target_id = call(target, "CLUSTER", "MYID")
             call(source, "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", first, last, "NODE", target_id)
         self.await_owner(first, target)
+        eventually(  # a Gossamer source keeps its copy until the handover is confirmed
+            lambda: all(b"slots_fenced" not in call(node, "CLUSTER", "INFO") for node in self.nodes),
+            "the end of the handover",
+        )
 
     def await_owner(self, slot: int, owner: ServerProcess) -> None:
         eventually(
