@@ -6,6 +6,8 @@ Gossamer is installed, so it uses nothing that pytest 6 lacks.
 
 Every fixture is a plain `def`, so that it works with pytest-asyncio, anyio and unittest. With pytest-xdist
 each worker is a process, and has its own server.
+
+PYTEST_DONT_REWRITE: otherwise pytest warns when this module was imported before it, which `-W error` makes fatal.
 """
 
 from __future__ import annotations
