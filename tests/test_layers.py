@@ -25,6 +25,7 @@ LAYERS = {
     "commands": 4,
     "config": 4,
     "engine": 5,
+    "modules": 6,
     "persistence": 6,
     "replication": 7,
     "cluster": 6,

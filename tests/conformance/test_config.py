@@ -40,6 +40,7 @@ OURS = {
     "rdb-version",
     "aof-checksum-enabled",
     "aof-load-skip-failed",
+    "builtin-modules",
     "safe-start-guard",
     "allow-newer-data",
 } | {

@@ -24,6 +24,8 @@ HOT_MODULES: Final = (
     "gossamer.replication.*",
     "gossamer.cluster.*",
     "gossamer.server.*",
+    "gossamer.modules.api",
+    "gossamer.modules.declaration",
 )
 
 # Modules of those packages that stay interpreted: they run at start-up or for an administrator only, and are

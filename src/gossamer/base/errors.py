@@ -10,6 +10,7 @@ __all__: Final = [
     "ConfigError",
     "CorruptError",
     "GossamerError",
+    "MissingExtra",
     "NewerVersionError",
     "ProtocolError",
     "ServerEnds",
@@ -27,6 +28,10 @@ class CommandError(GossamerError):
     def __init__(self, message: bytes) -> None:
         super().__init__(message)
         self.message = message
+
+
+class MissingExtra(CommandError):
+    """An optional library is not installed; the message says how to get it."""
 
 
 class ProtocolError(GossamerError):

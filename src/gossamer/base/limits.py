@@ -62,6 +62,7 @@ class Limits:
         self.array_sparse_kmin: i64 = 5
         self.stream_idmp_duration: i64 = 100
         self.stream_idmp_maxsize: i64 = 100
+        self.builtin_modules: i64 = 1
         self.allow_newer_data: i64 = 0
         self.rdb_version: i64 = 10
         self.rdb_version_check: i64 = 0  # 0: strict; 1: relaxed

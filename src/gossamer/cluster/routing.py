@@ -142,6 +142,11 @@ class Router(ClusterDoor):
     def owns_slots(self) -> bool:
         return self.core.state.myself.slot_count > 0
 
+    def holds_all_slots(self) -> bool:
+        state = self.core.state
+        primary = state.myself.primary or state.myself
+        return primary.slot_count == SLOT_COUNT and not state.migrating and not state.handovers
+
     def reset_statistics(self) -> None:
         self.usage.reset(list(range(SLOT_COUNT)))
 

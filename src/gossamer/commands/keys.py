@@ -138,6 +138,7 @@ def rename_key(session: Session, argv: list[bytes], only_new: bool) -> bool:
     session.state.listener.on_modified(target, db.index)
     session.notify(NOTIFY_GENERIC, b"rename_to", target)
     session.replaced(db, target, old_type, new_type)
+    session.keyspace.modules.renamed(db, source, target)
     return True
 
 

@@ -21,7 +21,7 @@ from gossamer.commands.table import Command
 from gossamer.datatypes.packed_content import items_in, keys_in
 from gossamer.datatypes.packed_table import PackedTable
 from gossamer.keyspace.database import Database
-from gossamer.rdb.registry import TYPES_BY_NAME, registered_name
+from gossamer.rdb.registry import registered_name
 from gossamer.resp.errors import INVALID_CURSOR, NOT_INTEGER, SYNTAX
 from gossamer.resp.writer import ReplyWriter
 
@@ -92,8 +92,9 @@ def parse_scan_options(argv: list[bytes], start: i64, kind: i64, compat: Compat)
         elif name == b"MATCH" and has_value:
             options.pattern = argv[i + 1] if argv[i + 1] != b"*" else None
         elif name == b"TYPE" and has_value and kind == SCAN_KEYSPACE:
-            options.type_name = registered_name(argv[i + 1])
-            if compat.scan_checks_type_name and options.type_name not in TYPES_BY_NAME:
+            registered = registered_name(argv[i + 1])
+            options.type_name = registered or argv[i + 1]
+            if compat.scan_checks_type_name and registered is None:
                 raise CommandError(b"ERR unknown type name '" + argv[i + 1].split(b"\0", 1)[0] + b"'")
         elif name == b"NOVALUES" and compat.hscan_novalues:
             if kind != SCAN_HASH:

@@ -28,6 +28,7 @@ FLAG_NAMES: Final = (
 WRITE: Final = 1 << 0
 READONLY: Final = 1 << 1
 DENYOOM: Final = 1 << 2
+MODULE: Final = 1 << 3
 ADMIN: Final = 1 << 4
 PUBSUB: Final = 1 << 5
 NOSCRIPT: Final = 1 << 6
@@ -122,6 +123,7 @@ class Command:
         self.key_finder = key_finder
         self.only = only
         self.newer = newer
+        self.module: bytes = b"" if declared is None else declared.module  # the built-in module that has it
         self.declared_subcommands = subcommands  # of every compat; `subcommands` holds those in use
         self.subcommands: dict[bytes, Command] = {}
         for sub in subcommands:
@@ -199,6 +201,7 @@ CATEGORY_ORDER: Final = (
     "stream", "pubsub", "admin", "fast", "slow", "blocking", "dangerous", "connection", "transaction",
     "scripting",
 )  # fmt: skip
+MODULE_CATEGORIES: Final = ("json", "search", "bloom", "cuckoo", "cms", "topk", "tdigest", "timeseries")
 
 
 def implicit_categories(command: Command) -> tuple[str, ...]:
@@ -216,7 +219,10 @@ def implicit_categories(command: Command) -> tuple[str, ...]:
     if "blocking" in flags:
         found.add("blocking")
     found.add("fast" if "fast" in flags else "slow")
-    return tuple(name for name in CATEGORY_ORDER if name in found)
+    ordered = [name for name in CATEGORY_ORDER if name in found]
+    if command.flags & MODULE:
+        ordered += [name for name in MODULE_CATEGORIES if name in found]
+    return tuple(ordered)
 
 
 def build_table(groups: tuple[tuple[Command, ...], ...], compat: Compat) -> dict[bytes, Command]:

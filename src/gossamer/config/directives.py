@@ -158,6 +158,7 @@ def words_only(directive: Choice, versions: dict[bytes, str]) -> Choice:
 DIRECTIVES: Final[tuple[Directive, ...]] = (
     # Ours.
     choice("compat", COMPATS.index(REDIS_72), COMPAT_CHOICES, IMMUTABLE),
+    limited(yes_no("builtin-modules", True, IMMUTABLE), "builtin_modules"),
     limited(RdbVersion("rdb-version", 10, VERSION_OLDEST_WRITTEN, VERSION_VALKEY), "rdb_version"),
     yes_no("aof-load-skip-failed", False),
     yes_no("aof-checksum-enabled", False),

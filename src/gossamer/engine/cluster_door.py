@@ -42,6 +42,10 @@ class ClusterDoor:
     def owns_slots(self) -> bool:
         return False
 
+    def holds_all_slots(self) -> bool:
+        """Whether this node's shard has every key of the cluster."""
+        return False
+
     def reset_statistics(self) -> None:
         """CONFIG RESETSTAT"""
 

@@ -12,6 +12,7 @@ from gossamer.engine.access.enforcing import act_as_default, log_in
 from gossamer.engine.access.users import DEFAULT_USER
 from gossamer.engine.client import GATE_ASKING, REPLY_OFF, REPLY_ON
 from gossamer.engine.engine import Caller
+from gossamer.engine.module_commands import module_list
 from gossamer.resp.errors import DB_OUT_OF_RANGE, NOT_INTEGER, SYNTAX, quoted, wrong_arity
 
 WRONG_PASSWORD: Final = b"WRONGPASS invalid username-password pair or user is disabled."
@@ -152,7 +153,7 @@ def write_hello(client: Caller, compat: Compat) -> None:
         reply.bulk(b"role")
         reply.bulk(b"replica" if client.engine.is_replica else b"master")
     reply.bulk(b"modules")
-    reply.array(0)
+    module_list(client, [])
     if zone:
         reply.bulks([b"availability_zone", zone])
 

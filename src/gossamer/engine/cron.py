@@ -91,6 +91,7 @@ class Cron:
         if now_us // 1_000_000 != self.last_second:
             self.last_second = now_us // 1_000_000
             self.each_second(now_us)
+        engine.keyspace.modules.has_work = engine.keyspace.modules.active
         engine.key_sizes.step()
         stop_hot_keys_if_due(engine)
         if not engine.pausing.stops_writes() and not engine.turn.runs_command():

@@ -104,6 +104,8 @@ class Engine:
         self.state: KeyspaceState = KeyspaceState(limits, rng, KeyspaceListener())
         self.state.set_time(clock.unix_us() // 1000)
         self.keyspace: Keyspace = Keyspace(self.state, databases)
+        self.keyspace.modules.keyspace = self.keyspace
+        self.module_versions: dict[bytes, int] = {}  # of the built-in modules, by name
         self.own_expiring: OwnExpiringKeys = OwnExpiringKeys(self.keyspace, clock)
         self.is_replica: bool = False
         self.mode: bytes = b"standalone"  # or sentinel, or cluster, as HELLO and INFO call it
@@ -132,6 +134,7 @@ class Engine:
             self.effects,
             self.logs.latency,
             self.doors,
+            self.keyspace.modules,
         )
         self.calls: Calls = Calls(
             self.state,
@@ -239,9 +242,24 @@ class Engine:
             self.survive("the end of a wait", bug, None)
         self.resume_clients()
         self.flush_replies()
+        if self.keyspace.modules.active:
+            self.run_modules()
+
+    def run_modules(self) -> None:
+        """Update indexes, and build them a slice further unless their keys are still being loaded."""
+        modules = self.keyspace.modules
+        try:
+            if self.gates.closed & GATE_LOADING:
+                modules.deliver()
+            else:
+                modules.work()
+        except Exception as bug:
+            self.survive("the background work of a module", bug, None)
 
     def has_unfinished_work(self) -> bool:
         """Whether the next iteration has something to do although no request arrives."""
+        if self.keyspace.modules.has_work and not self.gates.closed & GATE_LOADING:
+            return True
         return bool(self.turn.resumed or self.turn.pending or self.pausing.released)
 
     def run_released(self) -> None:

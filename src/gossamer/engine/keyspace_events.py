@@ -8,6 +8,7 @@ from typing import final
 
 from mypy_extensions import i64
 
+from gossamer.base.lazy import Lazy
 from gossamer.base.limits import Limits
 from gossamer.engine.client import Turn
 from gossamer.engine.doors import Doors
@@ -18,6 +19,7 @@ from gossamer.engine.tracking import Tracking
 from gossamer.engine.waiting_rooms import WaitingRooms
 from gossamer.engine.watches import Watches
 from gossamer.keyspace.events import KeyspaceListener
+from gossamer.keyspace.module_states import ModuleStates
 from gossamer.keyspace.own_expiry import OwnExpiringKeys
 from gossamer.keyspace.state import KeyspaceState
 
@@ -38,6 +40,7 @@ class KeyspaceEvents(KeyspaceListener):
         effects: Effects,
         latency: LatencyMonitor,
         doors: Doors,
+        modules: ModuleStates,
     ) -> None:
         self.state: KeyspaceState = state
         self.limits: Limits = state.limits
@@ -50,6 +53,7 @@ class KeyspaceEvents(KeyspaceListener):
         self.effects: Effects = effects
         self.latency: LatencyMonitor = latency
         self.doors: Doors = doors
+        self.modules: ModuleStates = modules
 
     def on_event(self, event_class: i64, event: bytes, key: bytes, db_index: i64) -> None:
         self.pubsub.keyspace_event(self.state.notify_mask, event, key, db_index)
@@ -75,6 +79,11 @@ class KeyspaceEvents(KeyspaceListener):
             self.watches.touch(key, db_index)
         if self.tracking.active:
             self.tracking.invalidate(key)
+        if self.modules.active:
+            self.modules.note_change(key, db_index)
+
+    def on_state_needed(self, state_class: Lazy) -> None:
+        self.modules.need(state_class)
 
     def note_writer(self, key: bytes, db_index: i64) -> None:
         """Note whether a client or the primary wrote a key: a replica expires only what its own clients wrote."""
@@ -113,6 +122,7 @@ class KeyspaceEvents(KeyspaceListener):
         self.doors.replication.on_flushed_all()
 
     def on_emptying(self, db_index: i64) -> None:
+        self.modules.flushed(db_index)
         tracking = self.tracking
         tracking.flush_due = tracking.tracking_clients != 0 or len(tracking.table) > 0
         if self.rooms.waiting_keys != 0:

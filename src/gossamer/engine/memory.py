@@ -66,4 +66,6 @@ class MemoryAccount:
 
     def counted_for_eviction_bytes(self) -> i64:
         """The memory that is compared with `maxmemory`, without the buffers of replicas and of the AOF."""
+        if self.engine.keyspace.modules.active:
+            self.engine.keyspace.modules.deliver()
         return self.clients_bytes + self.scripts_bytes + self.engine.keyspace.used_bytes()

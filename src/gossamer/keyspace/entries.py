@@ -10,6 +10,7 @@ from gossamer.datatypes.arena import VALUE_MAX_BYTES
 from gossamer.datatypes.field_expiry import as_one_bucket, from_one_bucket
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.lists import List
+from gossamer.datatypes.module_values import ModuleValue, inline_type
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.stream_packing import pack_stream, unpack_stream
 from gossamer.datatypes.streams import Stream
@@ -18,6 +19,7 @@ from gossamer.datatypes.value import (
     KIND_HASH_LISTPACK,
     KIND_HASH_TIMED,
     KIND_LIST_LISTPACK,
+    KIND_MODULE_INLINE,
     KIND_OBJECT,
     KIND_SET_COMPACT,
     KIND_SET_INTSET,
@@ -39,6 +41,8 @@ _PACKED_TYPE_NAMES: Final = b"list hash set set zset hash set zset hash stream".
 
 def packed_type_name(kind: i64) -> bytes:
     """The type of a packed value, as TYPE answers."""
+    if kind == KIND_MODULE_INLINE:
+        return inline_type().name
     return _PACKED_TYPE_NAMES[kind - KIND_LIST_LISTPACK]
 
 
@@ -76,6 +80,8 @@ def decode_packed(kind: i64, packed: bytes, state: KeyspaceState) -> Value:
         return zset
     if kind == KIND_SET_INTSET:
         return Set.from_intset(packed, limits)
+    if kind == KIND_MODULE_INLINE:
+        return ModuleValue(inline_type(), packed)
     if kind == KIND_STREAM_PACKED:
         return unpack_stream(packed)
     if kind == KIND_HASH_TIMED:

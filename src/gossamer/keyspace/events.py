@@ -4,6 +4,8 @@ from typing import Final
 
 from mypy_extensions import i64, mypyc_attr
 
+from gossamer.base.lazy import Lazy
+
 NOTIFY_KEYSPACE: Final = 1 << 0  # K
 NOTIFY_KEYEVENT: Final = 1 << 1  # E
 NOTIFY_GENERIC: Final = 1 << 2  # g
@@ -110,6 +112,9 @@ class KeyspaceListener:
 
     def on_ready(self, key: bytes, db_index: i64) -> None:
         """Clients that wait for a key must look at it, though watches and caches need not care."""
+
+    def on_state_needed(self, state_class: Lazy) -> None:
+        """A value was stored whose module keeps state about such values."""
 
     def wants_effects(self) -> bool:
         """Whether AOF or replicas listen. If not, a command need not build what it would propagate."""

@@ -143,6 +143,11 @@ class Evictor:
         state.listener.on_modified(key, database.index)
         state.notify(NOTIFY_EVICTED, b"evicted", key, database.index)
         state.listener.on_removed_by_server(key, database.index, True)
+        modules = self.keyspace.modules
+        if modules.active:
+            before = modules.used_bytes()
+            modules.deliver()
+            self.freed_bytes += max(i64(0), before - modules.used_bytes())
 
     def is_eligible(self, database: Database, key: bytes, policy: i64) -> bool:
         """Whether a candidate of the pool is still there and still one."""

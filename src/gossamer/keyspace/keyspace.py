@@ -6,6 +6,7 @@ from mypy_extensions import i64
 
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.events import NOTIFY_GENERIC
+from gossamer.keyspace.module_states import ModuleStates
 from gossamer.keyspace.state import KeyspaceState
 
 
@@ -16,6 +17,7 @@ class Keyspace:
     def __init__(self, state: KeyspaceState, count: i64) -> None:
         self.state: KeyspaceState = state
         self.databases: list[Database] = [Database(i64(i), state) for i in range(count)]
+        self.modules: ModuleStates = ModuleStates(self.databases)
 
     def keep_by_slot(self) -> None:
         """Keep the keys of each hash slot together, as a node of a cluster needs it; the databases are empty."""
@@ -28,11 +30,14 @@ class Keyspace:
 
     def swap(self, first: i64, second: i64) -> None:
         """Exchange the contents of two databases; clients keep the index that they selected."""
+        self.modules.deliver()
         a = self.databases[first]
         b = self.databases[second]
         exchange_tables(a, b)
         a.values_bytes, b.values_bytes = b.values_bytes, a.values_bytes
         a.timed_hashes.exchange(b.timed_hashes)
+        self.modules.reloaded(first)
+        self.modules.reloaded(second)
 
     def exchange(self, other: "Keyspace") -> None:
         """Exchange all databases with those of another keyspace over the same state."""
@@ -57,8 +62,8 @@ class Keyspace:
                         state.listener.on_modified(key, database.index)
 
     def used_bytes(self) -> i64:
-        """Resident bytes of all keys and values, by account."""
-        total: i64 = 0
+        """Resident bytes of all keys, values and indexes, by account."""
+        total: i64 = self.modules.used_bytes() if self.modules.active else 0
         for i in range(i64(len(self.databases))):  # before each command under maxmemory, and most are empty
             if self.databases[i].by_slot is None and self.databases[i].table.count == 0:
                 total += self.databases[i].table.bytes_used

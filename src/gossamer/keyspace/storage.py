@@ -22,6 +22,7 @@ from gossamer.datatypes.buckets import (
     META_OBJECT,
 )
 from gossamer.datatypes.hashes import Hash
+from gossamer.datatypes.module_values import ModuleValue
 from gossamer.datatypes.outside import held_bytes
 from gossamer.datatypes.packed_content import all_keys, keys_in
 from gossamer.datatypes.packed_expiry import average_expire_ms, live_keys_in
@@ -177,6 +178,8 @@ class Storage:
         self.values_bytes += value.accounted
         if value.accounted >= LARGE_BYTES:
             self.state.lazyfree.make_room(value.accounted)
+        if isinstance(value, ModuleValue) and value.data_type.state_class.path:
+            self.state.listener.on_state_needed(value.data_type.state_class)
         self.schedule_anew(key, value)
 
     def forget_found_value(self) -> Value:

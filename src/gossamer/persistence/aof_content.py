@@ -14,6 +14,7 @@ from gossamer.keyspace.database import Database
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.walker import Walker
 from gossamer.persistence.aof_format import write_timestamp
+from gossamer.rdb.modules import aux_commands
 from gossamer.rdb.registry import type_of
 from gossamer.resp.requests import write_request
 
@@ -29,6 +30,8 @@ def write_commands(
         write_timestamp(out, timestamp_s)
     for code in functions:
         write_request(out, [b"FUNCTION", b"LOAD", code])
+    for argv in aux_commands(keyspace.modules.aux()):
+        write_request(out, argv)
     for database in keyspace.databases:
         if database.size() > 0:
             write_request(out, [b"SELECT", b"%d" % database.index])

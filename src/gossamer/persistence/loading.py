@@ -126,8 +126,10 @@ class SnapshotLoading:
         sure_bytes: i64 = self.total_bytes if file.is_there() else i64(-1)
         self.target.most_keys = sure_bytes // KEY_MIN_BYTES
         now_ms = int(keyspace.state.now_ms) if drop_expired else -1
-        self.loader: Loader = Loader(self.target, len(keyspace.databases), now_ms)
         limits = keyspace.state.limits
+        self.loader: Loader = Loader(
+            self.target, len(keyspace.databases), now_ms, limits.builtin_modules != 0
+        )
         deep = limits.sanitize_dump_payload == SANITIZE_ALWAYS
         self.source: Input = Input(b"", file.read, int(sure_bytes), deep)
         self.reader: Reader = Reader(self.source, self.loader, limits, verify_checksum)
@@ -146,7 +148,14 @@ class SnapshotLoading:
             self.reader.begin()
         done = self.reader.advance(limit_bytes)
         self.target.complete()
+        if done and self.target.keyspace.modules.keyspace is not None:
+            self.install_modules(self.target.keyspace)
         return done
+
+    def install_modules(self, keyspace: Keyspace) -> None:
+        """Give the indexes of the file to the keyspace of a server, which now holds the keys of the file."""
+        report = self.loader.report
+        keyspace.modules.loaded(report.module_aux, report.opaque_aux, self.target.keeps_old)
 
     def close(self) -> None:
         self.file.close()

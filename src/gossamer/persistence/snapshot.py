@@ -36,6 +36,7 @@ from gossamer.rdb.format import (
 )
 from gossamer.rdb.hashes import version_with_field_expiry
 from gossamer.rdb.loader import LoadReport
+from gossamer.rdb.modules import aux_records
 from gossamer.rdb.streams import has_history
 from gossamer.rdb.values import version_for
 from gossamer.rdb.writer import Writer
@@ -164,6 +165,8 @@ class SnapshotContent:
         for name, value in aux:
             writer.aux(name, value)
         writer.aux(b"aof-base", b"1" if aof_base else b"0")
+        for record in aux_records(self.keyspace.modules.aux()) + self.keyspace.modules.opaque_aux:
+            writer.module_aux(record)
         for code in self.functions:
             writer.function(code)
         hint = self._hint()

@@ -13,3 +13,9 @@ def crc64(data: bytes, start: int = 0) -> int:
 
         _MODELS.append(anycrc.Model("CRC64-REDIS"))
     return int(_MODELS[0].calc(data, start))
+
+
+def with_footer(data: bytes, version: int) -> bytes:
+    """A DUMP payload: `data`, the RDB version and the checksum."""
+    body = data + version.to_bytes(2, "little")
+    return body + crc64(body).to_bytes(8, "little")

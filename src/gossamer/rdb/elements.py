@@ -48,7 +48,7 @@ from gossamer.rdb.measure import (
 )
 from gossamer.rdb.modules import copy_module
 from gossamer.rdb.reader import KeyAttributes, Passer
-from gossamer.rdb.registry import UNKNOWN_MODULE, kind_of, type_at
+from gossamer.rdb.registry import MODULE_TYPE, kind_of, type_at
 from gossamer.rdb.sanitize import checked_count
 from gossamer.rdb.streams import read_stream
 from gossamer.rdb.value_type import ValueType
@@ -117,7 +117,7 @@ class ElementReader(Passer):
             _hash(source, visitor, value_type, self.is_valkey_file)
         elif kind == KIND_STREAM:
             visitor.stream(read_stream(source, value_type))
-        elif registered is UNKNOWN_MODULE:
+        elif registered is MODULE_TYPE:
             module_type, data = copy_module(source)
             visitor.module(module_type, data)
         else:

@@ -271,16 +271,6 @@ class Input:
         self.position += 9
         return value + _TWO_TO_64 if value < 0 else value
 
-    def peek_unsigned(self) -> int:
-        """What `unsigned` will return, if that takes all 64 bits as a module's type id does; else 0."""
-        if self.position >= self.end:
-            self._refill(1)
-        if self.data[self.position] != 0x81:
-            return 0
-        value = self.unsigned()
-        self.position -= 9
-        return value
-
     def string(self) -> bytes:
         """A string in any of its forms."""
         size = self._length_or_form()

@@ -8,11 +8,13 @@ from typing import Final, final
 
 from mypy_extensions import i64, mypyc_attr
 
-from gossamer.base.errors import CorruptError
+from gossamer.base.errors import CorruptError, MissingExtra, UnsupportedError
 from gossamer.datatypes.field_expiry import remove_due
 from gossamer.datatypes.hashes import Hash
+from gossamer.datatypes.module_values import AuxType, stored_types
 from gossamer.datatypes.value import Value
-from gossamer.rdb.modules import unloadable
+from gossamer.rdb.input import Input
+from gossamer.rdb.modules import is_empty_aux, read_module, read_module_value
 from gossamer.rdb.reader import KeyAttributes, Visitor
 
 KEEP_EXPIRED: Final = -1
@@ -47,10 +49,6 @@ class LoadTarget:
     def add_function(self, code: bytes) -> None:
         """Load a function library."""
 
-    def add_module_aux(self, module_type: bytes, data: bytes) -> bool:
-        """Load a module's auxiliary data; False where nothing here can use it."""
-        return False
-
 
 @final
 class LoadReport:
@@ -60,6 +58,8 @@ class LoadReport:
         self.version: i64 = 0
         self.is_valkey: bool = False
         self.aux: dict[bytes, bytes] = {}
+        self.module_aux: dict[AuxType, object] = {}
+        self.opaque_aux: list[bytes] = []  # records of built-in modules whose extra is not installed
         self.keys_loaded: i64 = 0
         self.keys_expired: i64 = 0
         self.keys_empty: i64 = 0
@@ -75,7 +75,8 @@ class Loader(Visitor):
     as on a replica or for an AOF.
     """
 
-    def __init__(self, target: LoadTarget, databases: int, now_ms: int) -> None:
+    def __init__(self, target: LoadTarget, databases: int, now_ms: int, has_modules: bool = True) -> None:
+        self.has_modules: bool = has_modules
         self.target: LoadTarget = target
         self.databases: i64 = databases
         self.now_ms: i64 = now_ms
@@ -104,14 +105,30 @@ class Loader(Visitor):
     def on_function(self, code: bytes) -> None:
         self.target.add_function(code)
 
-    def on_module_key(self, key: bytes, module_type: bytes, attributes: KeyAttributes) -> None:
-        raise unloadable(module_type, attributes.offset)
+    def on_module_value(self, key: bytes, source: Input, attributes: KeyAttributes) -> None:
+        self.on_key(key, read_module_value(source, self.has_modules), attributes)
 
     def on_module_aux_data(self, module_type: bytes, data: bytes) -> None:
-        if not self.target.add_module_aux(module_type, data):
+        declared = stored_types().get(module_type)
+        if declared is not None and is_empty_aux(data):
+            return
+        try:
+            if isinstance(declared, AuxType) and self.has_modules:
+                declared.state_class.get()
+            aux_type, content = read_module(Input(data), True, self.has_modules)
+            if isinstance(aux_type, AuxType) and content is not None:
+                self.report.module_aux[aux_type] = content
+        except MissingExtra as missing:
+            self.report.opaque_aux.append(data)
+            self.on_warning(
+                f"Auxiliary data of the module type {module_type.decode()} is kept but not used: "
+                + missing.message[4:].decode()
+            )
+        except UnsupportedError as error:
             self.on_warning(
                 f"Dropped auxiliary data of the module type {module_type.decode()} ({len(data)} bytes such as "
-                "search index definitions): it is not loaded and will not be in files that this server writes"
+                "search index definitions): it is not loaded and will not be in files that this server writes; "
+                + error.reason.partition(": ")[2]
             )
 
     def on_warning(self, text: str) -> None:

@@ -1,16 +1,19 @@
-"""Values and auxiliary data of modules. Types that are not registered are passed over or copied as bytes.
+"""Values and auxiliary data of modules. Those of built-in modules can be decoded, any can be copied as bytes.
 
 value:  type id (length form, 64 bits) | opcode datum | ... | 0
 id:     nine characters of six bits each, then ten bits of the module's own version
 """
 
+from collections.abc import Iterable
 from typing import Final, final
 
 from mypy_extensions import i64
 
-from gossamer.base.errors import UnsupportedError
+from gossamer.base.errors import CorruptError, MissingExtra, UnsupportedError
 from gossamer.base.limits import Limits
+from gossamer.datatypes.module_values import AuxType, DataType, ModuleValue, StoredType, stored_types
 from gossamer.datatypes.value import Value
+from gossamer.rdb.crc64 import with_footer
 from gossamer.rdb.format import (
     MODULE_DOUBLE,
     MODULE_EOF,
@@ -19,10 +22,15 @@ from gossamer.rdb.format import (
     MODULE_STRING,
     MODULE_UINT,
     TYPE_MODULE_2,
+    VERSION_OLDEST_WRITTEN,
 )
 from gossamer.rdb.input import Input
+from gossamer.rdb.module_fields import FieldReader, FieldWriter
 from gossamer.rdb.output import Output
 from gossamer.rdb.value_type import Form, ValueType
+
+BEFORE_KEYS: Final = 1
+AFTER_KEYS: Final = 2
 
 _ALPHABET: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 
@@ -56,58 +64,107 @@ def module_type_name(module_id: int) -> bytes:
     return name.encode("ascii")
 
 
-class ModuleType(ValueType):
-    """A type that is stored as a module's: type byte 7, told apart by its nine-character name."""
+def module_type_id(name: bytes, version: int) -> int:
+    number = 0
+    for letter in name.decode("ascii"):
+        number = number * 64 + _ALPHABET.index(letter)
+    return number * 1024 + version
 
-    def __init__(self, name: bytes, encoding_version: int) -> None:
-        super().__init__(name, 5, "", "", [])
-        number = 0
-        for letter in name.decode("ascii"):
-            number = number * 64 + _ALPHABET.index(letter)
-        self.module_id: int = number * 1024 + encoding_version
 
-    def read_fields(self, source: Input, encoding_version: int, limits: Limits) -> Value:
-        """Decode what lies between the type id and the end mark; each field follows its MODULE_ opcode."""
-        raise NotImplementedError
+def read_module(source: Input, is_aux: bool, is_enabled: bool = True) -> tuple[StoredType, object]:
+    """The type and content of a value or an auxiliary record. Raises CorruptError, or its kind UnsupportedError."""
+    offset = int(source.offset())
+    type_id = source.unsigned()
+    name = module_type_name(type_id)
+    version = type_id & 1023
+    reader = FieldReader(source)
+    declared = stored_types().get(name)
+    try:
+        if declared is None or isinstance(declared, AuxType) != is_aux:
+            raise UnsupportedError("its module is not built in")
+        if not is_enabled:
+            raise UnsupportedError("builtin-modules is off")
+        if not declared.oldest_version <= version <= declared.version:
+            raise UnsupportedError(f"its encoding version {version} is not supported")
+        codec = declared.codec()
+        content = codec.read(reader, version, reader.unsigned()) if is_aux else codec.read(reader, version)
+        reader.expect(MODULE_EOF)
+        return declared, content
+    except MissingExtra as missing:
+        why = missing.message[4:].decode()
+    except UnsupportedError as unsupported:
+        why = unsupported.reason
+    except CorruptError:
+        raise
+    except Exception as error:  # whatever hostile bytes make a codec or its libraries raise
+        raise source.fail(f"Invalid data of the module type {name.decode()}: {error!r}") from None
+    what = "Auxiliary data" if is_aux else "Value"
+    raise UnsupportedError(f"{what} of the module type {name.decode()} cannot be loaded: {why}", offset)
 
-    def write_fields(self, output: Output, value: Value) -> None:
-        raise NotImplementedError
 
-    def read(self, source: Input, type_byte: i64, is_valkey: bool, limits: Limits) -> bytes | Value:
-        value = self.read_fields(source, source.unsigned() & 1023, limits)
-        if source.length() != MODULE_EOF:
-            raise source.fail("Module value does not end where it should")
-        return value
+def read_module_value(source: Input, is_enabled: bool = True) -> ModuleValue:
+    data_type, content = read_module(source, False, is_enabled)
+    assert isinstance(data_type, DataType)
+    return ModuleValue(data_type, content)
 
-    def skip(self, source: Input, type_byte: i64, is_valkey: bool) -> None:
-        skip_module(source)
 
-    def type_byte(self, value: Value, version: i64) -> i64:
-        return TYPE_MODULE_2
+def aux_records(aux: dict[AuxType, object]) -> list[bytes]:
+    """Auxiliary data as `Writer.module_aux` takes it."""
+    records: list[bytes] = []
+    for aux_type, content in aux.items():
+        for when in [BEFORE_KEYS, AFTER_KEYS] if aux_type.after_keys else [BEFORE_KEYS]:
+            output = Output(VERSION_OLDEST_WRITTEN, None)
+            output.unsigned(aux_type.type_id)
+            writer = FieldWriter(output)
+            writer.unsigned(when)
+            aux_type.codec().write(writer, content, when)
+            output.length(MODULE_EOF)
+            records.append(output.drain())
+    return records
 
-    def write(self, output: Output, value: Value) -> None:
-        output.unsigned(self.module_id)
-        self.write_fields(output, value)
-        output.length(MODULE_EOF)
+
+def aux_commands(aux: dict[AuxType, object]) -> list[list[bytes]]:
+    """The commands that recreate auxiliary data, in database 0."""
+    return [list(argv) for aux_type, content in aux.items() for argv in aux_type.codec().commands(content)]
+
+
+def is_empty_aux(record: bytes) -> bool:
+    """Whether it only counts zero items, as Redis Stack writes into every file."""
+    return record[11:-1].replace(b"\x02\x00", b"") == b""
 
 
 @final
-class UnknownModuleType(ValueType):
-    """Stands for every module type that is not registered."""
+class ModuleType(ValueType):
+    """Stands for all module types, which share type byte 7."""
 
     def __init__(self) -> None:
         super().__init__(b"module", 5, "", "", [Form(TYPE_MODULE_2, "module")])
 
     def read(self, source: Input, type_byte: i64, is_valkey: bool, limits: Limits) -> bytes | Value:
-        offset = source.offset()
-        raise unloadable(skip_module(source), offset)
+        return read_module_value(source, limits.builtin_modules != 0)
 
     def skip(self, source: Input, type_byte: i64, is_valkey: bool) -> None:
         skip_module(source)
 
+    def write(self, output: Output, value: Value) -> None:
+        assert isinstance(value, ModuleValue)
+        output.unsigned(value.data_type.type_id)
+        value.data_type.codec().write(FieldWriter(output), value.content)
+        output.length(MODULE_EOF)
 
-def unloadable(module_type: bytes, offset: i64) -> UnsupportedError:
-    return UnsupportedError(f"Value of the module type {module_type.decode()} cannot be loaded", int(offset))
+    def commands(self, key: bytes, value: Value) -> Iterable[list[bytes]]:
+        assert isinstance(value, ModuleValue)
+        own: Iterable[list[bytes]] | None = value.data_type.codec().commands(key, value.content)
+        if own is not None:
+            return own
+        output = Output(VERSION_OLDEST_WRITTEN, None)
+        output.byte(TYPE_MODULE_2)
+        self.write(output, value)
+        return [[b"RESTORE", key, b"0", with_footer(output.drain(), VERSION_OLDEST_WRITTEN)]]
+
+    def pairs(self, value: Value) -> list[bytes]:
+        assert isinstance(value, ModuleValue)
+        return list(value.data_type.codec().pairs(value.content))
 
 
 def copy_module(source: Input) -> tuple[bytes, bytes]:
@@ -123,4 +180,4 @@ def follows_keys(aux: bytes) -> bool:
     """Whether auxiliary data belongs after the keys of a file; its first field says so."""
     source = Input(aux)
     source.unsigned()
-    return source.length() == MODULE_UINT and source.unsigned() == 2
+    return source.length() == MODULE_UINT and source.unsigned() == AFTER_KEYS

@@ -15,6 +15,7 @@ from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
 from gossamer.datatypes.value import Value
 from gossamer.rdb.crc64 import crc64
+from gossamer.rdb.crc64 import with_footer as with_footer
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES, VERSION_LAST, VERSION_VALKEY
 from gossamer.rdb.input import Input
 from gossamer.rdb.lzf import Compressor
@@ -34,11 +35,6 @@ def dump(value: bytes | Value, version: int, compress: bool = True, for_valkey: 
     output.byte(value_type_of(value, version))
     write_value(output, value)
     return with_footer(output.drain(), version)
-
-
-def with_footer(data: bytes, version: int) -> bytes:
-    body = data + version.to_bytes(2, "little")
-    return body + crc64(body).to_bytes(8, "little")
 
 
 def newest_version(limits: Limits) -> int:

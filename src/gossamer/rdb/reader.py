@@ -41,8 +41,7 @@ from gossamer.rdb.format import (
 )
 from gossamer.rdb.functions import read_function
 from gossamer.rdb.input import Input
-from gossamer.rdb.modules import copy_module, skip_module
-from gossamer.rdb.registry import UNKNOWN_MODULE, type_at
+from gossamer.rdb.modules import copy_module
 from gossamer.rdb.values import Decoder
 
 _MAX_DB_INDEX: Final = 0x7FFFFFFF
@@ -85,6 +84,9 @@ class Visitor:
 
     def on_function(self, code: bytes) -> None:
         """A function library."""
+
+    def on_module_value(self, key: bytes, source: Input, attributes: KeyAttributes) -> None:
+        """The same with its bytes, for `read_module_value`."""
 
     def on_module_aux(self, module_type: bytes) -> None:
         """Auxiliary data of a module, passed over."""
@@ -172,10 +174,14 @@ class Reader:
             key = source.string()
             if passer is not None:
                 passer.take(source, key, attributes)
-            elif code == TYPE_MODULE_2 and type_at(source, code, self.is_valkey) is UNKNOWN_MODULE:
-                module_type = skip_module(source)
+            elif code == TYPE_MODULE_2:
+                module_type, data = copy_module(source)
                 attributes.size_bytes = source.offset() - attributes.offset
                 self.visitor.on_module_key(key, module_type, attributes)
+                value_source = Input(data)
+                value_source.origin = source.offset() - len(data)
+                value_source.total = source.offset()
+                self.visitor.on_module_value(key, value_source, attributes)
             else:
                 value = self.decoder.read(source, code)
                 attributes.size_bytes = source.offset() - attributes.offset

@@ -4,20 +4,21 @@ from typing import Final
 
 from mypy_extensions import i64
 
+from gossamer.datatypes.module_values import ModuleValue, stored_types
 from gossamer.datatypes.value import Value
 from gossamer.rdb.arrays import ArrayType
-from gossamer.rdb.format import TYPE_HASH_2, TYPE_MODULE_2
+from gossamer.rdb.format import TYPE_HASH_2
 from gossamer.rdb.hashes import HashType
 from gossamer.rdb.input import Input
 from gossamer.rdb.lists import ListType
-from gossamer.rdb.modules import UnknownModuleType, module_type_name
+from gossamer.rdb.modules import ModuleType
 from gossamer.rdb.sets import SetType
 from gossamer.rdb.streams import StreamType
 from gossamer.rdb.strings import StringType
 from gossamer.rdb.value_type import Form, ValueType
 from gossamer.rdb.zsets import ZSetType
 
-UNKNOWN_MODULE: Final = UnknownModuleType()
+MODULE_TYPE: Final = ModuleType()
 
 # Append only: a type's position is its kind in measure.py.
 TYPES: Final[list[ValueType]] = [
@@ -27,7 +28,7 @@ TYPES: Final[list[ValueType]] = [
     ZSetType(),
     HashType(),
     StreamType(),
-    UNKNOWN_MODULE,
+    MODULE_TYPE,
     ArrayType(),
 ]
 
@@ -51,16 +52,19 @@ def kind_of(type_byte: i64) -> i64:
     return _KINDS[type_byte]
 
 
-def registered_name(text: bytes) -> bytes:
-    """A type's name as it is registered, given in any case; the text itself if there is no such type."""
-    for name in TYPES_BY_NAME:
-        if name.lower() == text.lower():
+def registered_name(text: bytes) -> bytes | None:
+    """A type's name as it is registered, given in any case; None if there is no such type."""
+    lower = text.lower()
+    if lower in TYPES_BY_NAME:
+        return lower
+    for name in stored_types():
+        if name.lower() == lower:
             return name
-    return text
+    return None
 
 
 def type_of(value: Value) -> ValueType:
-    return TYPES_BY_NAME[value.type_name()]
+    return MODULE_TYPE if isinstance(value, ModuleValue) else TYPES_BY_NAME[value.type_name()]
 
 
 def type_at(source: Input, type_byte: i64, is_valkey: bool) -> ValueType:
@@ -68,6 +72,4 @@ def type_at(source: Input, type_byte: i64, is_valkey: bool) -> ValueType:
     kind = kind_of(type_byte)
     if kind < 0 or (is_valkey and type_byte > TYPE_HASH_2):
         raise source.fail("Value of a type that is not known")
-    if type_byte == TYPE_MODULE_2:
-        return TYPES_BY_NAME.get(module_type_name(source.peek_unsigned()), UNKNOWN_MODULE)
     return TYPES[kind]

@@ -395,6 +395,7 @@ class IncomingSnapshot(LinkDoor):
             self.persistence.suspend_appending()
             self.persistence.empty_databases()
             engine.keyspace.exchange(beside)
+            loading.install_modules(engine.keyspace)
             self.beside = None
         report = loading.report()
         self.persistence.snapshots.note_loaded(report)

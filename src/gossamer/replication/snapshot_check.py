@@ -47,7 +47,9 @@ class SnapshotCheck:
         source = Input(
             b"", file.read, int(file.size_bytes()), engine.limits.sanitize_dump_payload == SANITIZE_ALWAYS
         )
-        loader = Loader(self.target, len(engine.keyspace.databases), KEEP_EXPIRED)
+        loader = Loader(
+            self.target, len(engine.keyspace.databases), KEEP_EXPIRED, engine.limits.builtin_modules != 0
+        )
         self.reader: Reader = Reader(source, loader, engine.limits, engine.config.settings.rdbchecksum)
 
     def step(self, limit_bytes: i64) -> bool:

@@ -12,6 +12,7 @@ from gossamer.engine.access.managing import start_users
 from gossamer.engine.config_commands import EngineSettings, rename_commands
 from gossamer.engine.doors import EngineHooks
 from gossamer.engine.engine import Engine
+from gossamer.modules import catalog
 from gossamer.server.command_table import all_commands
 
 
@@ -38,7 +39,11 @@ def assemble_engine(
     if log is not None:
         engine.doors.log = log
     EngineSettings(engine, config).connect()
-    engine.add_commands(all_commands())
+    commands = all_commands()
+    if limits.builtin_modules:
+        commands += catalog.COMMANDS
+        engine.module_versions = catalog.VERSIONS
+    engine.add_commands(commands)
     start_users(engine, config)
     rename_commands(engine, config)
     return engine

@@ -60,6 +60,7 @@ class Reusable:
         for database in engine.keyspace.databases:
             if database.size():
                 database.clear()
+        engine.keyspace.modules.reset()
         reset_statistics(engine)
         engine.state.dirty = inside.memory.peak_bytes = 0
         engine.next_client_id = 1

@@ -68,6 +68,7 @@ def restore(inside: Server, execute: Execute, snapshot: Snapshot) -> None:
         replicas.close_stream()
     persistence.suspend_appending()
     persistence.empty_databases()
+    inside.engine.keyspace.modules.reset()
     inside.engine.functions.clear()
     loading = SnapshotLoading(Bytes(snapshot.dump), inside.engine.keyspace)
     while not loading.step():

@@ -80,7 +80,7 @@ class Catalogue:
 
     def file(self, command: Command) -> None:
         for category in command.all_categories:
-            self.by_category[category.encode()].append(command)
+            self.by_category.setdefault(category.encode(), []).append(command)
 
     def find(self, name: bytes) -> Command | None:
         """A command by `name` or `container|subcommand`, in any case of letters."""
@@ -158,6 +158,21 @@ class Selector:
             if pattern.permission & needed == needed and match(pattern.glob, key, False):
                 return True
         return False
+
+    def allows_prefix(self, prefix: bytes, needed: i64) -> bool:
+        """Whether every key with that prefix is allowed: a pattern matches it and ends in a wildcard."""
+        for pattern in self.patterns:
+            glob = pattern.glob
+            is_open = (
+                glob.endswith(b"*") and not glob.endswith(b"\\*") and glob.rfind(b"[") <= glob.rfind(b"]")
+            )
+            if (
+                is_open
+                and pattern.permission & needed == needed
+                and (glob == b"*" or match(glob, prefix, False))
+            ):
+                return True
+        return self.all_keys
 
     def allows_channel(self, channel: bytes, is_pattern: bool) -> bool:
         """Whether a channel may be used; a pattern of PSUBSCRIBE must stand in the rules to the letter."""

@@ -85,7 +85,9 @@ def command_list(client: Caller, argv: list[bytes]) -> None:
             names = [entry.full_name for entry in everything if category in entry.all_categories]
         elif kind == b"pattern":
             names = [entry.full_name for entry in everything if match(wanted, entry.full_name, True)]
-        elif kind != b"module":
+        elif kind == b"module":
+            names = [entry.full_name for entry in everything if entry.module and entry.module == wanted]
+        else:
             raise CommandError(SYNTAX)
     else:
         raise CommandError(SYNTAX)

@@ -320,6 +320,11 @@ def section_lines(engine: Engine, section: bytes, facts: Facts) -> list[bytes]:
         ]
     if section == b"keyspace":
         return keyspace_lines(engine)
+    if section == b"modules":
+        return [
+            b"module:name=%b,ver=%d,api=1,filters=0,usedby=[],using=[],options=[]" % (name, version)
+            for name, version in engine.module_versions.items()
+        ]
     if section == b"keysizes":
         return engine.key_sizes.lines()
     if section == b"cluster_info" and engine.doors.cluster is not None:
@@ -368,7 +373,18 @@ def info_text(engine: Engine, words: list[bytes]) -> bytes:
         lines = section_lines(engine, section, facts)
         title = TITLES.get(section, section.capitalize())
         parts.append(b"# " + title + b"\r\n" + b"".join([line + b"\r\n" for line in lines]))
-    return b"\r\n".join(parts)
+    return b"\r\n".join(parts + module_sections(engine, [word.lower() for word in words]))
+
+
+def module_sections(engine: Engine, words: list[bytes]) -> list[bytes]:
+    """The sections of modules that are in use. A field belongs to the section named by its first word."""
+    sections: dict[bytes, bytes] = {}
+    for state in engine.keyspace.modules.current():
+        for field, value in state.info():
+            name = field.partition("_")[0].encode()
+            if name in words or b"modules" in words or b"everything" in words:
+                sections[name] = sections.get(name, b"# %b\r\n" % name) + f"{field}:{value}\r\n".encode()
+    return list(sections.values())
 
 
 def info(client: Caller, argv: list[bytes]) -> None:

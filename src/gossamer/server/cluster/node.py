@@ -159,6 +159,7 @@ class SystemClusterDoor(ClusterDoor):
 
     def empty_data(self) -> None:
         for database in self.node.engine.keyspace.databases:
+            self.node.engine.keyspace.modules.flushed(database.index)
             database.clear()
         if self.node.config.settings.appendonly:
             self.node.engine.effects.add(0, [b"FLUSHALL"])  # else the AOF brings the keys back

@@ -1,0 +1,36 @@
+"""Objects that are imported at first use, so that a server pays only for the built-in modules that it uses."""
+
+from importlib import import_module
+from typing import Any, final
+
+from gossamer.base.errors import MissingExtra
+
+
+@final
+class Lazy:
+    """The object at `path`, which is `file:name` within `package`. `extra` installs the libraries it needs."""
+
+    def __init__(self, path: str, package: str = "gossamer.modules") -> None:
+        self.path: str = path
+        self.package: str = package
+        self.extra: str = ""
+        self.loaded: Any = None
+        self.missing: str = ""  # a library; a failed import is too slow to repeat for every key of a file
+
+    def get(self) -> Any:
+        """Raises MissingExtra."""
+        if self.loaded is None and not self.missing:
+            file, _, name = self.path.partition(":")
+            try:
+                self.loaded = getattr(import_module(f"{self.package}.{file}"), name)
+            except ImportError as error:
+                library = (error.name or "gossamer").partition(".")[0]
+                if library == "gossamer" or not self.extra:
+                    raise
+                self.missing = library
+        if self.missing:
+            raise MissingExtra(
+                f"ERR the library {self.missing} is not installed: run pip install '.[{self.extra}]' "
+                "in a clone of Gossamer and restart".encode()
+            )
+        return self.loaded

@@ -1,0 +1,121 @@
+"""Values of the built-in modules. Their content is any object; a codec, imported at first use, knows what it is."""
+
+from typing import Any, Final, final
+
+from mypy_extensions import i64, mypyc_attr
+
+from gossamer.base.lazy import Lazy
+from gossamer.datatypes.value import KIND_MODULE_INLINE, OBJECT_BYTES, Value
+
+
+class StoredType:
+    """What RDB files identify by a name of nine characters and an encoding version."""
+
+    def __init__(self, name: bytes, version: int, codec: str, state: str, oldest_version: int) -> None:
+        self.name: bytes = name
+        self.version: int = version
+        self.oldest_version: int = version if oldest_version < 0 else oldest_version
+        self.codec_class: Lazy = Lazy(codec)
+        self.state_class: Lazy = Lazy(state)  # its path is empty where there is no state
+        self.module: bytes = b""
+        self.type_id: int = 0
+        self.loaded_codec: Any = None
+
+    def codec(self) -> Any:
+        """A Codec or AuxCodec of modules/api.py. Raises MissingExtra."""
+        if self.loaded_codec is None:
+            self.loaded_codec = self.codec_class.get()()
+        return self.loaded_codec
+
+
+@final
+class DataType(StoredType):
+    """A type of value. The ModuleState named by `state` is created once such a value is stored.
+
+    One type may be `inline`: a database keeps its content like a string while that is short `bytes`.
+    """
+
+    def __init__(
+        self,
+        name: bytes,
+        version: int,
+        codec: str,
+        inline: bool = False,
+        state: str = "",
+        oldest_version: int = -1,
+    ) -> None:
+        super().__init__(name, version, codec, state, oldest_version)
+        self.inline: bool = inline
+
+
+@final
+class AuxType(StoredType):
+    """Data without a key, such as index definitions. It is saved before the keys, and perhaps after them too."""
+
+    def __init__(
+        self,
+        name: bytes,
+        version: int,
+        codec: str,
+        state: str,
+        after_keys: bool = False,
+        oldest_version: int = -1,
+    ) -> None:
+        super().__init__(name, version, codec, state, oldest_version)
+        self.after_keys: bool = after_keys
+
+
+@final
+@mypyc_attr(acyclic=True)
+class ModuleValue(Value):
+    """The value of a key of any module type."""
+
+    def __init__(self, data_type: DataType, content: Any) -> None:
+        super().__init__()
+        self.data_type: DataType = data_type
+        self.content: Any = content
+
+    def type_name(self) -> bytes:
+        return self.data_type.name
+
+    def encoding(self) -> bytes:
+        return b"raw"
+
+    def length(self) -> i64:
+        length: int = self.data_type.codec().length(self.content)
+        return min(length, 0x3FFFFFFFFFFFFFFF)
+
+    def is_void(self) -> bool:
+        return False
+
+    def packed(self) -> bytes | None:
+        content = self.content
+        return content if self.data_type.inline and isinstance(content, bytes) else None
+
+    def packed_kind(self) -> i64:
+        return KIND_MODULE_INLINE
+
+    def memory_bytes(self) -> i64:
+        size: i64 = self.data_type.codec().memory_bytes(self.content)
+        return OBJECT_BYTES + size
+
+    def copy(self) -> Value:
+        return ModuleValue(self.data_type, self.data_type.codec().copy(self.content))
+
+    def free_effort(self) -> i64:
+        return 0
+
+
+# The catalog lies above this layer, and tools that meet no module data never import it.
+_STORED_TYPES: Final = Lazy("catalog:STORED_TYPES")
+_INLINE_TYPES: Final = Lazy("catalog:INLINE_TYPES")
+
+
+def stored_types() -> dict[bytes, StoredType]:
+    types: dict[bytes, StoredType] = _STORED_TYPES.get()
+    return types
+
+
+def inline_type() -> DataType:
+    types: list[DataType] = _INLINE_TYPES.get()
+    return types[0]

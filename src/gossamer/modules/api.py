@@ -1,0 +1,151 @@
+"""What the implementation of a built-in module uses of the server."""
+
+from collections.abc import Iterable
+from typing import Any, Final, TypeVar, cast
+
+from mypy_extensions import mypyc_attr
+
+from gossamer.base.errors import CommandError
+from gossamer.commands.session import Session
+from gossamer.datatypes.module_values import DataType, ModuleValue
+from gossamer.datatypes.value import Value
+from gossamer.engine.access.rules import READ, READ_WRITE, Selector
+from gossamer.engine.client import GATE_ACL
+from gossamer.engine.engine import Caller
+from gossamer.keyspace.database import Database
+from gossamer.keyspace.events import NOTIFY_MODULE
+from gossamer.keyspace.keyspace import Keyspace
+from gossamer.keyspace.module_states import ModuleHooks, stored
+from gossamer.rdb.module_fields import FieldReader, FieldWriter
+from gossamer.resp.errors import WRONGTYPE
+
+__all__: Final = [
+    "NOTIFY_MODULE", "AuxCodec", "Codec", "CommandError", "Database", "FieldReader", "FieldWriter", "Keyspace",
+    "ModuleState", "ModuleValue", "Session", "Value", "is_live", "lookup", "may_access_prefix", "may_read_key",
+    "module_state", "require_all_slots", "save", "stored",
+]  # fmt: skip
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Codec:
+    """The operations on the content of one DataType's values. The tools use it too, without a server."""
+
+    def read(self, reader: FieldReader, version: int) -> Any:
+        """Decode untrusted bytes; any exception counts as damage."""
+        raise NotImplementedError
+
+    def write(self, writer: FieldWriter, content: Any) -> None:
+        raise NotImplementedError
+
+    def memory_bytes(self, content: Any) -> int:
+        """Called after every change, so it takes constant time."""
+        raise NotImplementedError
+
+    def copy(self, content: Any) -> Any:
+        raise NotImplementedError
+
+    def length(self, content: Any) -> int:
+        return 1
+
+    def pairs(self, content: Any) -> list[bytes]:
+        """Name, text, name, text ... for digests and exports: equal for equal data, whichever server wrote it."""
+        raise NotImplementedError
+
+    def commands(self, key: bytes, content: Any) -> Iterable[list[bytes]] | None:
+        """The commands that rebuild a value; None for RESTORE."""
+        return None
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class AuxCodec:
+    """The same for an AuxType. `when` is 1 before the keys and 2 after them."""
+
+    def read(self, reader: FieldReader, version: int, when: int) -> Any:
+        """None where the record holds nothing."""
+        raise NotImplementedError
+
+    def write(self, writer: FieldWriter, content: Any, when: int) -> None:
+        raise NotImplementedError
+
+    def commands(self, content: Any) -> Iterable[list[bytes]]:
+        """The public commands that recreate it: equal for equal data, whichever server wrote it."""
+        raise NotImplementedError
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class ModuleState(ModuleHooks):
+    """What a module keeps for one server beside the keys."""
+
+    def __init__(self, keyspace: Keyspace) -> None:
+        super().__init__()
+        self.keyspace: Keyspace = keyspace
+
+
+State = TypeVar("State", bound=ModuleState)
+
+
+def module_state(session: Session, state_class: type[State]) -> State:
+    """The server's state of that class, up to date with the keys. Ask for it anew in each command."""
+    return cast(State, session.keyspace.modules.get(state_class))
+
+
+def lookup(
+    session: Session, key: bytes, data_type: DataType, for_write: bool, wrong_type: bytes = WRONGTYPE
+) -> ModuleValue | None:
+    """The value at a key; raises `wrong_type` if it is of another type."""
+    value = session.db.lookup_write(key) if for_write else session.db.lookup_read(key)
+    if value is None:
+        return None
+    if isinstance(value, ModuleValue) and value.data_type is data_type:
+        return value
+    raise CommandError(wrong_type)
+
+
+def save(session: Session, key: bytes, value: ModuleValue, event: bytes) -> None:
+    """Store a new or changed value, keeping the key's expiry, and report the change."""
+    session.db.store(key, value)
+    session.changed(key, NOTIFY_MODULE, event)
+
+
+def is_live(db: Database, key: bytes) -> bool:
+    """Whether a query may return a key: it exists, has not expired, and its slot is not being imported."""
+    if not db.locate(key) or db.is_hidden(key):
+        return False
+    expire_ms = db.found_expire()
+    return expire_ms == 0 or expire_ms >= db.state.now_ms or db.state.is_replaying()
+
+
+def require_all_slots(session: Session, name: bytes) -> None:
+    """Refuse a command that would see only a part of a cluster's keys."""
+    cluster = session.engine.doors.cluster if isinstance(session, Caller) else None
+    if cluster is not None and not cluster.holds_all_slots() and not session.state.is_replaying():
+        raise CommandError(
+            b"ERR %b is not supported in a cluster unless this shard serves all slots: its result would be partial"
+            % name.upper()
+        )
+
+
+def selectors_of(session: Session) -> list[Selector] | None:
+    """The ACL selectors that allow the running command here; None if the client is not restricted."""
+    if not isinstance(session, Caller) or session.gate & GATE_ACL == 0 or session.last_command is None:
+        return None
+    running = session.last_command
+    return [
+        each
+        for each in session.user.all_selectors()
+        if (each.allows_command(running, []) or running in each.first_arguments)
+        and (each.databases is None or int(session.db.index) in each.databases)
+    ]
+
+
+def may_read_key(session: Session, key: bytes) -> bool:
+    """Whether the user may read a key that is not among the arguments."""
+    selectors = selectors_of(session)
+    return selectors is None or any([each.allows_key(key, ("access",)) for each in selectors])
+
+
+def may_access_prefix(session: Session, prefix: bytes, for_write: bool) -> bool:
+    """Whether the user may read, or also write, every key with a prefix."""
+    selectors = selectors_of(session)
+    needed = READ_WRITE if for_write else READ
+    return selectors is None or any([each.allows_prefix(prefix, needed) for each in selectors])

@@ -1,0 +1,94 @@
+"""What a module's `declarations.py` is written with. Every server imports those files, and nothing else of a module."""
+
+from typing import Any, Final, final
+
+from gossamer.base.lazy import Lazy
+from gossamer.commands.table import Command, Handler, KeyFinder, KeySpec
+from gossamer.datatypes.module_values import AuxType, DataType, StoredType
+from gossamer.rdb.modules import module_type_id
+
+__all__: Final = [
+    "READ_KEY",
+    "WRITE_KEY",
+    "AuxType",
+    "DataType",
+    "KeySpec",
+    "Module",
+    "ModuleCommand",
+    "command",
+]
+
+READ_KEY: Final = (KeySpec("RO access", index=1),)
+WRITE_KEY: Final = (KeySpec("RW access update", index=1),)
+
+
+@final
+class ModuleCommand:
+    """A command with its documentation and the place of its handler."""
+
+    def __init__(self, declared: Command, handler: str, syntax: str, summary: str) -> None:
+        self.declared: Command = declared
+        self.handler: Lazy = Lazy(handler)
+        self.syntax: str = syntax
+        self.summary: str = summary
+        declared.function = self.first_call
+
+    def first_call(self, client: Any, argv: list[bytes]) -> None:
+        """Import the handler and put it into this server's table, so that later calls reach it directly."""
+        function: Handler = self.handler.get()
+        running: Command = client.last_command
+        if running.function is self.declared.function:  # else the test kit has wrapped it
+            running.function = function
+        function(client, argv)
+
+
+def command(
+    name: str,
+    handler: str,
+    arity: int,
+    flags: str,
+    categories: str,
+    keys: tuple[KeySpec, ...],
+    syntax: str,
+    summary: str,
+    key_finder: KeyFinder | None = None,
+    tips: tuple[bytes, ...] = (),
+) -> ModuleCommand:
+    """`handler` is `file:function` within the module's package; the rest is as for Command."""
+    declared = Command(
+        name.lower().encode(), None, arity, flags + " module", categories, keys, tips, (), key_finder
+    )
+    return ModuleCommand(declared, handler, syntax, summary)
+
+
+@final
+class Module:
+    """One entry of MODULE LIST. `extra` names the optional dependencies that its implementation imports."""
+
+    def __init__(
+        self,
+        name: bytes,
+        version: int,
+        package: str | None,
+        extra: str = "",
+        types: tuple[DataType, ...] = (),
+        aux: tuple[AuxType, ...] = (),
+        commands: tuple[ModuleCommand, ...] = (),
+    ) -> None:
+        assert package is not None
+        self.name: bytes = name
+        self.version: int = version
+        self.package: str = package
+        self.stored_types: list[StoredType] = [*types, *aux]
+        self.commands: tuple[ModuleCommand, ...] = commands
+        parts: list[Lazy] = []
+        for each in commands:
+            each.declared.module = name
+            parts.append(each.handler)
+        for stored in self.stored_types:
+            stored.module = name
+            stored.type_id = module_type_id(stored.name, stored.version)
+            parts += [stored.codec_class, stored.state_class]
+        for part in parts:
+            part.package = package
+            part.extra = extra
