@@ -33,7 +33,7 @@ def arrived(engine: Engine, client: Client, *words: bytes) -> bytes:
 
 
 def shown(log: CommandLog) -> list[bytes]:
-    return [entry.argv[0] for entry in log.entries]
+    return [entry.argv[0] for entry in log.entries()]
 
 
 @pytest.mark.parametrize(
@@ -53,7 +53,7 @@ def test_a_large_request_is_logged_once_also_within_a_transaction(engine: Engine
     arrived(engine, client, b"APPEND", b"k", b"v" * 200)
     arrived(engine, client, b"EXEC")
     assert shown(engine.logs.large_requests) == [b"APPEND", b"SET"]
-    assert engine.logs.large_requests.entries[1].cost == wire_bytes([b"SET", b"k", b"v" * 200])
+    assert engine.logs.large_requests.entries()[1].cost == wire_bytes([b"SET", b"k", b"v" * 200])
 
 
 def test_a_large_reply_is_logged_with_its_size(engine: Engine) -> None:
@@ -62,7 +62,7 @@ def test_a_large_reply_is_logged_with_its_size(engine: Engine) -> None:
     engine.logs.large_replies.configure(200, 128)
     reply = call(engine, client, b"GET", b"k")
     call(engine, client, b"STRLEN", b"k")
-    assert [(entry.argv[0], entry.cost) for entry in engine.logs.large_replies.entries] == [
+    assert [(entry.argv[0], entry.cost) for entry in engine.logs.large_replies.entries()] == [
         (b"GET", len(reply))
     ]
 
@@ -72,19 +72,19 @@ def test_a_log_keeps_its_length_and_can_be_off(engine: Engine) -> None:
     log.configure(0, 2)
     for number in range(5):
         log.note([b"%d" % number], 1, 0, b"", b"")
-    assert [entry.number for entry in log.entries] == [4, 3]
+    assert [entry.number for entry in log.entries()] == [4, 3]
     log.configure(0, 1)
     log.note([b"PING"], 1, 0, b"", b"")
-    assert [entry.number for entry in log.entries] == [5]
+    assert [entry.number for entry in log.entries()] == [5]
     log.configure(-1, 128)
     log.note([b"PING"], 1 << 40, 0, b"", b"")
-    assert [entry.number for entry in log.entries] == [5]
+    assert [entry.number for entry in log.entries()] == [5]
     assert log.watch_above > 1 << 60
 
 
 def test_long_arguments_are_shortened() -> None:
     log = CommandLog(0)
     log.note([b"MSET", b"x" * 200, *[b"k"] * 40], 1, 0, b"", b"")
-    argv = log.entries[0].argv
+    argv = log.entries()[0].argv
     assert argv[1] == b"x" * 128 + b"... (72 more bytes)"
     assert len(argv) == 32 and argv[-1] == b"... (11 more arguments)"

@@ -309,7 +309,7 @@ def test_the_slow_log_has_what_scripts_run(compat: Compat, peer: bytes) -> None:
     client = engine.new_client()
     client.address = b"10.0.0.1:5"
     run(engine, b"EVAL", b"return redis.call('SET', 'a', 'b')", b"0", client=client)
-    inner = engine.logs.slow.entries[1]
+    inner = engine.logs.slow.entries()[1]
     assert (inner.argv, inner.peer) == ([b"SET", b"a", b"b"], peer)
 
 

@@ -44,8 +44,7 @@ def figure(client, name: str) -> int:
 def test_data_is_counted_shared_with_a_child_and_returned(shape: str) -> None:
     value = random.Random(0).randbytes(400)
     with (
-        # On a busy machine the slow log would keep arguments, and each holds one of CPython's arenas.
-        start_gossamer("redis:7.2", "--rdbcompression", "no", "--slowlog-max-len", "0") as server,
+        start_gossamer("redis:7.2", "--rdbcompression", "no", "--slowlog-log-slower-than", "1000") as server,
         server.client(timeout_s=120) as client,
     ):
 

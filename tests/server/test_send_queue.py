@@ -10,14 +10,15 @@ import pytest
 from gossamer.server.network.send_queue import TURN_BYTES, SendQueue
 
 
-def write(queue: SendQueue, sock: socket.socket) -> None:
+def write(queue: SendQueue, sock: socket.socket, gathers: bool = False) -> None:
     try:
-        queue.write(sock.send)
+        queue.write_gathered(sock.sendmsg) if gathers else queue.write(sock.send)
     except BlockingIOError:
         pass
 
 
-def test_what_waits_arrives_whole_and_in_order_however_it_is_cut() -> None:
+@pytest.mark.parametrize("gathers", [False, True])
+def test_what_waits_arrives_whole_and_in_order_however_it_is_cut(gathers) -> None:
     rng = random.Random(1)
     ours, theirs = socket.socketpair()
     ours.setblocking(False)
@@ -34,7 +35,7 @@ def test_what_waits_arrives_whole_and_in_order_however_it_is_cut() -> None:
             came += piece[:already]
             queue.put(piece, already)
             sent += piece
-        write(queue, ours)
+        write(queue, ours, gathers)
         try:
             came += theirs.recv(rng.choice((100, 100_000)))
         except BlockingIOError:

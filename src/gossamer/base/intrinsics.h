@@ -67,6 +67,11 @@ INTRINSIC char intrinsic_same_bytes(PyObject *data, int64_t at, PyObject *other,
     return length == 0 || (a[length - 1] == b[length - 1] && memcmp(a, b, length) == 0);
 }
 
+INTRINSIC int64_t intrinsic_find_byte(PyObject *data, int64_t byte) {
+    const char *found = memchr(PyBytes_AS_STRING(data), (int)byte, Py_SIZE(data));
+    return found == NULL ? -1 : found - PyBytes_AS_STRING(data);
+}
+
 INTRINSIC int64_t intrinsic_hash_of(PyObject *data) {
     Py_hash_t known = ((PyBytesObject *)data)->ob_shash;
     return known != -1 ? known : PyBytes_Type.tp_hash(data);
@@ -176,6 +181,14 @@ INTRINSIC PyObject *intrinsic_list_with_room(int64_t count) {
     PyObject *list = PyList_New(count);
     if (list != NULL) Py_SET_SIZE(list, 0);
     return list;
+}
+
+INTRINSIC char intrinsic_push(PyObject *items, PyObject *item) {
+    Py_ssize_t size = Py_SIZE(items);
+    if (unlikely(size >= ((PyListObject *)items)->allocated)) return PyList_Append(items, item) < 0 ? 2 : 1;
+    Py_SET_SIZE(items, size + 1);
+    PyList_SET_ITEM(items, size, Py_NewRef(item));
+    return 1;
 }
 
 INTRINSIC int64_t intrinsic_truncated(double value) {

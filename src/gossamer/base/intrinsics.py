@@ -42,6 +42,11 @@ def same_bytes(data: bytes, at: i64, other: bytes, other_at: i64, length: i64) -
     return data[at : at + length] == other[other_at : other_at + length]
 
 
+def find_byte(data: bytes, byte: i64) -> i64:
+    """The first position of a byte, or -1."""
+    return data.find(byte)
+
+
 def hash_of(data: bytes) -> i64:
     """hash(), for which mypyc would allocate an integer every other time."""
     return hash(data)
@@ -104,6 +109,11 @@ def store_in_item(items: list[bytes], index: i64, at: i64, width: i64, value: i6
 def list_with_room(count: i64) -> list[bytes]:
     """An empty list that takes `count` items without growing."""
     return []
+
+
+def push(items: list[bytes], item: bytes) -> None:
+    """list.append(), without a call while the list has room."""
+    items.append(item)
 
 
 def truncated(value: float) -> i64:

@@ -78,7 +78,7 @@ def expire_at(session: Session, argv: list[bytes], base_ms: i64, in_seconds: boo
     if session.is_past(value):
         session.expire_now(key)
     else:
-        db.set_expire(key, value if value > 0 else 1)
+        db.set_expire(key, value if value > 0 else i64(1))
         session.changed(key, NOTIFY_GENERIC, b"expire")
         if name != b"pexpireat" and session.listener.wants_effects():
             session.propagate([b"PEXPIREAT", key, format_int(value), *argv[3:]])

@@ -267,7 +267,7 @@ def hexists(session: Session, argv: list[bytes]) -> None:
 def hlen(session: Session, argv: list[bytes]) -> None:
     """HLEN key"""
     value = session.db.lookup_hash(argv[1], False)
-    session.reply.integer(0 if value is None else value.live_length())
+    session.reply.integer(i64(0) if value is None else value.live_length())
 
 
 def hstrlen(session: Session, argv: list[bytes]) -> None:

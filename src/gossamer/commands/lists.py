@@ -152,7 +152,7 @@ def reply_popped(session: Session, key: bytes, value: List, at_front: bool, coun
 def llen(session: Session, argv: list[bytes]) -> None:
     """LLEN key"""
     value = session.db.lookup_list(argv[1], False)
-    session.reply.integer(0 if value is None else value.length())
+    session.reply.integer(i64(0) if value is None else value.length())
 
 
 def lindex(session: Session, argv: list[bytes]) -> None:

@@ -134,7 +134,7 @@ def smismember(session: Session, argv: list[bytes]) -> None:
 def scard(session: Session, argv: list[bytes]) -> None:
     """SCARD key"""
     value = session.db.lookup_set(argv[1], False)
-    session.reply.integer(0 if value is None else value.length())
+    session.reply.integer(i64(0) if value is None else value.length())
 
 
 def reply_members(session: Session, value: Set | None) -> None:

@@ -210,8 +210,8 @@ def xack(session: Session, argv: list[bytes]) -> None:
         session.reply.integer(0)
         return
     ids: list[bytes] = []
-    for argument in argv[3:]:
-        ids.append(id_argument(argument))
+    for i in range(3, len(argv)):
+        ids.append(id_argument(argv[i]))
     acknowledged: i64 = 0
     for stream_id in ids:
         if group.acknowledge(stream_id):

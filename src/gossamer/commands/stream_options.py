@@ -183,7 +183,7 @@ def check_limit(session: Session, options: AddOptions, adds: bool) -> None:
             raise CommandError(_LIMIT_OF_EXACT)
     elif options.approximate:
         limit: i64 = _LIMIT_PER_NODE_ENTRY * min(session.limits.stream_node_max_entries, _LIMIT_MAX)
-        options.limit = min(limit, _LIMIT_MAX) if limit > 0 else _LIMIT_DEFAULT
+        options.limit = min(limit, _LIMIT_MAX) if limit > 0 else i64(_LIMIT_DEFAULT)
 
 
 def trim_stream(stream: Stream, options: AddOptions) -> i64:

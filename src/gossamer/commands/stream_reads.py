@@ -10,7 +10,7 @@ from librt.strings import BytesWriter
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
-from gossamer.base.intrinsics import upper
+from gossamer.base.intrinsics import spliced, upper
 from gossamer.base.numbers import INT64_MAX, format_int
 from gossamer.commands.arguments import integer_argument, integer_argument_or
 from gossamer.commands.key_positions import xreadgroup_keys
@@ -386,7 +386,8 @@ def claim_entry(
 
 def counted(count: i64, entries: BytesWriter) -> bytes:
     """An array of `count` entries."""
-    return b"".join([b"*", format_int(count), b"\r\n", entries.getvalue()])
+    head = spliced(b"*\r\n", 1, 1, format_int(count), 0, 0)
+    return spliced(head, len(head), len(head), entries, 0, 0)
 
 
 def find_consumer(session: Session, key: bytes, group: ConsumerGroup, options: ReadOptions) -> Consumer:

@@ -186,7 +186,7 @@ def zrem(session: Session, argv: list[bytes]) -> None:
 def zcard(session: Session, argv: list[bytes]) -> None:
     """ZCARD key"""
     zset = session.db.lookup_zset(argv[1], False)
-    session.reply.integer(0 if zset is None else zset.length())
+    session.reply.integer(i64(0) if zset is None else zset.length())
 
 
 def zscore(session: Session, argv: list[bytes]) -> None:
@@ -237,7 +237,7 @@ def reply_rank(session: Session, argv: list[bytes], reverse: bool, name: bytes) 
     if with_score and upper(argv[3]) != b"WITHSCORE":
         raise CommandError(SYNTAX)
     zset = session.db.lookup_zset(argv[1], False)
-    rank: i64 = -1 if zset is None else zset.rank(argv[2])
+    rank: i64 = i64(-1) if zset is None else zset.rank(argv[2])
     if zset is None or rank < 0:
         if with_score:
             reply.null_array()

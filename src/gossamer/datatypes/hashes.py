@@ -216,7 +216,7 @@ class Hash(Value):
     def expiring(self) -> i64:
         """How many fields expire."""
         table = self.table
-        return 0 if table is None else table.expires_count
+        return i64(0) if table is None else table.expires_count
 
     def expire_time(self, field: bytes) -> i64:
         """When a field expires, in Unix ms; NEVER_EXPIRES, or NO_FIELD where it is not there."""
@@ -225,7 +225,7 @@ class Hash(Value):
             return NEVER_EXPIRES if self.contains(field) else NO_FIELD
         if not table.find(field) or self.hides(field):
             return NO_FIELD
-        return table.at_expire if table.at_expire != 0 else NEVER_EXPIRES
+        return table.at_expire if table.at_expire != 0 else i64(NEVER_EXPIRES)
 
     def set_expire(self, field: bytes, expire_ms: i64) -> None:
         """Give a field that is there an expire time in Unix ms above 0; 0 takes it away."""
@@ -253,7 +253,7 @@ class Hash(Value):
     def next_check_ms(self) -> i64:
         """No field is due before this time; 0 where none expires."""
         table = self.table
-        return 0 if table is None else next_check_ms(table)
+        return i64(0) if table is None else next_check_ms(table)
 
     def expiring_fields(self) -> list[tuple[bytes, int]]:
         """Every field that expires, with its time."""

@@ -28,7 +28,7 @@ def limit_bytes(limits: Limits) -> i64:
     fill: i64 = limits.list_max_listpack_size
     if fill >= 0:
         return -1
-    return 65536 if fill < -5 else 2048 << -fill
+    return i64(65536) if fill < -5 else 2048 << -fill
 
 
 def limit_count(limits: Limits) -> i64:
@@ -36,7 +36,7 @@ def limit_count(limits: Limits) -> i64:
     fill: i64 = limits.list_max_listpack_size
     if fill < 0:
         return -1
-    return 1 if fill == 0 else min(fill, COUNT_LIMIT_MAX)
+    return i64(1) if fill == 0 else min(fill, COUNT_LIMIT_MAX)
 
 
 def exceeds(limits: Limits, size: i64, count: i64) -> bool:

@@ -323,7 +323,7 @@ def last(lp: bytes) -> i64:
 
 def next_position(lp: bytes, pos: i64) -> i64:
     pos += entry_bytes(lp, pos)
-    return pos if pos < len(lp) - 1 else -1
+    return pos if pos < len(lp) - 1 else i64(-1)
 
 
 def previous_position(lp: bytes, pos: i64) -> i64:
@@ -453,7 +453,7 @@ def find(lp: bytes, start_pos: i64, element: bytes, skip: i64) -> i64:
         to_skip: i64 = skip
         while to_skip > 0 and pos < end:
             byte = lp[pos]
-            pos += 2 if byte < 0x80 else (byte & 0x3F) + 2 if byte < 0xC0 else entry_bytes(lp, pos)
+            pos += i64(2) if byte < 0x80 else (byte & 0x3F) + 2 if byte < 0xC0 else entry_bytes(lp, pos)
             to_skip -= 1
     return -1
 

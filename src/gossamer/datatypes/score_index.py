@@ -391,18 +391,38 @@ class ScoreIndex:
             rank += 1
         return rank
 
+    def place_of(self, rank: i64) -> tuple[i64, i64, i64]:
+        """The page and the chunk of an entry, and its rank within that chunk; counted from the nearer end."""
+        number: i64 = 0
+        at: i64 = 0
+        if 2 * rank < self.length:
+            while rank >= self.pages[number].total:
+                rank -= self.pages[number].total
+                number += 1
+            counts = self.pages[number].counts
+            while rank >= i64(counts[at]):
+                rank -= i64(counts[at])
+                at += 1
+            return number, at, rank
+        rank -= self.length
+        number = len(self.pages) - 1
+        while rank + self.pages[number].total < 0:
+            rank += self.pages[number].total
+            number -= 1
+        counts = self.pages[number].counts
+        at = len(self.pages[number].chunks)
+        while rank < 0:
+            at -= 1
+            rank += i64(counts[at])
+        return number, at, rank
+
     def collect_members(self, start: i64, count: i64, members: list[bytes]) -> None:
         """Append the members of up to `count` entries from rank `start` on."""
-        number: i64 = 0
-        while number < len(self.pages) and start >= self.pages[number].total:
-            start -= self.pages[number].total
-            number += 1
-        at: i64 = 0
+        if start >= self.length:
+            return
+        number, at, start = self.place_of(start)
         while count > 0 and number < len(self.pages):
             page = self.pages[number]
-            while start >= i64(page.counts[at]):
-                start -= i64(page.counts[at])
-                at += 1
             chunk = detached(page.chunks[at])
             position: i64 = 0
             size: i64 = len(chunk)
@@ -425,16 +445,11 @@ class ScoreIndex:
 
     def collect_scores(self, start: i64, count: i64, scores: list[float]) -> None:
         """Append the scores of up to `count` entries from rank `start` on."""
-        number: i64 = 0
-        while number < len(self.pages) and start >= self.pages[number].total:
-            start -= self.pages[number].total
-            number += 1
-        at: i64 = 0
+        if start >= self.length:
+            return
+        number, at, start = self.place_of(start)
         while count > 0 and number < len(self.pages):
             page = self.pages[number]
-            while start >= i64(page.counts[at]):
-                start -= i64(page.counts[at])
-                at += 1
             chunk = detached(page.chunks[at])
             position: i64 = 0
             size: i64 = len(chunk)

@@ -10,6 +10,7 @@ from librt.strings import BytesWriter, read_i64_be, write_i64_be
 from mypy_extensions import i64
 
 from gossamer.base.errors import GossamerError
+from gossamer.base.intrinsics import cut, find_byte
 from gossamer.base.numbers import format_int, write_decimal
 
 ID_BYTES: Final = 16
@@ -156,9 +157,10 @@ def parse_id(text: bytes, missing_sequence: int, strict: bool) -> bytes:
 
 def split_id(text: bytes) -> tuple[bytes, bool, bytes]:
     """The text before the first dash, whether there is a dash, and the text behind it; a NUL ends a text."""
-    if text.find(b"\x00") >= 0:
-        text = text[: text.index(b"\x00")]
-    at: i64 = text.find(b"-")
-    if at < 0:
-        return text, False, b""
-    return text[:at], True, text[at + 1 :]
+    end = find_byte(text, 0)
+    if end < 0:
+        end = len(text)
+    at = find_byte(text, 45)
+    if at < 0 or at > end:
+        return cut(text, 0, end), False, b""
+    return cut(text, 0, at), True, cut(text, at + 1, end)

@@ -33,6 +33,7 @@ from gossamer.datatypes.stream_ids import (
     ID_BYTES,
     ID_MAX,
     ID_MIN,
+    NUMBER_MAX,
     id_milliseconds,
     id_sequence,
     signed64,
@@ -503,9 +504,10 @@ class StreamWalk:
         self.backward: bool = backward
         self.start_milliseconds: int = id_milliseconds(start)
         self.start_sequence: int = id_sequence(start)
-        self.stop_milliseconds: int = id_milliseconds(stop)
-        self.stop_sequence: int = id_sequence(stop)
-        self.bounded: bool = (start != ID_MIN) if backward else (stop != ID_MAX)
+        is_open: bool = stop == ID_MAX  # whose numbers would each be a new object
+        self.stop_milliseconds: int = NUMBER_MAX if is_open else id_milliseconds(stop)
+        self.stop_sequence: int = NUMBER_MAX if is_open else id_sequence(stop)
+        self.bounded: bool = (start != ID_MIN) if backward else not is_open
         self.outside: bool = True  # the near end of the range is not reached yet
         self.begun: bool = False  # the cursor stands on an entry that next() gave
         self.index: i64
@@ -567,7 +569,7 @@ class StreamWalk:
 
     def next_backward(self) -> bool:
         cursor = self.cursor
-        pos: i64 = cursor.before(cursor.at) if self.begun else -1
+        pos: i64 = cursor.before(cursor.at) if self.begun else i64(-1)
         while True:
             if pos < 0:
                 self.index -= 1

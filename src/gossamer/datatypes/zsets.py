@@ -216,7 +216,7 @@ class ZSet(Value):
         """The rank of a member from the lowest score, -1 when it is not there."""
         if self.table is not None:
             score = self.score(member)
-            return -1 if score != score else self.index.rank(score, member)
+            return i64(-1) if score != score else self.index.rank(score, member)
         pairs = self.pairs
         position = listpack.first(pairs)
         rank: i64 = 0
@@ -478,7 +478,7 @@ def score_bytes(score: float) -> bytes:
 def next_pair(pairs: bytes, position: i64) -> i64:
     position += listpack.entry_bytes(pairs, position)
     position += listpack.entry_bytes(pairs, position)
-    return position if position < len(pairs) - 1 else -1
+    return position if position < len(pairs) - 1 else i64(-1)
 
 
 def encode_pairs(members: list[bytes], scores: list[float], zset: ZSet) -> bytes:

@@ -23,7 +23,7 @@ from gossamer.base.clock import Clock
 from gossamer.base.errors import ServerEnds
 from gossamer.base.limits import Limits
 from gossamer.base.rng import Random64
-from gossamer.commands.table import Command
+from gossamer.commands.table import READONLY, Command
 from gossamer.config.config import Config
 from gossamer.engine.access.enforcing import act_as_default
 from gossamer.engine.access.users import Acl
@@ -107,6 +107,7 @@ class Engine:
         self.keyspace.modules.keyspace = self.keyspace
         self.module_versions: dict[bytes, int] = {}  # of the built-in modules, by name
         self.own_expiring: OwnExpiringKeys = OwnExpiringKeys(self.keyspace, clock)
+        self.memory_checked: i64 = -1  # see is_only_memory_limited()
         self.is_replica: bool = False
         self.mode: bytes = b"standalone"  # or sentinel, or cluster, as HELLO and INFO call it
         self.commands: CommandTable = CommandTable()
@@ -367,7 +368,7 @@ class Engine:
         if n != arity and (arity > 0 or n < -arity):
             self.refuse(client, command, for_command(command, wrong_arity(command.full_name)))
             return
-        if client.gate != 0 or (self.gates.closed != 0 and not self.is_only_memory_limited(client)):
+        if client.gate != 0 or (self.gates.closed != 0 and not self.is_only_memory_limited(client, command)):
             answer = self.admission.answer(client, command, argv)
             if answer is not None:
                 self.act_on(answer, client, command, argv)
@@ -384,11 +385,19 @@ class Engine:
         if self.waiting.rooms.ready and self.turn.depth == 0:
             self.waiting.serve_ready()
 
-    def is_only_memory_limited(self, client: Client) -> bool:
+    def is_only_memory_limited(self, client: Client, command: Command) -> bool:
         """The case of a cache: `maxmemory` is the only gate, and it is met after evicting."""
         if self.gates.closed != GATE_MEMORY or client.brings_own_data or client.is_replica or client.monitor:
             return False
-        return self.doors.cluster is None and self.doors.hooks.free_memory()
+        if self.doors.cluster is not None:
+            return False
+        # Reads that follow one another within a millisecond share one check.
+        stamp: i64 = self.state.now_ms + self.state.dirty if command.flags & READONLY else i64(-1)
+        if stamp >= 0 and stamp == self.memory_checked:
+            return True
+        is_met = self.doors.hooks.free_memory()
+        self.memory_checked = stamp if is_met else i64(-1)
+        return is_met
 
     def answer_unknown(self, client: Client, argv: list[bytes]) -> None:
         """A request that names no command."""

@@ -9,7 +9,9 @@ from typing import Final, final
 
 from gossamer.base.compat import Compat
 from gossamer.commands.table import Command, build_table
+from gossamer.resp.batches import name_place
 
+RECENT_NAMES: Final = 128
 SPELLINGS_MAX: Final = 4096
 
 
@@ -20,8 +22,9 @@ class CommandTable:
     def __init__(self) -> None:
         self.by_name: dict[bytes, Command] = {}
         self.spelled: dict[bytes, Command] = {}  # by the name as clients wrote it: GET, get, Get
-        self.recent_name: bytes = b""  # what was asked for last
-        self.recent: Command | None = None
+        # Recent names and their commands, by name_place(): quicker than a dictionary.
+        self.recent_names: list[bytes] = [b""] * RECENT_NAMES
+        self.recent: list[Command | None] = [None] * RECENT_NAMES
 
     def add(self, commands: tuple[Command, ...], compat: Compat) -> None:
         """Add those commands of a group that the version in `compat` has."""
@@ -30,8 +33,9 @@ class CommandTable:
     def find(self, argv: list[bytes]) -> Command | None:
         """The command or subcommand that a request names, in any case of letters; None where there is none."""
         name = argv[0]
-        if name == self.recent_name:
-            return self.recent
+        place = name_place(name, 0, len(name)) & (RECENT_NAMES - 1)
+        if name == self.recent_names[place]:
+            return self.recent[place]
         command = self.spelled.get(name)
         if command is None:
             command = self.by_name.get(name.lower())
@@ -41,6 +45,6 @@ class CommandTable:
                 return command if len(argv) < 2 else command.subcommands.get(argv[1].lower())
             if len(self.spelled) < SPELLINGS_MAX:
                 self.spelled[name] = command
-        self.recent_name = name
-        self.recent = command
+        self.recent_names[place] = name
+        self.recent[place] = command
         return command

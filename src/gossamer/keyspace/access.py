@@ -14,7 +14,7 @@ def lfu_decayed(field: i64, now_minutes: i64, limits: Limits) -> i64:
         return counter
     elapsed: i64 = (now_minutes - (field >> 8)) & 0xFFFF
     counter -= elapsed // limits.lfu_decay_time_minutes
-    return counter if counter > 0 else 0
+    return counter if counter > 0 else i64(0)
 
 
 def lfu_touched(field: i64, now_minutes: i64, limits: Limits, rng: Random64) -> i64:

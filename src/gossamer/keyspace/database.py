@@ -269,7 +269,7 @@ class Database(Storage):
                 self.touch_found()
             self.replace_found_string(key, kind, value, expire_ms)
             return
-        self.insert_string(key, kind, value, expire_ms if expire_ms > 0 else 0)
+        self.insert_string(key, kind, value, expire_ms if expire_ms > 0 else i64(0))
 
     def insert_string(self, key: bytes, kind: i64, value: bytes, expire_ms: i64) -> None:
         """Add a string under a key that find() has just not found."""
@@ -432,7 +432,7 @@ class Database(Storage):
         """Unix time in ms when a live key expires; -1: never; -2: no such key."""
         if not self.find(key):
             return -2
-        return self.table.at_expire if self.table.at_expire != 0 else -1
+        return self.table.at_expire if self.table.at_expire != 0 else i64(-1)
 
     def set_expire(self, key: bytes, expire_ms: i64) -> bool:
         """Give a live key an expire time (NO_EXPIRE removes it); False where there is no such key."""
@@ -443,7 +443,7 @@ class Database(Storage):
 
     def access_field(self, key: bytes) -> i64:
         """The 24-bit access field of a live key, -1 where there is none."""
-        return self.table.at_extra if self.find(key) else -1
+        return self.table.at_extra if self.find(key) else i64(-1)
 
     def set_access_field(self, key: bytes, value: i64) -> None:
         """Write the access field of a live key (loading, RESTORE, COPY)."""

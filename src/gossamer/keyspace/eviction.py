@@ -209,7 +209,7 @@ class Evictor:
             if (table.expires_count if policy & POLICY_VOLATILE else table.count) > 0:
                 database.enter(table)
                 count = self.sample_table(database, policy, count)
-            index = index + 1 if index + 1 < n else 0
+            index = index + 1 if index + 1 < n else i64(0)
             patience -= 1
 
     def sample_table(self, database: Database, policy: i64, count: i64) -> i64:

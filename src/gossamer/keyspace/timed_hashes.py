@@ -24,7 +24,7 @@ class TimedHashes:
         return 0 if self.hashes is None else self.hashes.count
 
     def used_bytes(self) -> i64:
-        return 0 if self.hashes is None else self.hashes.bytes_used
+        return i64(0) if self.hashes is None else self.hashes.bytes_used
 
     def clear(self) -> None:
         self.hashes = None

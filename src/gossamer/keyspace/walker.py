@@ -74,7 +74,7 @@ class Walker:
             self.value = decode_packed(kind, table.found_payload(), self.database.state)
             self.kind = KIND_OBJECT
             return True
-        self.kind = KIND_STRING if kind <= KIND_LAST_STRING else kind
+        self.kind = i64(KIND_STRING) if kind <= KIND_LAST_STRING else kind
         self.payload = table.found_payload()
         return True
 

@@ -5,11 +5,11 @@ Anything else (incomplete, inline, long or malformed) ends the batch and is left
 
 from typing import Final, final
 
-from librt.strings import read_i16_le
+from librt.strings import read_i16_le, read_i64_le
 from librt.vecs import append, vec
 from mypy_extensions import i64
 
-from gossamer.base.intrinsics import cut, list_with_room, same_bytes
+from gossamer.base.intrinsics import cut, list_with_room, push, same_bytes
 
 BATCH_REQUESTS: Final = 32
 LENGTH_MAX: Final = 9999  # of an argument, and the number of arguments; below every configurable limit
@@ -21,6 +21,18 @@ _TAKEN: Final[list[bytes]] = []
 
 def short_length(data: bytes, at: i64, mark: i64) -> i64:
     """Of a line like `$12`: the number << 3 | the line's length with CR LF. -1 for any other line."""
+    if 0 <= at <= i64(len(data)) - 8:  # one or two digits, from one load
+        word = read_i64_le(data, at)
+        first: i64 = word >> 8 & 15
+        if word & 0xFFFFF0FF == 0x0A0D3000 | mark and first <= 9:
+            return first << 3 | 4
+        second: i64 = word >> 16 & 15
+        if word & 0xFFFFF0F0FF == 0x0A0D303000 | mark and 1 <= first <= 9 and second <= 9:
+            return (first * 10 + second) << 3 | 5
+    return length_by_digits(data, at, mark)
+
+
+def length_by_digits(data: bytes, at: i64, mark: i64) -> i64:
     size: i64 = len(data)
     if at + 4 > size or data[at] != mark:
         return -1
@@ -40,6 +52,16 @@ def short_length(data: bytes, at: i64, mark: i64) -> i64:
     return -1
 
 
+def name_place(data: bytes, start: i64, length: i64) -> i64:
+    """A cheap hash of a command's name, for small caches."""
+    if length == 0:
+        return 0
+    first: i64 = data[start]
+    middle: i64 = data[start + (length >> 1)]
+    last: i64 = data[start + length - 1]
+    return length + first + 3 * middle + 11 * last
+
+
 @final
 class Batch:
     """Requests that were read ahead: `requests[taken:count]`, each with the position of its end."""
@@ -50,7 +72,7 @@ class Batch:
         self.taken: i64 = 0
         self.count: i64 = 0
         # Most clients repeat a few commands, many a key: then the same object is used, which is hashed already.
-        self.names: list[bytes] = [b""] * 16
+        self.names: list[bytes] = [b""] * 32
         self.key: bytes = b""
 
     def read(self, data: bytes, position: i64) -> None:
@@ -87,18 +109,18 @@ class Batch:
             if line < 0 or position > size or read_i16_le(data, position - 2) != CRLF:
                 return -1
             if index > 1 or length > REMEMBERED_MAX_BYTES:
-                argv.append(cut(data, start, start + length))
+                push(argv, cut(data, start, start + length))
             elif index == 0:
-                place: i64 = (length + data[start] + 2 * data[start + (length >> 1)]) & 15
+                place: i64 = name_place(data, start, length) & 31
                 name = self.names[place]
                 if length != len(name) or not same_bytes(data, start, name, 0, length):
                     name = cut(data, start, start + length)
                     self.names[place] = name
-                argv.append(name)
+                push(argv, name)
             else:
                 if length != len(self.key) or not same_bytes(data, start, self.key, 0, length):
                     self.key = cut(data, start, start + length)
-                argv.append(self.key)
+                push(argv, self.key)
         if self.count == len(self.requests):
             self.requests.append(argv)
             self.ends = append(self.ends, position)

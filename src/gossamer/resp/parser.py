@@ -138,7 +138,7 @@ class RequestParser:
 
     def wanted_bytes(self) -> i64:
         """How much the next read should ask for where a long argument is under way, else 0."""
-        return min(self.missing, 1 << 20) if self.missing > LARGE_ARGUMENT_BYTES else 0
+        return min(self.missing, 1 << 20) if self.missing > LARGE_ARGUMENT_BYTES else i64(0)
 
     def next(self) -> list[bytes] | None:
         """The next complete request, never empty; None until more bytes are fed. Raises ProtocolError."""

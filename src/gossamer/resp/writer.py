@@ -7,17 +7,16 @@ the buffer. A command calls one method per reply element; the same calls give bo
 from typing import Final, final
 
 from librt.strings import BytesWriter, write_i16_le
-from mypy_extensions import i64, u8
+from mypy_extensions import i64
 
 from gossamer.base.compat import REDIS_72, Compat
+from gossamer.base.intrinsics import write_number, write_span
 from gossamer.base.numbers import format_double, format_int, write_decimal
 
 _SMALL: Final = 1024
 _LINE_END: Final = 0x0A0D  # CR LF, in one store
-_INTEGERS: Final = [b":%d\r\n" % n for n in range(_SMALL)]
 _BULK_HEADS: Final = [b"$%d\r\n" % n for n in range(_SMALL)]
 _LATER_BULK_HEADS: Final = [b"\r\n$%d\r\n" % n for n in range(_SMALL)]  # behind another bulk string
-_ARRAY_HEADS: Final = [b"*%d\r\n" % n for n in range(_SMALL)]
 
 
 @final
@@ -47,7 +46,7 @@ class ReplyWriter:
         self.out.write(data)
 
     def ok(self) -> None:
-        self.out.write(b"+OK\r\n")
+        write_span(self.out, b"+OK\r\n", 0, 5)
 
     def simple(self, text: bytes) -> None:
         out = self.out
@@ -65,13 +64,7 @@ class ReplyWriter:
         write_i16_le(out, _LINE_END)
 
     def integer(self, value: i64) -> None:
-        if 0 <= value < _SMALL:
-            self.out.write(_INTEGERS[value])
-            return
-        out = self.out
-        out.append(58)
-        write_decimal(out, value)
-        write_i16_le(out, _LINE_END)
+        self.head(58, value)
 
     def integer_text(self, text: bytes) -> None:
         """An integer whose decimal text is at hand."""
@@ -80,29 +73,29 @@ class ReplyWriter:
         out.write(text)
         write_i16_le(out, _LINE_END)
 
-    def head(self, mark: i64, length: i64) -> None:
-        """A type byte, a length and CRLF."""
-        out = self.out
-        out.append(u8(mark & 0xFF))
-        out.write(format_int(length))
-        write_i16_le(out, _LINE_END)
+    def head(self, mark: i64, number: i64) -> None:
+        """A type byte, a number and CRLF; up to three digits in one store."""
+        if number < 0 or number > 999:
+            write_number(self.out, 1, mark)
+            write_decimal(self.out, number)
+            write_number(self.out, 2, _LINE_END)
+        elif number < 10:
+            write_number(self.out, 4, 0x0A0D3000 | number << 8 | mark)
+        elif number < 100:
+            write_number(self.out, 5, 0x0A0D303000 | number % 10 << 16 | number // 10 << 8 | mark)
+        else:
+            digits: i64 = number % 10 << 16 | number // 10 % 10 << 8 | number // 100
+            write_number(self.out, 6, 0x0A0D30303000 | digits << 8 | mark)
 
     def bulk(self, value: bytes) -> None:
-        out = self.out
         n: i64 = len(value)
-        if n < _SMALL:
-            out.write(_BULK_HEADS[n])
-        else:
-            self.head(36, n)
-        out.write(value)
-        write_i16_le(out, _LINE_END)
+        self.head(36, n)
+        write_span(self.out, value, 0, n)
+        write_number(self.out, 2, _LINE_END)
 
     def begin_bulk(self, length: i64) -> None:
         """The head of a bulk string whose content the caller appends to `out`."""
-        if length < _SMALL:
-            self.out.write(_BULK_HEADS[length])
-        else:
-            self.head(36, length)
+        self.head(36, length)
 
     def attach(self, content: bytes) -> None:
         self.attached = content
@@ -138,10 +131,7 @@ class ReplyWriter:
         self.out.write(b"*-1\r\n" if self.protocol == 2 else b"_\r\n")
 
     def array(self, length: i64) -> None:
-        if length < _SMALL:
-            self.out.write(_ARRAY_HEADS[length])
-        else:
-            self.head(42, length)
+        self.head(42, length)
 
     def map(self, pairs: i64) -> None:
         if self.protocol == 2:

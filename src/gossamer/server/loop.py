@@ -18,6 +18,7 @@ from gossamer.server.network.poller import READ, Poller
 
 NEVER_US: Final = 1 << 62
 LATE_US: Final = 500_000  # timers are never so late unless the process was stopped, or a command took long
+GATHER_BYTES: Final = 4 << 20  # of long strings, which wait for one system call without being copied
 EARLY_FLUSH_BYTES: Final = 1 << 20  # of replies: they leave before the end of the iteration
 AFTER_BUG_MS: Final = 1000  # until a timer that met a bug has its next turn
 
@@ -59,6 +60,7 @@ class Loop:
         self.next_due_us: i64 = NEVER_US  # of the earliest timer
         self.stopped: bool = False
         self.woke_us: i64 = 0  # 0: the time since then is counted
+        self.gather_bytes: i64 = GATHER_BYTES
         self.reply_watch_bytes: i64 = EARLY_FLUSH_BYTES  # larger replies are compared with the limits
 
     def add(self, descriptor: int, endpoint: Endpoint) -> None:

@@ -50,7 +50,7 @@ class Reusable:
             commands = commands_named(engine.commands.by_name, "*")
             self.lasting = [command for command in commands if has_lasting_effect(command)]
         logs = engine.logs
-        if logs.slow.entries or logs.large_requests.entries or logs.large_replies.entries:
+        if logs.slow.records or logs.large_requests.records or logs.large_replies.records:
             return False
         return not any(map(CALLS, self.lasting)) and engine.keyspace.used_bytes() < KEPT_BYTES_MAX
 

@@ -3,11 +3,15 @@
 Owns the entries and the thresholds. Must not know: how COMMANDLOG and SLOWLOG ask for them.
 """
 
+import marshal
 from typing import Final, final
 
 from mypy_extensions import i64
 
 NEVER: Final = 1 << 62
+# An entry is kept as one block too large for CPython's own allocator. As small objects, made among the data, it
+# would keep arenas of 1 MiB from going back to the system when that data is deleted.
+RECORD_MIN_BYTES: Final = 512
 
 
 class LogEntry:
@@ -51,14 +55,14 @@ def wire_bytes(argv: list[bytes]) -> i64:
 
 @final
 class CommandLog:
-    """Newest first in `entries`; `watch_above` is the least cost that interests it, or a monitor beside it."""
+    """Newest first in `records`; `watch_above` is the least cost that interests it, or a monitor beside it."""
 
     def __init__(self, threshold: i64) -> None:
         self.threshold: i64 = threshold  # negative: off
         self.max_len: i64 = 128
         self.max_arguments: int = 32
         self.max_argument_bytes: int = 128
-        self.entries: list[LogEntry] = []
+        self.records: list[bytes] = []
         self.next_number: i64 = 0
         self.watch_above: i64 = threshold
 
@@ -76,8 +80,13 @@ class CommandLog:
         if self.threshold < 0 or cost < self.threshold or self.max_len <= 0:
             return
         kept = shortened(argv, self.max_arguments, self.max_argument_bytes)
-        entry = LogEntry(self.next_number, now_us // 1_000_000, cost, kept, peer, name)
+        record = marshal.dumps((self.next_number, now_us // 1_000_000, cost, kept, peer, name))
         self.next_number += 1
-        self.entries.insert(0, entry)
-        while i64(len(self.entries)) > self.max_len:
-            self.entries.pop()
+        self.records.insert(0, record.ljust(RECORD_MIN_BYTES))
+        while i64(len(self.records)) > self.max_len:
+            self.records.pop()
+
+    def entries(self, count: int = -1) -> list[LogEntry]:
+        """The newest entries, all of them for -1."""
+        records = self.records if count == -1 else self.records[:count]
+        return [LogEntry(*marshal.loads(record)) for record in records]

@@ -17,7 +17,7 @@ COUNT_TOO_SMALL: Final = b"ERR count should be greater than or equal to -1"
 
 def write_entries(client: Caller, log: CommandLog, count: i64) -> None:
     """The newest entries, all of them for -1."""
-    entries = log.entries if count == -1 else log.entries[:count]
+    entries = log.entries(count)
     reply = client.reply
     reply.array(len(entries))
     for entry in entries:
@@ -44,11 +44,11 @@ def slowlog_get(client: Caller, argv: list[bytes]) -> None:
 
 
 def slowlog_len(client: Caller, argv: list[bytes]) -> None:
-    client.reply.integer(len(client.engine.logs.slow.entries))
+    client.reply.integer(len(client.engine.logs.slow.records))
 
 
 def slowlog_reset(client: Caller, argv: list[bytes]) -> None:
-    client.engine.logs.slow.entries = []
+    client.engine.logs.slow.records = []
     client.reply.ok()
 
 
@@ -91,11 +91,11 @@ def commandlog_get(client: Caller, argv: list[bytes]) -> None:
 
 
 def commandlog_len(client: Caller, argv: list[bytes]) -> None:
-    client.reply.integer(len(log_of(client, argv[2]).entries))
+    client.reply.integer(len(log_of(client, argv[2]).records))
 
 
 def commandlog_reset(client: Caller, argv: list[bytes]) -> None:
-    log_of(client, argv[2]).entries = []
+    log_of(client, argv[2]).records = []
     client.reply.ok()
 
 

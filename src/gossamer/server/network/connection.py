@@ -211,7 +211,7 @@ class Connection(Endpoint):
                 reply.may_attach = False
                 if reply.attached_bytes != 0:
                     self.gather()
-                    if self.gathered_bytes > self.loop.reply_watch_bytes:
+                    if self.gathered_bytes > self.loop.gather_bytes:
                         engine.doors.hooks.before_flush()
                         self.flush()
                 if client.gate != 0 or is_blocked(client) or is_closed(self):
@@ -321,8 +321,9 @@ class Connection(Endpoint):
 
     def gather(self) -> None:
         for piece in self.client.reply.take_pieces():
-            self.gathered.append(piece)
-            self.gathered_bytes += len(piece)
+            if piece:
+                self.gathered.append(piece)
+                self.gathered_bytes += len(piece)
 
     def send_gathered(self) -> None:
         self.gather()
@@ -363,7 +364,10 @@ class Connection(Endpoint):
     def on_writable(self) -> None:
         before: i64 = self.unsent.size
         try:
-            self.unsent.write(self.socket.send)
+            if self.has_sendmsg:
+                self.unsent.write_gathered(self.socket.sendmsg)
+            else:
+                self.unsent.write(self.socket.send)
         except (BlockingIOError, InterruptedError):
             pass
         except OSError:

@@ -14,7 +14,7 @@ from gossamer.config.config import Config
 from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Engine
 from gossamer.server.log import Log
-from gossamer.server.loop import EARLY_FLUSH_BYTES, Loop
+from gossamer.server.loop import EARLY_FLUSH_BYTES, GATHER_BYTES, Loop
 from gossamer.server.network.certificate_reload import CertificateReload
 from gossamer.server.network.connection import FREE_REPLY_BYTES, TlsError, Transport, adopt
 from gossamer.server.network.output_limits import OutputLimits
@@ -102,8 +102,9 @@ class Reception:
 
     def apply_output_limits(self) -> None:
         self.output_limits.follow()
-        smallest = min(EARLY_FLUSH_BYTES, self.output_limits.smallest_bytes())
-        self.loop.reply_watch_bytes = max(FREE_REPLY_BYTES, smallest)
+        smallest = max(FREE_REPLY_BYTES, self.output_limits.smallest_bytes())
+        self.loop.gather_bytes = min(GATHER_BYTES, smallest)
+        self.loop.reply_watch_bytes = min(EARLY_FLUSH_BYTES, smallest)
 
     def apply_keepalive(self) -> None:
         self.tcp_keepalive_s = self.config.settings.tcp_keepalive

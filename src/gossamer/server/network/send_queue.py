@@ -14,6 +14,7 @@ from mypy_extensions import i64
 
 SHORT_BYTES: Final = 1 << 14
 JOINED_BYTES: Final = 1 << 16
+PIECES_MAX: Final = 1024  # IOV_MAX
 TURN_BYTES: Final = 1 << 20  # for one connection, before the loop looks after the others
 
 
@@ -56,6 +57,22 @@ class SendQueue:
             self.offset = 0
             self.pieces.popleft()
         return True
+
+    def write_gathered(self, sendmsg: Callable[[list[bytes | memoryview]], int]) -> None:
+        """write() in one system call, without joining pieces. Raises OSError."""
+        pieces: list[bytes | memoryview] = []
+        size: i64 = -self.offset
+        for piece in self.pieces:
+            pieces.append(piece if pieces else memoryview(piece)[self.offset :])
+            size += len(piece)
+            if size >= TURN_BYTES or len(pieces) == PIECES_MAX:
+                break
+        if pieces:
+            taken: i64 = sendmsg(pieces)
+            self.size -= taken
+            self.offset += taken
+            while self.pieces and self.offset >= len(self.pieces[0]):
+                self.offset -= len(self.pieces.popleft())
 
     def join_short(self) -> bytes:
         """Make one piece of the short ones in front."""
