@@ -12,7 +12,7 @@ from gossamer.base.limits import Limits
 from gossamer.base.rng import Random64
 from gossamer.engine.doors import EngineHooks
 from gossamer.engine.engine import Engine
-from gossamer.server.command_table import all_commands
+from gossamer.server.assembly import add_all_commands
 from support.wire import Reply, parse_one
 
 
@@ -87,7 +87,7 @@ def new_engine(
     limits = Limits()
     limits.compat = compat
     engine = Engine(clock or ManualClock(), limits, Random64(1), databases)
-    engine.add_commands(all_commands())
+    add_all_commands(engine)
     engine.doors.hooks = hooks or EngineHooks()
     engine.doors.log = BugsKept()
     return engine

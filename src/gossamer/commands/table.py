@@ -219,7 +219,7 @@ def implicit_categories(command: Command) -> tuple[str, ...]:
     if "blocking" in flags:
         found.add("blocking")
     found.add("fast" if "fast" in flags else "slow")
-    ordered = [name for name in CATEGORY_ORDER if name in found]
+    ordered: list[str] = [name for name in CATEGORY_ORDER if name in found]
     if command.flags & MODULE:
         ordered += [name for name in MODULE_CATEGORIES if name in found]
     return tuple(ordered)

@@ -16,6 +16,14 @@ from gossamer.modules import catalog
 from gossamer.server.command_table import all_commands
 
 
+def add_all_commands(engine: Engine) -> None:
+    commands = all_commands()
+    if engine.limits.builtin_modules:
+        commands += catalog.COMMANDS
+        engine.module_versions = catalog.VERSIONS
+    engine.add_commands(commands)
+
+
 def assemble_engine(
     clock: Clock,
     config: Config | None = None,
@@ -39,11 +47,7 @@ def assemble_engine(
     if log is not None:
         engine.doors.log = log
     EngineSettings(engine, config).connect()
-    commands = all_commands()
-    if limits.builtin_modules:
-        commands += catalog.COMMANDS
-        engine.module_versions = catalog.VERSIONS
-    engine.add_commands(commands)
+    add_all_commands(engine)
     start_users(engine, config)
     rename_commands(engine, config)
     return engine
