@@ -145,10 +145,11 @@ def run_footprint(
     chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path | None
 ) -> list[str]:
     print(f"footprint: {' / '.join(commands)}; {', '.join(footprint.HEADER)}", flush=True)
-    rows, missed = [], []
+    rows, missed, servers = [], [], []
     for shape in named(chosen.rows, footprint.SHAPES):
-        cells, misses, servers = footprint.measure(commands, shape)
-        print("{:26} {:>9} {:>28} {:>5} {:>5} {:>5} {}".format(*cells), flush=True)
+        cells, misses, present = footprint.measure(commands, shape)
+        servers = max(servers, present, key=len)
+        print("{:28} {:>9} {:>28} {:>5} {:>5} {:>5} {:>5} {}".format(*cells), flush=True)
         rows.append(cells)
         missed += misses
     if not rows:

@@ -13,8 +13,10 @@ from pathlib import Path
 from bench.generator import NUMBER, UNIFORM, drive, fill, text
 from bench.loads import ANY, EACH, JOB, SESSION, evicting
 from bench.machine import SUBJECT, BenchmarkServer
+from support.servers import wait_until
+from support.wire import WireClient
 
-HEADER = ["data", "keys", "bytes per key", "used_memory", "BGSAVE", "AOF rewrite", "returned"]
+HEADER = ["data", "keys", "bytes per key", "used_memory", "BGSAVE", "AOF rewrite", "full sync", "returned"]
 ACCOUNT_TOLERANCE = 0.15
 FORK_MOST = 0.10
 RETURNED_LEAST = 0.80
@@ -32,6 +34,8 @@ class Shape:
     removal: str = FLUSH
     times: int = 1  # writes for each key
     must_be_leanest: bool = False
+    afterwards: Sequence[str] = ()  # each once for each key
+    on_valkey: bool = True
 
 
 def string(size: int, keys: int, removal: str) -> Shape:
@@ -44,6 +48,7 @@ def several(command: str, count: int, element: str) -> str:
 
 
 LONG_HASH = several("HSET", 6, f"field# {text(200)}")
+GROUP = (f"XGROUP CREATE {EACH} workers 0", f"XREADGROUP GROUP workers one STREAMS {EACH} >")
 SHAPES = (
     string(4, 2_000_000, FLUSH),
     string(100, 1_000_000, DELETE),
@@ -83,6 +88,26 @@ SHAPES = (
     Shape("list, 500 x 100 B", 3000, several("RPUSH", 50, text(100)), f"LRANGE {ANY} 0 -1", DELETE, 10),
     Shape("stream, 500 x 300 B", 1000, f"XADD {EACH} * body {text(300)}", f"XRANGE {ANY} - +", FLUSH, 500),
     Shape("stream, 5 x 300 B", 50_000, f"XADD {EACH} * body {text(300)}", f"XRANGE {ANY} - +", FLUSH, 5),
+    Shape(
+        "stream, 500 x 300 B, a group",
+        1000,
+        f"XADD {EACH} * body {text(300)}",
+        f"XRANGE {ANY} - +",
+        FLUSH,
+        500,
+        afterwards=GROUP,
+    ),
+    Shape(
+        "stream, 5 x 300 B, a group",
+        40_000,
+        f"XADD {EACH} * body {text(300)}",
+        f"XRANGE {ANY} - +",
+        FLUSH,
+        5,
+        afterwards=GROUP,
+    ),
+    Shape("array, 5 x 100 B", 200_000, several("ARINSERT", 5, text(100)), f"ARGET {ANY} 2", on_valkey=False),
+    Shape("array, 500 x 100 B", 2500, several("ARINSERT", 500, text(100)), f"ARGET {ANY} 2", on_valkey=False),
 )
 
 
@@ -96,6 +121,27 @@ def kernel_figure(pid: int | str, name: str) -> int:
     return 0
 
 
+def last_child(server: BenchmarkServer) -> str:
+    return ["", *re.findall(r"started by pid (\d+)", server.log_tail())][-1]
+
+
+def start_child(client: WireClient, command: str) -> None:
+    assert not client.call(command).is_error
+
+
+def take_snapshot(client: WireClient, command: str) -> None:
+    """Be a replica in a diskless full synchronisation."""
+    assert not client.call("REPLCONF", "capa", "eof", "rdb-only", "1").is_error
+    client.send(command)
+    with client.socket.makefile("rb") as stream:
+        mark = next(line for line in stream if line.strip()).strip().removeprefix(b"$EOF:")
+        tail = b""
+        while not tail.endswith(mark):
+            piece = stream.read1(1 << 20)
+            assert piece, "the snapshot is incomplete"
+            tail = tail[-len(mark) :] + piece
+
+
 def fork_cost(server: BenchmarkServer, shape: Shape, command: str) -> float:
     """The most memory that a child adds, as a share of the server's, while clients read.
 
@@ -104,10 +150,12 @@ def fork_cost(server: BenchmarkServer, shape: Shape, command: str) -> float:
     """
     before = server.resident_bytes()
     peak = 0
-    with server.client() as client, ThreadPoolExecutor(1) as pool:
-        assert not client.call(command).is_error
+    with server.client() as client, ThreadPoolExecutor(2) as pool:
+        earlier = last_child(server)
+        started = pool.submit(take_snapshot if command == "SYNC" else start_child, client, command)
+        wait_until(lambda: last_child(server) != earlier, what="the child")
         reading = None
-        child = re.findall(r"started by pid (\d+)", server.log_tail())[-1]
+        child = last_child(server)
         while Path(f"/proc/{child}").exists():
             if reading is None or (reading.done() and reading.result()):
                 reading = pool.submit(
@@ -115,6 +163,7 @@ def fork_cost(server: BenchmarkServer, shape: Shape, command: str) -> float:
                 )
             peak = max(peak, kernel_figure(child, "Private_Dirty") + max(0, server.resident_bytes() - before))
             time.sleep(0.02)
+        started.result()
     info = server.info()
     assert peak > 0 and info["rdb_last_bgsave_status"] == info["aof_last_bgrewrite_status"] == "ok"
     return peak / before
@@ -134,16 +183,23 @@ def measure(commands: dict[str, list[str]], shape: Shape) -> tuple[list[str], li
     """The cells of a row, the bounds that it misses, and who took part."""
     per_key, servers = {}, []
     for name, command in commands.items():
-        with BenchmarkServer(name, command, ["--aof-use-rdb-preamble", "no"]) as server:
+        if "valkey" in name and not shape.on_valkey:
+            continue
+        options = "--aof-use-rdb-preamble no --repl-diskless-sync-delay 0"
+        if name == SUBJECT and not shape.on_valkey:
+            options += " --compat redis:8.8"
+        with BenchmarkServer(name, command, options.split()) as server:
             server.start()
             servers.append(server.description())
             empty, counted = server.resident_bytes(), int(server.info()["used_memory"])
             fill(server, [shape.write], shape.keys, shape.times)
+            for request in shape.afterwards:
+                fill(server, [request], shape.keys)
             growth = server.resident_bytes() - empty
             per_key[name] = growth / shape.keys
             if name == SUBJECT:
                 account = (int(server.info()["used_memory"]) - counted) / growth
-                forks = [fork_cost(server, shape, child) for child in ("BGSAVE", "BGREWRITEAOF")]
+                forks = [fork_cost(server, shape, child) for child in ("BGSAVE", "BGREWRITEAOF", "SYNC")]
                 returned = returned_share(server, shape, empty, growth)
             server.crash()
     bounds = {
