@@ -70,6 +70,10 @@ class ConfigError(GossamerError):
     """A directive or its value cannot be accepted."""
 
 
+class TlsConfigError(ConfigError):
+    """The certificates or the TLS settings cannot be used."""
+
+
 class ServerEnds(GossamerError):
     """The server cannot go on, for the reason in the text.
 

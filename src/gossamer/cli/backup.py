@@ -7,7 +7,7 @@ from typing import Final
 
 from gossamer.cli.connection import DISCOVERY, TARGET_HELP, target_of
 from gossamer.cli.options import PROGRESS, Arguments, Option, UsageError, flag
-from gossamer.cli.runner import stop_event
+from gossamer.cli.runner import event_on
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import duration_s
 
@@ -70,10 +70,11 @@ def follow(arguments: Arguments) -> int:
     from gossamer.ops.backup.create import Options
 
     options = Options(key_of(arguments), arguments.keep, False, arguments.system, arguments.allow_shrink)
-    return jobs.follow_until(
-        stop_event(), target_of(arguments, arguments.source), arguments.store, options, arguments.every,
-        arguments.backup_every,
-    )  # fmt: skip
+    source = target_of(arguments, arguments.source)
+    with event_on("SIGTERM", "SIGINT") as stop:
+        return jobs.follow_until(
+            stop, source, arguments.store, options, arguments.every, arguments.backup_every
+        )
 
 
 def list_backups(arguments: Arguments) -> int:

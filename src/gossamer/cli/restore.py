@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import os
-import signal
 import sys
-import threading
 from typing import TYPE_CHECKING, Final
 
 from gossamer.cli.backup import (
@@ -19,7 +17,7 @@ from gossamer.cli.backup import (
 )
 from gossamer.cli.connection import access_of, target_of
 from gossamer.cli.options import PROGRESS, Arguments, Option, UsageError, flag
-from gossamer.cli.runner import stop_event
+from gossamer.cli.runner import event_on
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import moment_ms, number
 
@@ -93,10 +91,9 @@ def restore(arguments: Arguments) -> int:
         raise UsageError(
             f"--ttl {options.ttl} cannot be used with --follow: the source deletes the keys that expire"
         )
-    stop, switch = stop_event(), threading.Event()
-    signal.signal(signal.SIGUSR1, lambda *_: switch.set())
     source = target_of(arguments, arguments.backup, uses_database=True)
-    LiveCopy(source, target, progress, tell, options=options).run(stop, switch)
+    with event_on("SIGTERM", "SIGINT") as stop, event_on("SIGUSR1") as switch:
+        LiveCopy(source, target, progress, tell, options=options).run(stop, switch)
     return 0
 
 

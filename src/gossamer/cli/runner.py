@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
-from contextlib import nullcontext
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, nullcontext
 from typing import TYPE_CHECKING, Final
 
 from gossamer.cli.options import Arguments, UsageError
@@ -103,12 +103,15 @@ def expected_errors(subcommand: Subcommand) -> tuple[type[BaseException], ...]:
     return common + subcommand.failures()
 
 
-def stop_event() -> threading.Event:
-    """An event that SIGTERM and SIGINT set."""
+@contextmanager
+def event_on(*signal_names: str) -> Iterator[threading.Event]:
+    """An event that these signals set within the block."""
     import signal
     import threading
 
-    stop = threading.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: stop.set())
-    return stop
+    event = threading.Event()
+    with ExitStack() as handlers:
+        for name in signal_names:
+            number = signal.Signals[name]
+            handlers.callback(signal.signal, number, signal.signal(number, lambda *_: event.set()))
+        yield event

@@ -12,7 +12,7 @@ from typing import Final
 from gossamer import __version__
 from gossamer.base import build
 from gossamer.base.compat import REDIS_72, Compat
-from gossamer.base.errors import ConfigError, ServerEnds
+from gossamer.base.errors import ConfigError, ServerEnds, TlsConfigError
 from gossamer.config.config import Config, SentinelLines
 from gossamer.config.file import FileError, UnreadableFile, start
 from gossamer.config.ignored import warn_of_ignored
@@ -22,7 +22,6 @@ from gossamer.server.config_door import FileSystemDoor, embedded_directory
 from gossamer.server.host import Host
 from gossamer.server.log import Log
 from gossamer.server.network.listener import ListenError
-from gossamer.server.network.reception import TLS_REFUSED
 from gossamer.server.process.life import Life
 from gossamer.server.process.process import (
     DEFAULT_PID_FILE,
@@ -174,7 +173,7 @@ def refuse_start(refusal: Exception, config: Config, log: Log) -> int:
         log.warning(line)
     if isinstance(refusal, ListenError):
         log.warning(f"Failed listening on port {config.settings.port} (TCP), aborting.")
-    elif str(refusal) == TLS_REFUSED:
+    elif isinstance(refusal, TlsConfigError):
         log.warning("Failed to configure TLS. Check logs for more info.")
     return 1
 

@@ -9,7 +9,7 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
-from gossamer.base.errors import ConfigError
+from gossamer.base.errors import ConfigError, TlsConfigError
 from gossamer.config.config import Config
 from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Engine
@@ -27,7 +27,7 @@ TLS_DIRECTIVES: Final = (
     "tls-ca-cert-dir", "tls-auth-clients", "tls-cluster", "tls-replication", "tls-protocols", "tls-ciphers",
     "tls-ciphersuites", "tls-prefer-server-ciphers", "tls-session-caching",
 )  # fmt: skip
-TLS_REFUSED: Final = "Unable to update TLS configuration. Check server logs."
+
 DENIED: Final = (
     b"-DENIED Redis is running in protected mode because protected mode is enabled and no password is set for the "
     b"default user. In this mode connections are only accepted from the loopback interface. If you want to connect "
@@ -190,7 +190,7 @@ class Reception:
             self.load_tls()
         except TlsError as error:
             self.log.warning(str(error))
-            raise ConfigError(TLS_REFUSED) from error
+            raise TlsConfigError("Unable to update TLS configuration. Check server logs.") from error
 
 
 def refuse(sock: socket.socket, message: bytes) -> None:
