@@ -258,6 +258,7 @@ def propagate_by_effect(session: Session, argv: list[bytes], options: AddOptions
         return
     if holes:
         stream.max_deleted_id = max(stream.max_deleted_id, holes[-1])  # as XDEL will on the replicas
+        session.db.store(key, stream)
         session.propagate([b"XDEL", key, *[format_id(each) for each in holes]])
     if len(holes) < len(deletion.deleted):
         session.propagate([b"XTRIM", key, b"MAXLEN", format_int(stream.entry_count)])

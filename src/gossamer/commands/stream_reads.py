@@ -178,12 +178,15 @@ def unbalanced(session: Session, grouped: bool) -> bytes:
 def find_wanted(session: Session, argv: list[bytes], options: ReadOptions) -> list[Wanted]:
     """Look every stream and group up and parse its id; raises CommandError."""
     wanted: list[Wanted] = []
+    streams: dict[bytes, Stream] | None = {} if options.stream_count > 1 else None
     i: i64 = options.keys_at
     stop: i64 = options.keys_at + options.stream_count
     while i < stop:
         key = argv[i]
         if session.may_serve(key):
             stream = lookup_stream(session, key, False)
+            if streams is not None and stream is not None:
+                stream = streams.setdefault(key, stream)  # one copy of a packed stream that is named twice
             group = find_group(session, key, stream, options.group_name)
             id_at: i64 = i + options.stream_count
             stream_id = wanted_id(session, argv[id_at], stream, group is not None)

@@ -14,7 +14,7 @@ from typing import Final, final
 
 from mypy_extensions import i64, mypyc_attr
 
-from gossamer.base.intrinsics import detached, same_bytes
+from gossamer.base.intrinsics import cut, detached, lent, same_bytes
 from gossamer.datatypes.stream_ids import ID_BYTES
 from gossamer.datatypes.value import BYTES_OVERHEAD
 
@@ -69,11 +69,10 @@ class PendingRows:
         i = self.chunk_of(stream_id)
         if i >= len(self.chunks):
             return None
-        chunk = self.chunks[i]
-        at = self.place_in(chunk, stream_id)
-        if not same_bytes(chunk, at, stream_id, 0, ID_BYTES):
+        at = self.place_in(lent(self.chunks[i]), stream_id)
+        if not same_bytes(self.chunks[i], at, stream_id, 0, ID_BYTES):
             return None
-        return chunk[at : at + self.width]
+        return cut(self.chunks[i], at, at + self.width)
 
     def put(self, row: bytes) -> bool:
         """Add a row, or replace the one of the same id; True if it was added."""
@@ -158,14 +157,14 @@ class PendingRows:
         if i >= n:
             return result
         width: i64 = self.width
-        chunk = self.chunks[i]
+        chunk = detached(self.chunks[i])
         at = self.place_in(chunk, stream_id)
         while limit > 0:
             if at >= len(chunk):
                 i += 1
                 if i >= n:
                     break
-                chunk = self.chunks[i]
+                chunk = detached(self.chunks[i])
                 at = 0
             result.append(chunk[at : at + width])
             at += width
@@ -192,6 +191,15 @@ class PendingRows:
         twin.count = self.count
         tally.bytes += self.bytes_held()
         return twin
+
+    def fill(self, chunks: list[bytes]) -> None:
+        """Take the chunks of other rows of this width; there are none yet."""
+        self.chunks = chunks
+        for chunk in chunks:
+            at: i64 = len(chunk) - self.width
+            self.lasts.append(chunk[at : at + ID_BYTES])
+            self.count += len(chunk) // self.width
+        self.tally.bytes += self.bytes_held()
 
     def clear(self) -> None:
         """Remove all rows."""

@@ -25,6 +25,7 @@ KIND_ZSET_COMPACT: Final = 11
 KIND_HASH_TIMED: Final = 12  # a small hash with expiring fields, as one bucket of its table
 KIND_STREAM_PACKED: Final = 13  # see stream_packing.py
 KIND_MODULE_INLINE: Final = 14  # see module_values.py
+KIND_ARRAY_PACKED: Final = 15  # see array_packing.py
 KIND_LAST_STRING: Final = KIND_STRING_RAW
 
 # Fixed costs, in bytes, of CPython objects as the allocator rounds them; used by memory_bytes().

@@ -26,6 +26,7 @@ from gossamer.datatypes.lists import List
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.strings import BUFFER_MIN_BYTES, StringBuffer, overwritten
 from gossamer.datatypes.value import (
+    KIND_ARRAY_PACKED,
     KIND_HASH_TIMED,
     KIND_LAST_STRING,
     KIND_OBJECT,
@@ -409,7 +410,7 @@ class Database(Storage):
             found = table.found_object()
             assert isinstance(found, Value)
             held = found.copy() if keep else found
-        elif kind == KIND_HASH_TIMED:
+        elif kind == KIND_HASH_TIMED or kind == KIND_ARRAY_PACKED:
             held = decode_packed(kind, table.found_payload(), state)
         else:
             payload = table.found_payload()

@@ -7,6 +7,8 @@ from mypy_extensions import i64
 from gossamer.base.compat import Compat
 from gossamer.base.numbers import is_int64
 from gossamer.datatypes.arena import VALUE_MAX_BYTES
+from gossamer.datatypes.array_packing import pack_array, unpack_array
+from gossamer.datatypes.arrays import Array
 from gossamer.datatypes.field_expiry import as_one_bucket, from_one_bucket
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.lists import List
@@ -15,6 +17,7 @@ from gossamer.datatypes.sets import Set
 from gossamer.datatypes.stream_packing import pack_stream, unpack_stream
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import (
+    KIND_ARRAY_PACKED,
     KIND_HASH_COMPACT,
     KIND_HASH_LISTPACK,
     KIND_HASH_TIMED,
@@ -36,7 +39,7 @@ from gossamer.datatypes.zsets import ZSet
 from gossamer.keyspace.state import KeyspaceState
 
 # By kind, from KIND_LIST_LISTPACK on.
-_PACKED_TYPE_NAMES: Final = b"list hash set set zset hash set zset hash stream".split()
+_PACKED_TYPE_NAMES: Final = b"list hash set set zset hash set zset hash stream module array".split()
 
 
 def packed_type_name(kind: i64) -> bytes:
@@ -84,6 +87,8 @@ def decode_packed(kind: i64, packed: bytes, state: KeyspaceState) -> Value:
         return ModuleValue(inline_type(), packed)
     if kind == KIND_STREAM_PACKED:
         return unpack_stream(packed)
+    if kind == KIND_ARRAY_PACKED:
+        return unpack_array(packed, limits)
     if kind == KIND_HASH_TIMED:
         fields = Hash(limits)
         fields.table = from_one_bucket(packed)
@@ -103,6 +108,9 @@ def encode_packed(value: Value) -> tuple[i64, bytes]:
     packed = pack_stream(value) if isinstance(value, Stream) else None
     if packed is not None:
         return KIND_STREAM_PACKED, packed
+    packed = pack_array(value) if isinstance(value, Array) else None
+    if packed is not None:
+        return KIND_ARRAY_PACKED, packed
     table = value.table if isinstance(value, Hash) else None
     if table is not None and table.expires_count > 0 and table.outside.count == 0:
         if fits_compact(table.count, table.bytes_used):

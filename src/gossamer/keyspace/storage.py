@@ -30,6 +30,7 @@ from gossamer.datatypes.packed_random import find_random
 from gossamer.datatypes.packed_table import ACCESS_BYTES, PackedTable
 from gossamer.datatypes.strings import StringBuffer
 from gossamer.datatypes.value import (
+    KIND_ARRAY_PACKED,
     KIND_HASH_TIMED,
     KIND_LAST_STRING,
     KIND_OBJECT,
@@ -64,6 +65,7 @@ class Storage:
         self.by_slot: SlotTables | None = None
         self.next_sample: i64 = 0  # the bucket at which eviction goes on sampling
         self.values_bytes: i64 = 0  # of the Values in the slab
+        self.packed_arrays: i64 = 0  # they decide the version of a snapshot
         self.timed_hashes: TimedHashes = TimedHashes()  # that have expiring fields
 
     # -- the tables ---------------------------------------------------------------------------------------------
@@ -148,11 +150,13 @@ class Storage:
             self.table.insert(key, kind, packed, expire_ms)
             if kind == KIND_HASH_TIMED:
                 self.schedule_anew(key, value)
+            elif kind == KIND_ARRAY_PACKED:
+                self.packed_arrays += 1
 
     def replace_found_value(self, key: bytes, value: Value, expire_ms: i64) -> None:
         """Put a value that is not held in place of that of the entry found last."""
         kind, packed = encode_packed(value)
-        if kind == KIND_OBJECT or kind != self.table.at_meta & META_KIND:
+        if kind == KIND_OBJECT or kind == KIND_ARRAY_PACKED or kind != self.table.at_meta & META_KIND:
             self.discard_found_value()
         if kind == KIND_OBJECT:
             self.note_held(key, value, self.table.replace_found_object(kind, value, expire_ms))
@@ -160,6 +164,8 @@ class Storage:
             self.table.replace_found(kind, packed, expire_ms)
             if kind == KIND_HASH_TIMED:
                 self.schedule_anew(key, value)
+            elif kind == KIND_ARRAY_PACKED:
+                self.packed_arrays += 1
 
     def schedule_anew(self, key: bytes, value: Value) -> None:
         if isinstance(value, Hash):
@@ -229,6 +235,8 @@ class Storage:
         if kind != KIND_OBJECT:
             if kind == KIND_HASH_TIMED:
                 self.timed_hashes.forget(self.table.found_key())
+            elif kind == KIND_ARRAY_PACKED:
+                self.packed_arrays -= 1
             return
         large: bool = self.found_accounted() >= LARGE_BYTES
         value = self.forget_found_value()
@@ -253,6 +261,7 @@ class Storage:
         if self.by_slot is not None:
             self.keep_by_slot()
         self.values_bytes = 0
+        self.packed_arrays = 0
         self.timed_hashes.clear()
 
     def reserve(self, keys: i64) -> None:

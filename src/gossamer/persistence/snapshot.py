@@ -31,8 +31,10 @@ from gossamer.keyspace.walker import Walker
 from gossamer.rdb.format import (
     VERSION_LAST,
     VERSION_VALKEY,
+    VERSION_WITH_ARRAYS,
     VERSION_WITH_FIELD_EXPIRY,
     VERSION_WITH_LISTPACKS,
+    at_least,
 )
 from gossamer.rdb.hashes import version_with_field_expiry
 from gossamer.rdb.loader import LoadReport
@@ -106,6 +108,8 @@ class SnapshotContent:
 
     def version_for_values(self, version: int) -> int:
         for database in self.keyspace.databases:
+            if database.packed_arrays > 0:
+                version = at_least(version, VERSION_WITH_ARRAYS)
             for table in database.tables():
                 for held in table.outside.objects:
                     if version == VERSION_LAST:
