@@ -20,12 +20,25 @@ _REASONS: Final = {
 }
 
 
+class InvalidPattern(CommandError):
+    """A pattern is malformed or too large."""
+
+
 def compile_search(pattern: bytes, nocase: bool) -> Callable[[bytes], object]:
     """A function that returns None unless the pattern occurs in its argument. Raises CommandError."""
     if not pattern:
         raise CommandError(b"ERR regular expression is empty")
+    return _compile(pattern, nocase, True)
+
+
+def compile_text_search(pattern: bytes) -> Callable[[bytes], object]:
+    """As compile_search(), for RE2's own syntax and UTF-8 text."""
+    return _compile(pattern, False, False)
+
+
+def _compile(pattern: bytes, nocase: bool, posix: bool) -> Callable[[bytes], object]:
     if len(pattern) > PATTERN_MAX_BYTES:
-        raise CommandError(b"ERR regular expression is too long, maximum is %d bytes" % PATTERN_MAX_BYTES)
+        raise InvalidPattern(b"ERR regular expression is too long, maximum is %d bytes" % PATTERN_MAX_BYTES)
     import importlib
 
     try:
@@ -33,17 +46,17 @@ def compile_search(pattern: bytes, nocase: bool) -> Callable[[bytes], object]:
     except ImportError:
         raise CommandError(_NOT_INSTALLED) from None
     options = re2.Options()
-    options.encoding = re2.Options.Encoding.LATIN1
+    options.encoding = re2.Options.Encoding.LATIN1 if posix else re2.Options.Encoding.UTF8
     options.case_sensitive = not nocase
-    options.dot_nl = True
+    options.dot_nl = posix
     options.never_capture = True
     options.log_errors = False
     options.max_mem = 1 << 20
     try:
-        search: Callable[[bytes], object] = re2.compile(_translated(pattern), options).search
+        search: Callable[[bytes], object] = re2.compile(_translated(pattern) if posix else pattern, options).search
     except re2.error as error:
         reason: bytes = error.args[0].partition(b":")[0]
-        raise CommandError(b"ERR invalid regular expression: " + _REASONS.get(reason, reason)) from None
+        raise InvalidPattern(b"ERR invalid regular expression: " + _REASONS.get(reason, reason)) from None
     return search
 
 
