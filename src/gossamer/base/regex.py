@@ -53,7 +53,9 @@ def _compile(pattern: bytes, nocase: bool, posix: bool) -> Callable[[bytes], obj
     options.log_errors = False
     options.max_mem = 1 << 20
     try:
-        search: Callable[[bytes], object] = re2.compile(_translated(pattern) if posix else pattern, options).search
+        search: Callable[[bytes], object] = re2.compile(
+            _translated(pattern) if posix else pattern, options
+        ).search
     except re2.error as error:
         reason: bytes = error.args[0].partition(b":")[0]
         raise InvalidPattern(b"ERR invalid regular expression: " + _REASONS.get(reason, reason)) from None

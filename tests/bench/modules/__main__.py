@@ -16,7 +16,9 @@ def main():
     known = sorted({file.stem for file in Path(__file__).parent.glob("[a-z]*.py")} - {"runner"})
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("modules", nargs="*", default=known, help=", ".join(known))
-    parser.add_argument("--sizes", nargs="+", type=int, default=[20_000, 200_000], help="numbers of documents")
+    parser.add_argument(
+        "--sizes", nargs="+", type=int, default=[20_000, 200_000], help="numbers of documents"
+    )
     options = parser.parse_args()
     print(f"Gossamer ({mode()}) on {machine_description()}")
     for name in options.modules:

@@ -31,7 +31,9 @@ def measure(pair, label, count, items, calls, scans):
     pair.mark_memory()
     # Redis shares equal strings between documents, so each document gets its own.
     documents = (pool[n % len(pool)].replace('", "price', f'{n // len(pool)}", "price') for n in range(count))
-    pair.measure(f"{label}: SET $", (("JSON.SET", f"d:{n}", "$", text) for n, text in enumerate(documents)), 1)
+    pair.measure(
+        f"{label}: SET $", (("JSON.SET", f"d:{n}", "$", text) for n, text in enumerate(documents)), 1
+    )
     pair.memory(f"{label}: memory", 2)
 
     def row(times, target, name, path, *rest):

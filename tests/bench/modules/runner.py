@@ -94,7 +94,9 @@ class Pair:
 
     def memory(self, row, target=None):
         """Print the growth of resident memory, and how much of ours used_memory reports."""
-        ours, theirs, used = ((now - then) / 1e6 for now, then in zip(self._memory(), self._marked, strict=True))
+        ours, theirs, used = (
+            (now - then) / 1e6 for now, then in zip(self._memory(), self._marked, strict=True)
+        )
         self.bench.report(f"{row} (used_memory {used:.1f} MB)", ours, theirs, "MB", target)
 
 

@@ -2,14 +2,24 @@
 
 from typing import Final
 
-from gossamer.modules.declaration import READ_KEY, WRITE_KEY, DataType, KeySpec, Module, ModuleCommand, command
+from gossamer.modules.declaration import (
+    READ_KEY,
+    WRITE_KEY,
+    DataType,
+    KeySpec,
+    Module,
+    ModuleCommand,
+    command,
+)
 
 JSON: Final = DataType(b"ReJSON-RL", 3, "storage:JsonCodec", inline=True)
 
 _GROWS: Final = "write denyoom"
 
 
-def _read(name: str, arity: int, syntax: str, summary: str, keys: tuple[KeySpec, ...] = READ_KEY) -> ModuleCommand:
+def _read(
+    name: str, arity: int, syntax: str, summary: str, keys: tuple[KeySpec, ...] = READ_KEY
+) -> ModuleCommand:
     return command(f"json.{name}", f"reads:json_{name}", arity, "readonly", "json", keys, syntax, summary)
 
 
@@ -21,7 +31,7 @@ _COMMANDS: Final = (
     _read("get", -2, "key [INDENT indent] [NEWLINE newline] [SPACE space] [path [path ...]]",
           "Returns the values at one or more paths as JSON text."),
     _read("mget", -3, "key [key ...] path", "Returns the values at one path in several documents.",
-          (KeySpec("RO access", index=1, last_key=-2),)),
+          (KeySpec("RO access", index=1, last=-2),)),
     _read("type", -2, "key [path]", "Returns the JSON type of each match."),
     _read("strlen", -2, "key [path]", "Returns the length in bytes of each matching string."),
     _read("arrlen", -2, "key [path]", "Returns the length of each matching array."),
@@ -34,7 +44,7 @@ _COMMANDS: Final = (
     _write("writes", "set", -4, _GROWS, "key path value [NX|XX]", "Replaces each match, or adds a member."),
     _write("writes", "merge", -4, _GROWS, "key path value", "Applies a JSON merge patch to each match."),
     command("json.mset", "writes:json_mset", -4, _GROWS, "json",
-            (KeySpec("RW access update", index=1, last_key=-1, key_step=3),),
+            (KeySpec("RW access update", index=1, last=-1, step=3),),
             "key path value [key path value ...]", "Sets values in several documents atomically."),
     _write("writes", "del", -2, "write", "key [path]", "Deletes each match; the root deletes the key."),
     command("json.forget", "writes:json_del", -2, "write", "json", WRITE_KEY, "key [path]", "An alias of JSON.DEL."),

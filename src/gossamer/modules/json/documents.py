@@ -54,7 +54,9 @@ def operand(text: bytes) -> bytes:
 
 
 def no_path(shown: bytes, otherwise: bytes = b"") -> CommandError:
-    return CommandError(b"ERR Path '%b' does not exist%b" % (shown, b" or " + otherwise if otherwise else b""))
+    return CommandError(
+        b"ERR Path '%b' does not exist%b" % (shown, b" or " + otherwise if otherwise else b"")
+    )
 
 
 def wrong_kind(expected: bytes, found: bytes) -> CommandError:

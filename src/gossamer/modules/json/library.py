@@ -89,7 +89,9 @@ def _explain(message: str, text: bytes) -> CommandError:
         elif (end := _misspelled_word(text, offset)) > 0:
             return syntax_error("expected ident", text, end)
     if offset + distance > len(text):
-        return syntax_error("EOF while parsing " + ("a string" if in_string else _unfinished(text)), text, offset)
+        return syntax_error(
+            "EOF while parsing " + ("a string" if in_string else _unfinished(text)), text, offset
+        )
     return syntax_error(reason, text, offset + distance)
 
 
@@ -113,7 +115,10 @@ def _misspelled_word(text: bytes, offset: int) -> int:
 
 def _unfinished(text: bytes) -> str:
     """What a truncated text lacks: only inside an array can a bracket follow."""
-    if text.rstrip().endswith((b"[", b"{", b"]", b"}", b'"', b"true", b"false", b"null")) or text.rstrip()[-1:].isdigit():
+    if (
+        text.rstrip().endswith((b"[", b"{", b"]", b"}", b'"', b"true", b"false", b"null"))
+        or text.rstrip()[-1:].isdigit()
+    ):
         try:
             _format(text + b"]", indent=-1)
         except msgspec.DecodeError as error:

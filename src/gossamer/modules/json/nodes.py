@@ -253,7 +253,11 @@ def divided(node: Node) -> Node:
 
 def _read_node(text: bytes, start: i64) -> tuple[Node, i64]:
     code: i64 = text[start]
-    end = container_end(text, start, start + LEAF_BYTES) if code | BRACE_BIT == OPEN_OBJECT else value_end(text, start)
+    end = (
+        container_end(text, start, start + LEAF_BYTES)
+        if code | BRACE_BIT == OPEN_OBJECT
+        else value_end(text, start)
+    )
     if end < 0:
         return _read_branch(text, start)
     return cut(text, start, end), end

@@ -1,11 +1,11 @@
 """Compiles JSONPath (`$.a[0]`) and legacy paths (`.a[0]`, `a[0]`) into steps.
 
-    path     = "$" step*
-    step     = "." name | ".*" | "."? bracket | ".." (name | "*" | bracket)
-    bracket  = "[" ("*" | string ("," string)* | index ("," index)* | slice | "?" any) "]"
-    any      = all ("||" all)*        all = test ("&&" test)*
-    test     = "(" any ")" | operand (operator operand)?
-    operand  = ("@" | "$") step* | string | number | "true" | "false" | "null"
+path     = "$" step*
+step     = "." name | ".*" | "."? bracket | ".." (name | "*" | bracket)
+bracket  = "[" ("*" | string ("," string)* | index ("," index)* | slice | "?" any) "]"
+any      = all ("||" all)*        all = test ("&&" test)*
+test     = "(" any ")" | operand (operator operand)?
+operand  = ("@" | "$") step* | string | number | "true" | "false" | "null"
 """
 
 from typing import Final, final
@@ -113,7 +113,8 @@ class _Parser:
         rest = self.text[self.at :]
         shown = self.text[: self.at] + (b" ---->>>> " + rest if rest else b" <<<<----")
         return CommandError(
-            b'Error occurred on position %d, "%b", expected one of the following: %b.' % (self.at, shown, expected)
+            b'Error occurred on position %d, "%b", expected one of the following: %b.'
+            % (self.at, shown, expected)
         )
 
     def code(self) -> i64:

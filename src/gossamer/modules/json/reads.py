@@ -11,10 +11,33 @@ from gossamer.commands.session import Session
 from gossamer.datatypes.module_values import ModuleValue
 from gossamer.modules.json.declarations import JSON
 from gossamer.modules.json.documents import (
-    NO_KEY, check_size, document, entered, integer, no_path, operand, optional_path, wrong_arity, wrong_kind,
+    NO_KEY,
+    check_size,
+    document,
+    entered,
+    integer,
+    no_path,
+    operand,
+    optional_path,
+    wrong_arity,
+    wrong_kind,
 )
 from gossamer.modules.json.nodes import (
-    ARRAY, BOOLEAN, NULL, NUMBER, OBJECT, STRING, Node, array_text, divided, elements, kind_of, length_of, members, size_of, text_of,
+    ARRAY,
+    BOOLEAN,
+    NULL,
+    NUMBER,
+    OBJECT,
+    STRING,
+    Node,
+    array_text,
+    divided,
+    elements,
+    kind_of,
+    length_of,
+    members,
+    size_of,
+    text_of,
 )
 from gossamer.modules.json.parsing import quoted, unquoted
 from gossamer.modules.json.paths import Path, compile_path
@@ -22,7 +45,12 @@ from gossamer.modules.json.replies import indented, write_structure
 from gossamer.modules.json.selection import Selection, clamped, equal, find
 
 _TYPE_NAMES: Final = {
-    OBJECT: b"object", ARRAY: b"array", STRING: b"string", NUMBER: b"number", BOOLEAN: b"boolean", NULL: b"null",
+    OBJECT: b"object",
+    ARRAY: b"array",
+    STRING: b"string",
+    NUMBER: b"number",
+    BOOLEAN: b"boolean",
+    NULL: b"null",
 }
 _LAYOUT_OPTIONS: Final = {b"INDENT": 0, b"NEWLINE": 1, b"SPACE": 2}
 _HELP: Final = [b"MEMORY <key> [path] - reports memory usage", b"HELP                - this message"]
@@ -114,7 +142,11 @@ def json_mget(session: Session, argv: list[bytes]) -> None:
     size: i64 = 0
     for key in argv[1:-1]:
         value = session.db.lookup_read(key)
-        text = _serialized(session, key, value, path) if isinstance(value, ModuleValue) and value.data_type is JSON else None
+        text = (
+            _serialized(session, key, value, path)
+            if isinstance(value, ModuleValue) and value.data_type is JSON
+            else None
+        )
         if text is not None:
             size += len(text)
             check_size(size)

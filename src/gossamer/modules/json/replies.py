@@ -6,7 +6,18 @@ from mypy_extensions import i64
 from gossamer.base.intrinsics import write_span
 from gossamer.base.numbers import parse_int64
 from gossamer.modules.json.documents import check_size
-from gossamer.modules.json.nodes import ARRAY, BOOLEAN, NULL, OBJECT, STRING, Node, elements, kind_of, members, text_of
+from gossamer.modules.json.nodes import (
+    ARRAY,
+    BOOLEAN,
+    NULL,
+    OBJECT,
+    STRING,
+    Node,
+    elements,
+    kind_of,
+    members,
+    text_of,
+)
 from gossamer.modules.json.parsing import unquoted
 from gossamer.modules.json.scanning import BRACE_BIT, CLOSE_OBJECT, COMMA, OPEN_OBJECT, QUOTE, string_end
 from gossamer.resp.writer import ReplyWriter

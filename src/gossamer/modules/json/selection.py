@@ -11,8 +11,23 @@ from gossamer.base.regex import InvalidPattern, compile_text_search
 from gossamer.modules.json import paths
 from gossamer.modules.json.library import loads
 from gossamer.modules.json.nodes import (
-    ARRAY, NUMBER, OBJECT, STRING, ArrayBranch, Node, element, elements, is_container, kind_of, length_of, member, members,
-    size_of, text_of, with_element, with_member,
+    ARRAY,
+    NUMBER,
+    OBJECT,
+    STRING,
+    ArrayBranch,
+    Node,
+    element,
+    elements,
+    is_container,
+    kind_of,
+    length_of,
+    member,
+    members,
+    size_of,
+    text_of,
+    with_element,
+    with_member,
 )
 from gossamer.modules.json.parsing import unquoted
 from gossamer.modules.json.paths import Path, Term
@@ -74,7 +89,11 @@ def clamped(index: i64, length: i64) -> i64:
 def follow(node: Node, steps: list[Term]) -> Node | None:
     """The value at the end of definite steps."""
     for step in steps:
-        child = member(node, step.texts[0]) if step.kind == paths.NAMES else element(node, _position(node, step.numbers[0]))
+        child = (
+            member(node, step.texts[0])
+            if step.kind == paths.NAMES
+            else element(node, _position(node, step.numbers[0]))
+        )
         if child is None:
             return None
         node = child

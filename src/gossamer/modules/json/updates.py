@@ -8,10 +8,28 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import format_int, parse_int64
 from gossamer.commands.session import Session
-from gossamer.modules.json.documents import begin, integer, no_path, operand, optional_path, wrong_arity, wrong_kind
+from gossamer.modules.json.documents import (
+    begin,
+    integer,
+    no_path,
+    operand,
+    optional_path,
+    wrong_arity,
+    wrong_kind,
+)
 from gossamer.modules.json.library import dumps, loads
 from gossamer.modules.json.nodes import (
-    ARRAY, BOOLEAN, NUMBER, STRING, Node, array_text, element, kind_of, length_of, text_of, with_range,
+    ARRAY,
+    BOOLEAN,
+    NUMBER,
+    STRING,
+    Node,
+    array_text,
+    element,
+    kind_of,
+    length_of,
+    text_of,
+    with_range,
 )
 from gossamer.modules.json.parsing import canonical, unquoted
 from gossamer.modules.json.paths import compile_path
@@ -28,7 +46,9 @@ _OVERFLOW: Final = b"ERR numeric overflow"
 def _integer_result(operation: i64, left: int, right: int) -> bytes:
     if operation == _POWER and right > 63 and abs(left) > 1:
         raise CommandError(_OVERFLOW)
-    result: int = left + right if operation == _ADD else left * right if operation == _MULTIPLY else left**right
+    result: int = (
+        left + right if operation == _ADD else left * right if operation == _MULTIPLY else left**right
+    )
     if not -0x8000000000000000 <= result <= 0x7FFFFFFFFFFFFFFF:
         raise CommandError(_OVERFLOW)
     return format_int(result)

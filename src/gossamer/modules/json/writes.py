@@ -11,9 +11,29 @@ from gossamer.datatypes.module_values import ModuleValue
 from gossamer.keyspace.events import NOTIFY_MODULE
 from gossamer.modules.api import save
 from gossamer.modules.json.declarations import JSON
-from gossamer.modules.json.documents import ANY_KIND, Edit, begin, document, entered, optional_path, wrong_arity
+from gossamer.modules.json.documents import (
+    ANY_KIND,
+    Edit,
+    begin,
+    document,
+    entered,
+    optional_path,
+    wrong_arity,
+)
 from gossamer.modules.json.nodes import (
-    NULL, NUMBER, OBJECT, Node, divided, is_container, kind_of, length_of, member, members, text_of, with_member, with_range,
+    NULL,
+    NUMBER,
+    OBJECT,
+    Node,
+    divided,
+    is_container,
+    kind_of,
+    length_of,
+    member,
+    members,
+    text_of,
+    with_member,
+    with_range,
     without_member,
 )
 from gossamer.modules.json.parsing import canonical, unquoted
@@ -143,7 +163,9 @@ def json_mset(session: Session, argv: list[bytes]) -> None:
         value = document(session, argv[at], True)
         path = compile_path(argv[at + 1])
         if path.steps:
-            plans.append(_Assignment(_edit(session, argv[at], value, path), canonical(argv[at + 2]), True, True))
+            plans.append(
+                _Assignment(_edit(session, argv[at], value, path), canonical(argv[at + 2]), True, True)
+            )
         else:
             plans.append(canonical(argv[at + 2]))
     for index, plan in enumerate(plans):
