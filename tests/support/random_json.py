@@ -55,7 +55,11 @@ def path(rng, descends=True):
 def command(rng, large=False, overlapping_writes=True):
     key = "missing" if rng.random() < 0.02 else "k"
     anywhere, where = path(rng), path(rng, overlapping_writes)
-    new, first, second = text(rng, rng.randrange(3), large), rng.randint(-4, 4), rng.choice([-9, -2, -1, 0, 1, 3, 40])
+    new, first, second = (
+        text(rng, rng.randrange(3), large),
+        rng.randint(-4, 4),
+        rng.choice([-9, -2, -1, 0, 1, 3, 40]),
+    )
     name, *words = rng.choice([
         ["GET", anywhere], ["GET", "INDENT", "\t", "NEWLINE", "\n", "SPACE", " ", anywhere], ["MGET", "none", anywhere],
         [rng.choice(["TYPE", "RESP", "OBJKEYS"]), anywhere], [rng.choice(["STRLEN", "ARRLEN", "OBJLEN"]), anywhere],
