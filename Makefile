@@ -49,7 +49,7 @@ $(WANTED): | $(STAMPS)/venv
 
 $(STAMPS)/build-tools: pyproject.toml | $(STAMPS)/venv
 	@echo "gossamer: installing the build tools and the run-time libraries into $(VENV)"
-	@$(BIN)/python tools/requirements.py build runtime ops regex testing > $(STAMPS)/requirements.txt
+	@$(BIN)/python tools/requirements.py build runtime ops regex testing search hnsw > $(STAMPS)/requirements.txt
 	@$(BIN)/python -m pip install --quiet --requirement $(STAMPS)/requirements.txt
 	@touch $@
 
@@ -62,7 +62,7 @@ $(STAMPS)/installed: $(SOURCES) LICENSE README.md $(WANTED) $(STAMPS)/build-tool
 
 $(STAMPS)/test-tools: pyproject.toml | $(STAMPS)/venv
 	@echo "gossamer: installing what the tests need into $(VENV)"
-	@$(BIN)/python tools/requirements.py test dev ops > $(STAMPS)/requirements-test.txt
+	@$(BIN)/python tools/requirements.py test dev ops search hnsw > $(STAMPS)/requirements-test.txt
 	@$(BIN)/python -m pip install --quiet --requirement $(STAMPS)/requirements-test.txt
 	@touch $@
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from conformance.releases import PROGRAMS, RELEASES
-from support.servers import ServerAbsent, ServerProcess
+from support.servers import NO_MODULES, ServerAbsent, ServerProcess
 
 pytestmark = pytest.mark.peers
 
@@ -38,7 +38,7 @@ def started(compat: str, *arguments: str) -> tuple[ServerProcess, ServerProcess]
         theirs = ServerProcess(PROGRAMS[compat], arguments)
     except ServerAbsent as absent:
         pytest.skip(f"{absent} is absent")
-    return ServerProcess("gossamer", [*arguments, "--compat", compat]), theirs
+    return ServerProcess("gossamer", [*arguments, "--compat", compat, *NO_MODULES]), theirs
 
 
 @pytest.mark.parametrize("allowed", ["no", "yes"])

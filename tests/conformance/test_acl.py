@@ -22,7 +22,7 @@ from gossamer.base.compat import VALKEY_80
 from gossamer.commands.table import Command, KeySpec, build_table
 from gossamer.engine.access.rules import Catalogue, Selector
 from gossamer.server.command_table import all_commands
-from support.servers import ServerAbsent, ServerProcess, wait_until
+from support.servers import NO_MODULES, ServerAbsent, ServerProcess, wait_until
 from support.wire import WireClient
 
 pytestmark = pytest.mark.peers
@@ -219,7 +219,7 @@ def server_with(
     kind: str, compat: str, *arguments: str, files: dict[str, str] | None = None
 ) -> ServerProcess:
     program = "gossamer" if kind == "gossamer" else PROGRAMS[compat]
-    words = ["--compat", compat, *arguments] if kind == "gossamer" else [*arguments]
+    words = ["--compat", compat, *NO_MODULES, *arguments] if kind == "gossamer" else [*arguments]
     try:
         server = ServerProcess(program, words, start=False)
     except ServerAbsent as absent:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from gossamer.base.compat import REDIS_72
-from gossamer.commands.table import ADMIN, Command
+from gossamer.commands.table import ADMIN, MODULE, Command
 from gossamer.engine.observation.command_docs import DOCS, known_arguments
 
 Request = list[bytes]
@@ -73,10 +73,15 @@ def kind_of(name: str) -> str:
 
 
 def is_measured(command: Command) -> bool:
-    """Whether users call it, not administrators, and what follows it is still the same."""
+    """Whether users call it, not administrators, and what follows it is still the same.
+
+    Requests for modules cannot be derived from their syntax; tests/bench/modules measures those.
+    """
     name = command.full_name.decode()
     return (
-        not command.flags & ADMIN and name.split("|")[0] not in NOT_MEASURED and command.function is not None
+        not command.flags & (ADMIN | MODULE)
+        and name.split("|")[0] not in NOT_MEASURED
+        and command.function is not None
     )
 
 

@@ -242,8 +242,11 @@ def start_gossamer(compat: str = "redis:7.0", *arguments: str) -> ServerProcess:
     return ServerProcess("gossamer", ["--compat", compat, "--enable-debug-command", "yes", *arguments])
 
 
+NO_MODULES = ("--builtin-modules", "no")  # for comparisons with servers that have none
+
+
 class ServerPool:
-    """Servers shared by a whole test session, started on first use."""
+    """Servers shared by a whole test session, started on first use. They have no modules."""
 
     def __init__(self) -> None:
         self._servers: dict[tuple[str, str, int], ServerProcess] = {}
@@ -257,7 +260,7 @@ class ServerPool:
         server = self._servers.get(key)
         if server is None or server.process is None or server.process.poll() is not None:
             try:
-                server = start_peer(compat) if kind == "peer" else start_gossamer(compat)
+                server = start_peer(compat) if kind == "peer" else start_gossamer(compat, *NO_MODULES)
             except RuntimeError:
                 self._failed.add(key)
                 raise

@@ -65,9 +65,9 @@ def test_the_asynchronous_client_has_both_names() -> None:
     asyncio.run(scenario())
 
 
-def test_modules_are_missing_and_that_is_said() -> None:
-    with pytest.raises(redis.ResponseError, match="unknown command.*no modules"):
-        fakeredis.FakeRedis().json().set("doc", "$", {})
+def test_modules_that_need_no_extra_are_there() -> None:
+    bloom = fakeredis.FakeRedis().bf()
+    assert (bloom.add("seen", "a"), bloom.exists("seen", "a"), bloom.exists("seen", "b")) == (1, 1, 0)
 
 
 def test_valkey_clients_are_there_too() -> None:

@@ -7,7 +7,7 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
-from gossamer.base.errors import CommandError, CorruptError
+from gossamer.base.errors import CommandError, CorruptError, UnsupportedError
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
@@ -114,6 +114,11 @@ def restore(session: Session, argv: list[bytes]) -> None:
         session.state.payloads_sanitized += 1
     try:
         value = restore_payload(argv[3], session.limits, deep)
+    except UnsupportedError as error:
+        is_explained = "pip install" in error.reason or "encoding version" in error.reason
+        raise CommandError(
+            BAD_FORMAT + b": " + error.reason.encode() if is_explained else BAD_FORMAT
+        ) from None
     except CorruptError:
         raise CommandError(BAD_FORMAT) from None
     if needs_newer_rdb(value):

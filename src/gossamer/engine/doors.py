@@ -91,10 +91,6 @@ class EngineHooks:
         """DEBUG LOADAOF: empty the data set and load the append only file; the error reply where that failed."""
         return b"ERR this server has no files"
 
-    def why_unknown(self, name: bytes) -> bytes:
-        """What to add to the error for a name that is no command; a server that is to pass for Redis adds nothing."""
-        return b""
-
     def sleep(self, seconds: float) -> None:
         """Let everybody wait (DEBUG SLEEP)."""
 

@@ -406,7 +406,7 @@ class Engine:
         else:
             client.last_command = None
             text = unknown_command(self.commands, argv, self.limits.compat)
-            self.reject(client, None, text + self.doors.hooks.why_unknown(argv[0]))
+            self.reject(client, None, text)
 
     def act_on(self, answer: bytes, client: Client, command: Command, argv: list[bytes]) -> None:
         """Do with a request what admission says instead of running it."""

@@ -2,8 +2,8 @@
 
 The only line to change is the import: `import gossamer.fakeredis as fakeredis`.
 
-Differences: every command exists and answers as Redis does, Lua scripts need no extra package, and there are
-no modules (JSON, search, Bloom filters, time series).
+Differences: every command exists and answers as Redis does, Lua scripts need no extra package, and there is
+search. JSON, search and vector sets need the extra `search`.
 """
 
 from __future__ import annotations

@@ -183,7 +183,7 @@ class Rewrites:
 
     def make_first_base(self, listed: Manifest) -> None:
         """An empty base: the list of files always begins with one."""
-        as_rdb = self.config.settings.aof_use_rdb_preamble
+        as_rdb = self.content.needs_rdb_base()
         name = listed.add_base(self.prefix, as_rdb)
         self.log.notice(f"Creating AOF base file {name} on server start")
         self.base_is_rdb = as_rdb
@@ -334,7 +334,7 @@ class Rewrites:
                 self.begin_increment(self.manifest.copy(), "on background rewrite")
             else:
                 self.begin_outside_the_list()
-            self.base_is_rdb = self.config.settings.aof_use_rdb_preamble
+            self.base_is_rdb = self.content.needs_rdb_base()
             self.child_id = self.processes.fork(Job(b"aof-rewrite", self.run_child))
         except OSError as error:
             return self.fail(f"{error.strerror or error}")

@@ -106,6 +106,10 @@ class SnapshotContent:
                 version = version_with_field_expiry(version, self.is_for_valkey())
         return self.version_for_values(version) if self.keyspace.state.may_need_newer_rdb else version
 
+    def needs_rdb_base(self) -> bool:
+        """Whether an AOF must begin with a snapshot. No commands can express auxiliary data that was not decoded."""
+        return self.config.settings.aof_use_rdb_preamble or len(self.keyspace.modules.opaque_aux) > 0
+
     def version_for_values(self, version: int) -> int:
         for database in self.keyspace.databases:
             if database.packed_arrays > 0:

@@ -80,7 +80,7 @@ class ElementVisitor:
             self.pair(flat[i], flat[i + 1], 0)
 
     def module(self, module_type: bytes, data: bytes) -> None:
-        """The value belongs to an unknown module; `data` is all that follows the key."""
+        """The value belongs to a module; `data` is all that follows the key."""
 
     def end(self) -> None:
         """The value is complete."""

@@ -7,9 +7,12 @@ from typing import final
 
 from mypy_extensions import i64
 
+from gossamer.base.errors import CorruptError
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.value import Value
 from gossamer.rdb.format import NO_EXPIRE
+from gossamer.rdb.input import Input
+from gossamer.rdb.modules import read_module_value
 from gossamer.rdb.reader import KeyAttributes, Visitor
 
 
@@ -37,6 +40,7 @@ class KeyCounts(Visitor):
         self.expires: i64 = 0
         self.expired: i64 = 0
         self.hashes_with_expiring_fields: i64 = 0
+        self.module_problems: set[str] = set()  # each is reported for its first key
         self.last_key: bytes = b""
         self.last_offset: i64 = -1  # of the last complete key's type byte
         self.end_offset: i64 = end_offset  # behind the last complete key, or the header
@@ -49,6 +53,15 @@ class KeyCounts(Visitor):
     def on_module_key(self, key: bytes, module_type: bytes, attributes: KeyAttributes) -> None:
         self.head.on_module_aux(module_type)
         self._count(key, attributes)
+
+    def on_module_value(self, key: bytes, source: Input, attributes: KeyAttributes) -> None:
+        """Only a warning: the module that wrote the value has the last word on it."""
+        try:
+            read_module_value(source)
+        except CorruptError as error:
+            if error.reason not in self.module_problems:
+                self.module_problems.add(error.reason)
+                self.head.on_warning(f"Gossamer refuses the key {key[:100]!r}: {error}")
 
     def _count(self, key: bytes, attributes: KeyAttributes) -> None:
         if attributes.db_index != self.database_index:

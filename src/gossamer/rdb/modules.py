@@ -108,6 +108,14 @@ def read_module_value(source: Input, is_enabled: bool = True) -> ModuleValue:
     return ModuleValue(data_type, content)
 
 
+def decoded_module(data: bytes) -> ModuleValue | None:
+    """For the tools, which treat as bytes whatever cannot be decoded here."""
+    try:
+        return read_module_value(Input(data))
+    except CorruptError:
+        return None
+
+
 def aux_records(aux: dict[AuxType, object]) -> list[bytes]:
     """Auxiliary data as `Writer.module_aux` takes it."""
     records: list[bytes] = []
@@ -130,7 +138,15 @@ def aux_commands(aux: dict[AuxType, object]) -> list[list[bytes]]:
 
 def is_empty_aux(record: bytes) -> bool:
     """Whether it only counts zero items, as Redis Stack writes into every file."""
-    return record[11:-1].replace(b"\x02\x00", b"") == b""
+    source = Input(record)
+    source.unsigned()
+    if source.length() != MODULE_UINT:
+        return source.at_end()
+    source.unsigned()
+    while True:
+        opcode: i64 = source.length()
+        if (opcode != MODULE_UINT and opcode != MODULE_SINT) or source.unsigned() != 0:
+            return opcode == MODULE_EOF
 
 
 @final

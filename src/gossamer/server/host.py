@@ -48,10 +48,6 @@ class Host:
     def ready(self, add_timer: AddTimer, stop: Callable[[], None]) -> None:
         """The data set is loaded and the server serves now. The two calls are those of its loop."""
 
-    def why_unknown(self, name: bytes) -> bytes:
-        """What to add to the error for a name that is no command: nothing, as in Redis."""
-        return b""
-
     def sleep(self, seconds: float) -> None:
         """Let the whole server sleep (DEBUG SLEEP)."""
         time.sleep(max(0.0, seconds))

@@ -119,11 +119,11 @@ def become_process(config: Config, log: Log) -> str:
 def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host) -> int:
     """A whole life of a server, in this process."""
     announce(config, log)
-    for _, _, words in config.modules:
-        path = words[1].decode("utf-8", "replace")
-        log.warning(f"Can't load module from {path}: modules are not available")
     if config.modules:
-        return 1
+        from gossamer.modules.loadmodule import accepts_loadmodule
+
+        if not accepts_loadmodule(config, log):
+            return 1
     try:
         server = Server(config, log, host=host)
         server.launch = launch

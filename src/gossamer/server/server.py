@@ -119,9 +119,6 @@ class ServerEngineHooks(EngineHooks):
     def reload_aof(self) -> bytes | None:
         return self.server.persistence.reload_aof()
 
-    def why_unknown(self, name: bytes) -> bytes:
-        return self.server.host.why_unknown(name)
-
     def sleep(self, seconds: float) -> None:
         self.server.host.sleep(seconds)
 

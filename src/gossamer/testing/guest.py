@@ -50,7 +50,6 @@ if TYPE_CHECKING:
 FIRST_JOB_ID = 1 << 22  # above every process id of Linux
 NAP_S = 0.02
 LOG_LINES = 1000
-NO_MODULES = b"(Gossamer has no modules: no JSON, search, Bloom filters or time series)"
 
 
 class Killed(ServerEnds):
@@ -344,9 +343,6 @@ class GuestHost(Host):
 
     def exit(self, status: int) -> NoReturn:
         raise Killed(f"it was to exit with status {status}")
-
-    def why_unknown(self, name: bytes) -> bytes:
-        return NO_MODULES if b"." in name else b""
 
     def place(self, name: str) -> str:
         return self.directory.place(name)

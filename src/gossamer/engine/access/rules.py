@@ -20,7 +20,7 @@ from gossamer.base.compat import Compat
 from gossamer.base.errors import GossamerError
 from gossamer.base.glob import match
 from gossamer.commands.key_positions import KeyReference
-from gossamer.commands.table import CATEGORY_ORDER, Command
+from gossamer.commands.table import CATEGORY_ORDER, MODULE_CATEGORIES, Command
 
 READ: Final = 1
 WRITE: Final = 2
@@ -81,6 +81,12 @@ class Catalogue:
     def file(self, command: Command) -> None:
         for category in command.all_categories:
             self.by_category.setdefault(category.encode(), []).append(command)
+
+    def is_of_module(self, name: bytes) -> bool:
+        """Whether a command or an `@category` belongs to a built-in module."""
+        if name.startswith(b"@"):
+            return name[1:].decode() in MODULE_CATEGORIES
+        return name in self.commands and self.commands[name].module != b""
 
     def find(self, name: bytes) -> Command | None:
         """A command by `name` or `container|subcommand`, in any case of letters."""
@@ -335,6 +341,8 @@ class Selector:
         """`+@all` or `-@all`, and what leads from there to the allowed commands."""
         base = b"+@all" if self.future_commands else b"-@all"
         words = self.words if self.catalogue.remembers_words else compacted(self)
+        if any([self.catalogue.is_of_module(word[1:]) for word in words]):
+            words = self.words  # a server without modules can load rules that the user wrote without them
         return b" ".join([base, *words])
 
     def keys_text(self) -> bytes:

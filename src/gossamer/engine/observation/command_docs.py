@@ -19,9 +19,10 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from gossamer.base.compat import Compat
+from gossamer.base.lazy import Lazy
 from gossamer.resp.writer import ReplyWriter
 
-TEXT_FIELDS: Final = ("summary", "since", "group", "complexity")
+TEXT_FIELDS: Final = ("summary", "since", "group", "complexity", "module")
 DEPRECATION_FIELDS: Final = ("deprecated_since", "replaced_by")
 ARGUMENT_FIELDS: Final = ("token", "since", "deprecated_since")
 BRANCHES: Final = frozenset(("oneof", "block"))
@@ -41,7 +42,7 @@ class CommandDocs:
 
             data = pkgutil.get_data("gossamer.engine.observation", "command_docs.json")
             assert data is not None
-            self.records = json.loads(data)
+            self.records = {**json.loads(data), **Lazy("docs:records").get()()}
         record = self.records.get(full_name.decode("latin-1"), {})
         for versions, variant in record.get("variants", {}).items():
             if compat.has(versions):

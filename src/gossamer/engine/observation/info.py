@@ -377,13 +377,22 @@ def info_text(engine: Engine, words: list[bytes]) -> bytes:
 
 
 def module_sections(engine: Engine, words: list[bytes]) -> list[bytes]:
-    """The sections of modules that are in use. A field belongs to the section named by its first word."""
+    """The sections of modules. A field belongs to the section named by its first word."""
+    wants_all = b"modules" in words or b"everything" in words
+    if not engine.module_versions or not (wants_all or any([word not in SECTIONS for word in words])):
+        return []
+    modules = engine.keyspace.modules
+    fields: dict[str, int | str] = {  # the tools need these two, also before search is imported
+        "search_number_of_indexes": 0,
+        "search_aux_types": len(modules.aux()) + len(modules.opaque_aux),
+    }
+    for state in modules.current():
+        fields.update(state.info())
     sections: dict[bytes, bytes] = {}
-    for state in engine.keyspace.modules.current():
-        for field, value in state.info():
-            name = field.partition("_")[0].encode()
-            if name in words or b"modules" in words or b"everything" in words:
-                sections[name] = sections.get(name, b"# %b\r\n" % name) + f"{field}:{value}\r\n".encode()
+    for field, value in fields.items():
+        name = field.partition("_")[0].encode()
+        if wants_all or name in words:
+            sections[name] = sections.get(name, b"# %b\r\n" % name) + f"{field}:{value}\r\n".encode()
     return list(sections.values())
 
 

@@ -15,6 +15,7 @@ import threading
 from collections.abc import Container, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
@@ -22,6 +23,7 @@ from gossamer.ops.common.client import Refused, Reply, Word
 from gossamer.ops.common.discovery import as_list
 from gossamer.ops.data.dataset import DataError, Name, Scope, key_text
 from gossamer.ops.data.destination import check_databases
+from gossamer.ops.data.indexes import drop_indexes, is_definition
 from gossamer.ops.data.router import Request, Router
 from gossamer.ops.data.write_stream import Unit
 from gossamer.resp.reply_reader import ErrorReply
@@ -103,6 +105,7 @@ class Applier:
         self.touched: set[Name] | None = None  # while a comparison runs: every key that changed
         self.needs_repair = False  # unknown keys differ
         self.has_new_libraries = False
+        self.indexes: set[bytes] = set()  # the search indexes that the source has had
         self.databases = {0}  # those that the streams have written to
         self.has_imported = False  # a Valkey shard has imported slots atomically
         self.pending: list[tuple[Request, list[Name]]] = []
@@ -143,7 +146,7 @@ class Applier:
     def keys_of(self, db_index: int, argv: list[bytes]) -> list[Name]:
         if argv[0] in SWEEPING or argv[0] in (b"CLUSTER", b"TRIMSLOTS", b"FUNCTION", b"PUBLISH", b"SPUBLISH"):
             return []
-        return self.finder.names(db_index, argv)
+        return [] if is_definition(argv[0]) else self.finder.names(db_index, argv)
 
     def divided(self, db_index: int, argv: list[bytes], names: list[Name]) -> list[Write]:
         db_index = self.scope.target_db(db_index)
@@ -225,8 +228,17 @@ class Applier:
         elif name not in (b"CLUSTER", b"TRIMSLOTS") and self.scope.covers_db(db_index):
             try:
                 self.broadcast(self.scope.target_db(db_index), argv)
+                if name in (b"FT.CREATE", b"FT._CREATEIFNX"):
+                    self.indexes.add(argv[1])
             except Refused as error:
                 raise DataError(f"cannot copy the write {key_text(b' '.join(argv[:4]))}: {error}") from None
+
+    def keep_only_indexes(self, names: set[bytes]) -> None:
+        """A new snapshot has these indexes: drop the copied ones that the source has dropped since the last."""
+        with self.lock:
+            dropped, self.indexes = self.indexes - names, names
+            if dropped and self.scope.covers_db(0) and self.scope.target_db(0) == 0:
+                self.target.on_primaries(partial(drop_indexes, dropped))
 
     def broadcast(self, db_index: int, argv: list[bytes]) -> None:
         self.flush()

@@ -25,6 +25,7 @@ from gossamer.ops.data.dataset import (
     loss_lines,
 )
 from gossamer.ops.data.destination import Destination
+from gossamer.ops.data.indexes import carry_indexes
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.replica_feed import Gap, ReplicaFeed
@@ -120,7 +121,9 @@ class ShardCopy:
                 else:
                     copy.applier.mark_stale([(copy.applier.scope.source_db(entry.db_index), entry.key)])
             destination.writer.flush()
-        reader.extras.report(ledger.losses, carries_modules=False)
+        reader.extras.report(ledger.losses, carries_modules=False, carries_definitions=True)
+        copy.applier.keep_only_indexes(reader.extras.index_names())
+        carry_indexes(copy.writing, reader.extras, copy.applier.scope, True, ledger.losses)
         copy.applier.has_new_libraries |= bool(reader.extras.libraries)
         return first_database(reader.aux)
 

@@ -169,7 +169,9 @@ class LiveCopy:
                 self.repair(comparison, repaired)
             else:
                 raise DataError(f"not safe to switch: {self.source} keeps changing although it is paused")
-            differences = "; ".join(loss_lines(comparison.key_differences()))
+            differences = "; ".join(
+                [*loss_lines(comparison.key_differences()), *self.mirror.missing_indexes()]
+            )
             if differences and not self.options.allows_loss:
                 raise DataError(f"not safe to switch: {differences}")
             on_failure.pop_all()

@@ -17,13 +17,14 @@ from gossamer.ops.data.dataset import (
     DataError,
     Ledger,
     Name,
+    key_text,
     library_name,
 )
 from gossamer.ops.data.destination import Census, carry_libraries
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.router import PATIENCE_S, Interrupted, Link, Request
-from gossamer.ops.data.server_facts import libraries_of
+from gossamer.ops.data.server_facts import libraries_of, search_indexes_of
 from gossamer.ops.data.shards import SlotsMoved, with_nodes
 from gossamer.ops.data.writer import KeyWriter
 
@@ -103,6 +104,15 @@ class Mirror:
 
         if deleted and self.scope.is_whole():
             self.writing.on_primaries(delete)
+
+    def missing_indexes(self) -> list[str]:
+        """A line for each copied search index that the target has lost, for example in a failover."""
+        if not self.applier.indexes or not self.scope.covers_db(0):
+            return []
+        wanted = {name for names in self.reading.on_primaries(search_indexes_of).values() for name in names}
+        held = self.writing.on_primaries(search_indexes_of).values()
+        lost = [name for name in sorted(wanted) if not all(name in names for names in held)]
+        return [f"the target lacks the search index {key_text(name)}" for name in lost]
 
     def compare(self) -> Comparison:
         """Compare all keys once. It starts over while slots move or nodes fail."""

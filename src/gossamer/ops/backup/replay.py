@@ -14,6 +14,7 @@ from typing import Final
 from gossamer.base.crc16 import key_slot
 from gossamer.ops.backup.scratch import ANSWER_S, POLL_S, START_S, ScratchServer
 from gossamer.ops.data.dataset import Part
+from gossamer.ops.data.extras import ModuleRecord
 from gossamer.ops.data.reader import Discarding
 from gossamer.ops.data.write_stream import WriteStream, first_database
 from gossamer.rdb.entries import EntryReader
@@ -24,7 +25,9 @@ from gossamer.resp.requests import request_bytes
 READ_BYTES: Final = 1 << 18
 FOREVER_S: Final = 1_000_000
 HISTORY: Final = b"b" * 40
-ADVICE: Final = "for data of modules, name a server that has them with --replay-server"
+ADVICE: Final = (
+    "for data of modules, install their extras or name a server that has them with --replay-server"
+)
 
 
 def slots_in(bounds: Sequence[bytes]) -> set[int]:
@@ -85,7 +88,8 @@ class Replayed:
             while pass_on(READ_BYTES):
                 pass
         self.db_index = first_database(dict(reader.aux()))
-        self.module_aux = [] if self.program else [record for _, record in reader.module_aux()]
+        if not self.program:
+            self.module_aux = [raw for _, raw in reader.module_aux() if ModuleRecord(raw).definitions is None]
         self.wait()
 
     def send_stream(self, stream: Iterable[bytes]) -> None:

@@ -22,6 +22,7 @@ from gossamer.ops.common.targets import Access, Target, without_passwords
 from gossamer.ops.data.dataset import MARKER, TIME_MAX_MS, DataError, Ledger, Part, Say, Scope, label, now_ms
 from gossamer.ops.data.destination import LOST_MISSING, Census, Destination, carry_libraries, check_databases
 from gossamer.ops.data.digest import WITH_FIELD_EXPIRY, digest_of
+from gossamer.ops.data.indexes import carry_indexes
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import SystemRouter
@@ -251,9 +252,14 @@ class ServerRestore:
                     else:
                         self.unmark()
                 raise
-            reader.extras.report(
-                ledger.notes if self.scope.patterns else ledger.losses, carries_modules=False
-            )
+            if self.scope.patterns:
+                reader.extras.report(ledger.notes, carries_modules=False)
+            else:
+                reader.extras.report(ledger.losses, carries_modules=False, carries_definitions=True)
+                if not self.options.dry_run:
+                    carry_indexes(
+                        self.router, reader.extras, self.scope, self.options.replaces, ledger.losses
+                    )
             if not self.options.dry_run:
                 carry_libraries(
                     self.router, reader.extras.libraries, self.scope, self.options.replaces, ledger

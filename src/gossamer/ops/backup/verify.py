@@ -15,12 +15,14 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.compare import Comparison, Side
 from gossamer.ops.data.dataset import TIME_MAX_MS, Ledger, Part, Scope, key_text, loss_lines
 from gossamer.ops.data.destination import load_libraries
+from gossamer.ops.data.indexes import carry_indexes
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import Router
 from gossamer.ops.data.writer import KeyWriter
 from gossamer.ops.stores.stores import Store
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.format import TYPE_MODULE_2
+from gossamer.rdb.modules import decoded_module
 
 POSTPONED_MS: Final = 100 * 365 * 86_400_000  # so that no key expires before it is compared
 
@@ -48,10 +50,10 @@ def verify(
 
 
 def prepare(entry: Entry) -> bool:
-    """Postpone the expiry of a key. Returns False for a module's value, which only its module can load."""
+    """Postpone the expiry of a key. Returns False for a module's value that Gossamer cannot load."""
     if entry.expire_at_ms >= 0:
         entry.expire_at_ms = min(int(entry.expire_at_ms) + POSTPONED_MS, TIME_MAX_MS)
-    return entry.value_type != TYPE_MODULE_2
+    return entry.value_type != TYPE_MODULE_2 or decoded_module(entry.value) is not None
 
 
 def verify_snapshots(parts: list[Part], server: ScratchServer, progress: Progress, verdict: Verdict) -> None:
@@ -67,16 +69,17 @@ def verify_snapshots(parts: list[Part], server: ScratchServer, progress: Progres
                 opaque += 1
         writer.flush()
         load_libraries(router, reader.extras.libraries, False, ledger.losses)
+        carry_indexes(router, reader.extras, Scope(), False, ledger.losses)
     restored = Side([Part("the restored data", -1, 0, server.snapshot, is_live=True)])
     with closing(Comparison(Side(parts), restored, Scope(), "keep", progress)) as comparison:
         comparison.scan(prepare)
-        differences = comparison.differences(with_modules=False)
+        differences = comparison.differences(with_opaque=False)
     verdict.lines += [f"saved    {ledger.read:,} keys", f"restored {comparison.target_keys:,} keys"]
     if ledger.expired or ledger.duplicates or ledger.filtered:
         verdict.lines.append(f"         {ledger}")
-    if opaque or reader.extras.modules:
+    if opaque or reader.extras.opaque():
         verdict.lines.append(
-            f"modules  {opaque:,} values and {len(reader.extras.modules)} aux records, checked by checksum only"
+            f"modules  {opaque:,} values and {len(reader.extras.opaque())} aux records, checked by checksum only"
         )
     verdict.lines += [f"omitted  {key_text(each)}" for each in sorted(reader.extras.omitted)]
     verdict.problems += dict.fromkeys([*loss_lines(ledger.losses), *loss_lines(differences)])

@@ -7,6 +7,7 @@ and whose `write` flag is missing from SHUTDOWN, CONFIG SET and CLUSTER RESET.
 from __future__ import annotations
 
 from collections.abc import Container, Iterator, Sequence
+from functools import cache
 from typing import Final
 
 READS: Final = frozenset(
@@ -53,11 +54,18 @@ BY_THIRD_ARGUMENT: Final[dict[tuple[bytes, ...], bool]] = {
 }
 
 
+@cache
+def module_reads() -> frozenset[bytes]:
+    from gossamer.modules.catalog import COMMANDS
+
+    return frozenset(command.name for command in COMMANDS if "readonly" in command.flag_names)
+
+
 def is_read(request: Sequence[bytes]) -> bool:
     """Whether a request is known to change nothing."""
     command = request[0].lower()
     if command not in READING_SUBCOMMANDS:
-        return command in READS
+        return command in READS or (b"." in command and command in module_reads())
     head = tuple(argument.lower() for argument in request[:3])
     return BY_THIRD_ARGUMENT.get(head, len(head) == 1 or head[1] in READING_SUBCOMMANDS[command])
 

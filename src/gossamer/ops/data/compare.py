@@ -26,7 +26,7 @@ from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.live_source import LiveSource, is_forbidden
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import Router, SystemRouter
-from gossamer.ops.data.server_facts import libraries_of, search_indexes_of
+from gossamer.ops.data.server_facts import libraries_of, search_data_of
 from gossamer.rdb.conversion import Losses
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.measure import KIND_STREAM
@@ -77,7 +77,7 @@ def live_side(
             can_dump = True
             router.call(0, MARKER, "SCAN", 0, "COUNT", 1)
             router.on_primaries(libraries_of)
-            source.scans = scans and not any(router.on_primaries(search_indexes_of).values())
+            source.scans = scans and not any(router.on_primaries(search_data_of).values())
         except Refused as error:
             if not is_forbidden(error):
                 raise
@@ -256,7 +256,7 @@ class Comparison:
             found.add(what, label(*name))
         return found
 
-    def differences(self, with_modules: bool = True) -> Losses:
+    def differences(self, with_opaque: bool = True) -> Losses:
         """All that differs. Libraries and module data count only if whole data sets are compared."""
         found = self.key_differences()
         for reader in (self.source_reader, self.target_reader):
@@ -266,10 +266,13 @@ class Comparison:
             return found
         for name in self.differing_libraries():
             found.add(OTHER_LIBRARY, name)
-        if with_modules:
-            ours, theirs = self.source_reader.extras, self.target_reader.extras
-            records = [{(each.module, each.raw) for each in side.modules.values()} for side in (ours, theirs)]
-            for module in sorted({module for module, _ in records[0] ^ records[1]}):
+        ours, theirs = self.source_reader.extras, self.target_reader.extras
+        wanted, held = ours.definitions(), theirs.definitions()
+        for name in sorted(wanted.keys() | held.keys()):
+            if wanted.get(name) != held.get(name):
+                found.add(OTHER_MODULE_DATA, name)
+        if with_opaque:
+            for module in sorted({module for module, _ in ours.opaque() ^ theirs.opaque()}):
                 found.add(OTHER_MODULE_DATA, module)
             for omitted in sorted(ours.omitted | theirs.omitted):
                 found.add("items that could not be compared", omitted)

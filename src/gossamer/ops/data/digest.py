@@ -29,8 +29,9 @@ from gossamer.rdb.format import (
 )
 from gossamer.rdb.input import Input
 from gossamer.rdb.measure import KIND_LIST, KIND_ZSET
+from gossamer.rdb.modules import decoded_module
 from gossamer.rdb.reader import KeyAttributes
-from gossamer.rdb.registry import kind_of
+from gossamer.rdb.registry import MODULE_TYPE, kind_of
 from gossamer.rdb.value_type import ValueType
 
 WITH_FIELD_EXPIRY: Final = frozenset((TYPE_HASH_2, TYPE_HASH_METADATA, TYPE_HASH_LISTPACK_EX))
@@ -131,6 +132,9 @@ class Digester(ElementVisitor):
             self.chain(*command)
 
     def module(self, module_type: bytes, data: bytes) -> None:
+        if (value := decoded_module(data)) is not None:
+            self.chain(module_type, *MODULE_TYPE.pairs(value))
+            return
         source = Input(data)
         items: list[int | bytes] = [source.unsigned()]
         while opcode := source.length():

@@ -5,15 +5,17 @@ module aux record:  module id | UINT when (1 before the keys, 2 after) | opcode 
 
 from __future__ import annotations
 
+from functools import cached_property
 from typing import Final
 
+from gossamer.base.errors import CorruptError
 from gossamer.ops.data.dataset import library_name
 from gossamer.rdb.conversion import Losses
-from gossamer.rdb.format import MODULE_EOF, MODULE_SINT, MODULE_UINT
 from gossamer.rdb.input import Input
-from gossamer.rdb.modules import module_type_name
+from gossamer.rdb.modules import follows_keys, is_empty_aux, module_type_name, read_module
 
-AFTER_KEYS: Final = 2
+Commands = list[list[bytes]]
+
 LOST_MODULE_DATA: Final = "module data outside keys (such as search indexes)"
 LOST_CONFLICT: Final = "libraries or module data that differ between the sources (the first was used)"
 LOST_UNREAD: Final = "items that SCAN could not read from the source"
@@ -30,19 +32,29 @@ def sequel_of(source: Input) -> str:
 
 
 class ModuleRecord:
-    """One module aux record. Modules write one even when they have nothing to save: a few zero counts."""
+    """One module aux record."""
 
     def __init__(self, raw: bytes) -> None:
         self.raw = raw
-        source = Input(raw)
-        self.module = module_type_name(source.unsigned())
-        self.is_after_keys = source.length() == MODULE_UINT and source.unsigned() == AFTER_KEYS
-        opcode = MODULE_EOF
-        while not source.at_end():
-            opcode = source.length()
-            if opcode not in (MODULE_SINT, MODULE_UINT) or source.unsigned():
-                break
-        self.has_data = opcode != MODULE_EOF
+        self.module = module_type_name(Input(raw).unsigned())
+
+    @cached_property
+    def definitions(self) -> dict[bytes, Commands] | None:
+        """The commands that recreate each index or dictionary; None if the record cannot be decoded here."""
+        try:
+            aux_type, content = read_module(Input(self.raw), True)
+        except CorruptError:
+            return None
+        found: dict[bytes, Commands] = {}
+        for argv in aux_type.codec().commands(content) if content is not None else ():
+            kind = b"dictionary " if argv[0] == b"FT.DICTADD" else b"index "
+            found.setdefault(kind + argv[2 if argv[0] == b"FT.ALIASADD" else 1], []).append(list(argv))
+        return found
+
+    def equals(self, other: ModuleRecord) -> bool:
+        return self.raw == other.raw or (
+            self.definitions is not None and self.definitions == other.definitions
+        )
 
 
 class Extras:
@@ -61,23 +73,33 @@ class Extras:
 
     def add_module_record(self, raw: bytes) -> None:
         """Empty records are dropped: they would only keep a server without the module from loading a file."""
-        record = ModuleRecord(raw)
-        if (
-            record.has_data
-            and self.modules.setdefault((record.module, record.is_after_keys), record).raw != raw
-        ):
-            self.conflicts.add(record.module)
+        if not is_empty_aux(raw):
+            record = ModuleRecord(raw)
+            if not self.modules.setdefault((record.module, follows_keys(raw)), record).equals(record):
+                self.conflicts.add(record.module)
 
-    def module_names(self) -> list[bytes]:
-        return sorted({module for module, _ in self.modules})
+    def definitions(self) -> dict[bytes, Commands]:
+        return {
+            label: commands
+            for each in self.modules.values()
+            for label, commands in (each.definitions or {}).items()
+        }
 
-    def report(self, losses: Losses, carries_modules: bool) -> None:
-        """List what does not reach the target. No command loads module aux data; only a file carries it."""
+    def index_names(self) -> set[bytes]:
+        return {commands[0][1] for commands in self.definitions().values() if commands[0][0] == b"FT.CREATE"}
+
+    def opaque(self) -> set[tuple[bytes, bytes]]:
+        """The type and bytes of the records that no commands can recreate."""
+        return {(each.module, each.raw) for each in self.modules.values() if each.definitions is None}
+
+    def report(self, losses: Losses, carries_modules: bool, carries_definitions: bool = False) -> None:
+        """List what does not reach the target. A file carries all module aux data, commands only `definitions`."""
+        lost = () if carries_modules else self.opaque() if carries_definitions else self.modules
         for what, names in (
             (LOST_CONFLICT, sorted(self.conflicts)),
             (LOST_SEQUEL, sorted(self.continued)),
             (LOST_UNREAD, sorted(self.omitted)),
-            (LOST_MODULE_DATA, [] if carries_modules else self.module_names()),
+            (LOST_MODULE_DATA, sorted({module for module, _ in lost})),
         ):
             for name in names:
                 losses.add(what, name)

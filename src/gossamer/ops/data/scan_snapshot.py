@@ -23,7 +23,7 @@ from gossamer.ops.data.server_facts import (
     expiring_hashes,
     info_of,
     libraries_of,
-    search_indexes_of,
+    search_data_of,
 )
 from gossamer.rdb.format import (
     VERSION_DEFAULT,
@@ -133,8 +133,7 @@ class ScanSnapshot:
         except Refused:
             self.omitted.append(b"function libraries (FUNCTION LIST is denied)")
         try:
-            for name in search_indexes_of(self.link):
-                self.omitted.append(b"search index " + name)
+            self.omitted += search_data_of(self.link)
         except Refused:
             self.omitted.append(b"search indexes (FT._LIST is denied)")
         for text in self.omitted:

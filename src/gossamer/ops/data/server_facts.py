@@ -110,9 +110,19 @@ def libraries_of(server: Server) -> list[bytes]:
 
 def search_indexes_of(server: Server) -> list[bytes]:
     """The names of the search indexes. Raises Refused if there may be some that cannot be listed."""
+    if info_of(server, "modules").get("search_number_of_indexes") == "0":
+        return []  # FT._LIST would make Gossamer import its search module
     try:
         return [name for name in as_list(server.call("FT._LIST")) if isinstance(name, bytes)]
     except Refused as error:
         if is_unknown(error) or "name=search" not in text_of(server.call("INFO", "modules")):
             return []
         raise
+
+
+def search_data_of(server: Server) -> list[bytes]:
+    """Describes the search data that SCAN cannot read. Only Gossamer tells whether it has dictionaries."""
+    found = [b"search index " + name for name in search_indexes_of(server)]
+    if number_in(info_of(server, "modules"), "search_aux_types") > bool(found):
+        found.append(b"search dictionaries or indexes that are not loaded")
+    return found

@@ -86,7 +86,7 @@ def content_lines(findings: RdbFindings) -> list[str]:
     if findings.module_types:
         names = ", ".join(sorted({name.decode("latin-1") for name in findings.module_types}))
         refused = "; a server without them refuses the keys" if TYPE_MODULE_2 in findings.forms else ""
-        lines.append(f"modules      data of {names}, not looked into{refused}")
+        lines.append(f"modules      data of {names}{refused}")
     return lines + [f"warning      {text}" for text in findings.warnings]
 
 

@@ -18,8 +18,10 @@ from gossamer.datatypes.value import Value
 from gossamer.rdb.elements import ElementVisitor
 from gossamer.rdb.format import TYPE_MODULE_2, VERSION_OLDEST_WRITTEN
 from gossamer.rdb.measure import KIND_HASH, KIND_LIST, KIND_SET, KIND_STRING, KIND_ZSET
+from gossamer.rdb.modules import decoded_module
 from gossamer.rdb.payload import with_footer
 from gossamer.rdb.reader import KeyAttributes
+from gossamer.rdb.registry import MODULE_TYPE
 from gossamer.rdb.stream_commands import commands_of_stream
 from gossamer.rdb.value_type import ValueType
 from gossamer.resp.requests import request_bytes
@@ -124,6 +126,10 @@ class TextVisitor(ElementVisitor):
     def pair(self, name: bytes, value: bytes, expire_at_ms: int) -> None:
         self.on_pair(name, score_text(value) if self.kind == KIND_ZSET else value, expire_at_ms)
 
+    def module(self, module_type: bytes, data: bytes) -> None:
+        if (value := decoded_module(data)) is not None:
+            self.other(MODULE_TYPE, value)
+
     def on_pair(self, name: bytes, value: bytes, expire_at_ms: int) -> None:
         """Like `pair`, but with scores in their usual form."""
 
@@ -205,7 +211,8 @@ class JsonText(TextVisitor):
         self.write(b'},"last_id":"%b","groups":%b' % (format_id(value.last_id), json.dumps(groups).encode()))
 
     def module(self, module_type: bytes, data: bytes) -> None:
-        self.write(b'"module":' + self.quoted(module_type))
+        self.write(self.comma() + b'"module":' + self.quoted(module_type))
+        super().module(module_type, data)
 
     def end(self) -> None:
         if self.kind in (KIND_LIST, KIND_SET):
@@ -278,6 +285,7 @@ class DiffText(TextVisitor):
 
     def module(self, module_type: bytes, data: bytes) -> None:
         self.line(b" -> module-name=" + module_type)
+        super().module(module_type, data)
 
 
 class ProtocolText(TextVisitor):

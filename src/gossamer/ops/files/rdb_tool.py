@@ -154,10 +154,13 @@ def write_text(sources: Sequence[Source], wish: TextWish, output: Output, progre
 
 
 def write_extras(text: ProtocolText, extras: Extras, wish: TextWish) -> None:
-    """Libraries become commands too, unless only some keys are exported. No command loads module aux data."""
+    """Libraries and search indexes become commands too, unless only some keys are exported."""
     is_whole = wish.selection == Selection()
     losses = Losses()
-    extras.report(losses, carries_modules=False)
+    extras.report(losses, carries_modules=False, carries_definitions=is_whole)
+    for commands in extras.definitions().values() if is_whole else ():
+        for argv in [[b"SELECT", b"0"], *commands]:
+            text.emit(*argv)
     for name, code in extras.libraries.items():
         if is_whole:
             text.emit(b"FUNCTION", b"LOAD", b"REPLACE", code)

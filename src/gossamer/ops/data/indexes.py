@@ -1,0 +1,91 @@
+"""Recreates search indexes, with their aliases and synonyms, and dictionaries in a live server."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from gossamer.ops.common.client import Refused, Reply, pairs, text_of
+from gossamer.ops.data.dataset import Scope
+from gossamer.ops.data.extras import LOST_MODULE_DATA, Commands, Extras
+from gossamer.ops.data.router import TRANSIENT, Link, Router
+from gossamer.ops.data.server_facts import search_indexes_of
+from gossamer.rdb.conversion import Losses
+
+PROBE: Final = b"gossamer:restore:probe"
+DEFINING_FIELDS: Final = ("index_options", "index_definition", "attributes", "stopwords_list")
+CONFLICT: Final = "the target has another definition; --replace overwrites it"
+
+
+def carry_indexes(router: Router, extras: Extras, scope: Scope, replaces: bool, losses: Losses) -> None:
+    """Whatever the target lacks afterwards is added to `losses`."""
+    for label, commands in extras.definitions().items() if scope.covers_db(0) else ():
+        reasons = {"they exist only in database 0"}
+        if scope.target_db(0) == 0:
+            reasons = set(router.on_primaries(partial(define, commands, replaces)).values())
+        for reason in reasons - {""}:
+            losses.add(f"{LOST_MODULE_DATA} ({reason})", label)
+
+
+def define(commands: Commands, replaces: bool, link: Link) -> str:
+    """Returns why the node does not have the definition afterwards; empty if it does."""
+    try:
+        link.select(0)
+        for argv in commands:
+            if not run(link, argv, replaces):
+                return CONFLICT
+    except Refused as error:
+        if error.error.code() in TRANSIENT:
+            raise
+        return text_of(error.error.message).partition(", with args")[0]
+    return ""
+
+
+def run(link: Link, argv: list[bytes], replaces: bool) -> bool:
+    """Run one defining command; False if its name means something else in the target."""
+    try:
+        link.call(*argv)
+        return True
+    except Refused as error:
+        if b"already exists" not in error.error.message:
+            raise
+    if argv[0] == b"FT.ALIASADD":
+        if replaces:
+            link.call("FT.ALIASUPDATE", *argv[1:])
+        return pairs(link.call("FT.INFO", argv[1])).get("index_name") == argv[2]
+    if is_defined_by(link, argv):
+        return True
+    if replaces:
+        drop_indexes({argv[1]}, link)
+        link.call(*argv)
+    return replaces
+
+
+def is_defined_by(link: Link, create: list[bytes]) -> bool:
+    """No command returns an index's definition, so a twin is created and both are described by the same server."""
+    options = create[2:]
+    if b"TEMPORARY" in options[: options.index(b"SCHEMA")]:  # a twin left behind would delete the documents
+        at = options.index(b"TEMPORARY")
+        del options[at : at + 2]
+    drop_indexes({PROBE}, link)
+    link.call("FT.CREATE", PROBE, *options)
+    try:
+        return description(link, PROBE) == description(link, create[1])
+    finally:
+        drop_indexes({PROBE}, link)
+
+
+def description(link: Link, index: bytes) -> list[Reply]:
+    info = pairs(link.call("FT.INFO", index))
+    return [info.get(field) for field in DEFINING_FIELDS]
+
+
+def drop_indexes(names: set[bytes], link: Link) -> None:
+    """Their documents stay, which for a temporary index needs the option."""
+    for name in names.intersection(search_indexes_of(link)):
+        link.select(0).call("FT.DROPINDEX", name, "_FORCEKEEPDOCS")
+
+
+def is_definition(command: bytes) -> bool:
+    """Whether a write changes indexes or dictionaries. Redis Stack declares their names as keys."""
+    return command.startswith(b"FT.") and command not in (b"FT.SUGADD", b"FT.SUGDEL")
