@@ -27,6 +27,15 @@ nav:
       - TLS: tls.md
       - Deployment: deployment.md
       - Kubernetes: kubernetes.md
+  - Modules:
+      - Overview: modules.md
+      - JSON: json.md
+      - Search: search.md
+      - Aggregation: aggregation.md
+      - Vector search: vector-search.md
+      - Vector sets: vector-sets.md
+      - Probabilistic types: probabilistic.md
+      - Time series: time-series.md
   - Tools:
       - Connecting: connecting.md
       - Shell: cli.md
