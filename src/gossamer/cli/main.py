@@ -99,6 +99,9 @@ def play_role(program: str, words: list[str]) -> int | None:
 
 def load_server() -> Callable[..., int]:
     """Import the server. The garbage collector waits meanwhile: it would walk the new modules again and again."""
+    os.environ.setdefault(
+        "OPENBLAS_NUM_THREADS", "1"
+    )  # NumPy would start a thread pool that search never uses
     gc.disable()
     try:
         from gossamer.server.main import run

@@ -42,6 +42,10 @@ class ModuleHooks:
         """Do about a millisecond of background work; True if more is left."""
         return False
 
+    def is_building(self) -> bool:
+        """Whether queries would miss keys that step() has yet to reach."""
+        return False
+
     def memory_bytes(self) -> int:
         return 0
 
@@ -74,6 +78,7 @@ class ModuleStates:
         self.changes_db: i64 = 0
         self.queue: list[tuple[i64, bytes]] = []  # earlier changes
         self.has_work: bool = False  # step() is due
+        self.builds_at_once: bool = False  # in the test kit, whose loop runs only for requests
         self.measured_bytes: i64 = -1  # -1: out of date
         self.opaque_aux: list[bytes] = []  # records that need a missing extra; they are saved unchanged
 
@@ -90,6 +95,8 @@ class ModuleStates:
     def get(self, state_class: Any) -> ModuleHooks:
         """The state of a class, up to date with the keys. The caller may change it."""
         self.deliver()
+        if self.builds_at_once:
+            self.finish_builds()
         return self.create(state_class)
 
     def create(self, state_class: Any) -> ModuleHooks:
@@ -186,6 +193,19 @@ class ModuleStates:
             for state in self.states:
                 if state.step():
                     self.has_work = True
+
+    def build(self) -> bool:
+        """Run a slice of each build; True if none was needed."""
+        is_built = True
+        for state in self.current():
+            if state.is_building():
+                state.step()
+                is_built = False
+        return is_built
+
+    def finish_builds(self) -> None:
+        while not self.build():
+            pass
 
     def used_bytes(self) -> i64:
         if self.measured_bytes < 0:

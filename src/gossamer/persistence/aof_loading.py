@@ -262,6 +262,8 @@ class AofLoading:
         try:
             stop: i64 = self.loaded_bytes() + limit_bytes
             while not self.done and self.loaded_bytes() < stop:
+                if not engine.keyspace.modules.build():
+                    break
                 self.advance(stop)
         finally:
             engine.effects.feeds = feeds

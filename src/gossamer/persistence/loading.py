@@ -15,6 +15,7 @@ from gossamer.base.errors import CorruptError
 from gossamer.base.limits import SANITIZE_ALWAYS
 from gossamer.datatypes.value import Value
 from gossamer.keyspace.keyspace import Keyspace
+from gossamer.keyspace.module_states import ModuleStates
 from gossamer.keyspace.state import ACCESS_LFU
 from gossamer.keyspace.walker import load_entry
 from gossamer.rdb.input import Input
@@ -134,6 +135,8 @@ class SnapshotLoading:
         self.source: Input = Input(b"", file.read, int(sure_bytes), deep)
         self.reader: Reader = Reader(self.source, self.loader, limits, verify_checksum)
         self.begun: bool = False
+        self.is_read: bool = False
+        self.modules: ModuleStates = keyspace.modules
 
     def report(self) -> LoadReport:
         return self.loader.report
@@ -142,20 +145,22 @@ class SnapshotLoading:
         return self.source.offset()
 
     def step(self, limit_bytes: i64 = STEP_BYTES) -> bool:
-        """Load some more; True when the file is complete. Raises CorruptError and OSError."""
+        """Load some more; True when the file is complete and indexed. Raises CorruptError and OSError."""
         if not self.begun:
             self.begun = True
             self.reader.begin()
-        done = self.reader.advance(limit_bytes)
-        self.target.complete()
-        if done and self.target.keyspace.modules.keyspace is not None:
-            self.install_modules(self.target.keyspace)
-        return done
+        if not self.is_read:
+            self.is_read = self.reader.advance(limit_bytes)
+            self.target.complete()
+            if self.is_read and self.modules.keyspace is not None:
+                self.install_modules(self.target.keyspace)
+        return self.is_read and self.modules.build()
 
     def install_modules(self, keyspace: Keyspace) -> None:
         """Give the indexes of the file to the keyspace of a server, which now holds the keys of the file."""
         report = self.loader.report
-        keyspace.modules.loaded(report.module_aux, report.opaque_aux, self.target.keeps_old)
+        self.modules = keyspace.modules
+        self.modules.loaded(report.module_aux, report.opaque_aux, self.target.keeps_old)
 
     def close(self) -> None:
         self.file.close()

@@ -19,7 +19,9 @@ from gossamer.datatypes.value import Value
 from gossamer.rdb.elements import ElementReader, ElementVisitor
 from gossamer.rdb.input import Input
 from gossamer.rdb.measure import KIND_LIST, Facts, FactsVisitor, Measurer
+from gossamer.rdb.modules import decoded_module
 from gossamer.rdb.reader import KeyAttributes, Passer
+from gossamer.rdb.registry import MODULE_TYPE
 from gossamer.rdb.value_type import ValueType
 
 RECORD_BYTES: Final = 41
@@ -66,7 +68,9 @@ class Fingerprint(ElementVisitor):
             self.sum = i64(hash((int(self.sum), tuple(command)))) & _MASK
 
     def module(self, module_type: bytes, data: bytes) -> None:
-        self.sum = i64(hash(data)) & _MASK
+        value = decoded_module(data)
+        parts = [data] if value is None else [module_type, *MODULE_TYPE.pairs(value)]
+        self.sum = i64(hash(tuple(parts))) & _MASK
 
 
 @final

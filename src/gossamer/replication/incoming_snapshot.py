@@ -357,7 +357,7 @@ class IncomingSnapshot(LinkDoor):
             return 1
         self.stepping = True
         try:
-            if self.beside is None and not self.replaced:
+            if self.beside is None and not self.replaced and not loading.is_read:
                 loading.step(0)  # the header: a version that cannot be read costs no data
                 if arriving is not None and arriving.broken:
                     raise OSError(104, "the link to the primary was lost")
@@ -368,7 +368,8 @@ class IncomingSnapshot(LinkDoor):
                 self.finish_arriving(arriving)
             if not loading.source.at_end():
                 raise loading.source.fail("Bytes remain behind the end of the snapshot")
-            self.adopt(loading)
+            if not self.adopt(loading):
+                return 0
         except (CorruptError, CommandError, OSError) as error:
             self.note_failure(error)
             self.end_loading("Failed trying to load the MASTER synchronization DB")
@@ -383,8 +384,8 @@ class IncomingSnapshot(LinkDoor):
                 raise OSError(104, "the link to the primary was lost")
             self.wait_for_bytes()
 
-    def adopt(self, loading: SnapshotLoading) -> None:
-        """The new data set is whole: it takes the place of the old one."""
+    def adopt(self, loading: SnapshotLoading) -> bool:
+        """The new data set is whole: it takes the place of the old one. False until it is indexed."""
         engine = self.engine
         beside = self.beside
         engine.functions.load_all(
@@ -397,6 +398,10 @@ class IncomingSnapshot(LinkDoor):
             engine.keyspace.exchange(beside)
             loading.install_modules(engine.keyspace)
             self.beside = None
+            if not loading.step():
+                engine.gates.set(GATE_ASYNC_LOADING, False)
+                engine.gates.set(GATE_LOADING, True)
+                return False
         report = loading.report()
         self.persistence.snapshots.note_loaded(report)
         if self.arriving is None:
@@ -407,6 +412,7 @@ class IncomingSnapshot(LinkDoor):
         engine.state.primary_compat = primary_compat_of(report.aux)
         stands = position_of(report.aux, len(engine.keyspace.databases))
         self.link.snapshot_loaded(True, stands.database)
+        return True
 
     def remove_sync_file(self) -> None:
         """`rdb-del-sync-files`: a server without persistence leaves no data on the disk."""

@@ -185,6 +185,7 @@ class DataMember(Member):
             raise
         self.log.configure(config.choice("loglevel"), config.text("logfile"))
         self.server = Server(config, self.log, world.clock, self.host)
+        self.server.engine.keyspace.modules.builds_at_once = True
         self.server.engine.scripts.may_use_signals = False
         self.server.engine.scripts.real_clock = world.clock.system
         try:
