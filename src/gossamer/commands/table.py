@@ -124,6 +124,7 @@ class Command:
         self.only = only
         self.newer = newer
         self.module: bytes = b"" if declared is None else declared.module  # the built-in module that has it
+        self.needs_replica_support: bool = False  # set once a replica that may lack it has connected
         self.declared_subcommands = subcommands  # of every compat; `subcommands` holds those in use
         self.subcommands: dict[bytes, Command] = {}
         for sub in subcommands:

@@ -123,6 +123,8 @@ class Admission:
                     return redirection
             if refusal is None:
                 refusal = self.refusal_by_state(client, command, flags)
+            if refusal is None and command.needs_replica_support:
+                refusal = self.doors.replication.refusal(command, argv)
             if refusal is not None:
                 return for_command(command, refusal)
             if self.gates.closed & GATE_PAUSED and self.must_wait(client, command, argv):

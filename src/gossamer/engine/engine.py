@@ -368,7 +368,11 @@ class Engine:
         if n != arity and (arity > 0 or n < -arity):
             self.refuse(client, command, for_command(command, wrong_arity(command.full_name)))
             return
-        if client.gate != 0 or (self.gates.closed != 0 and not self.is_only_memory_limited(client, command)):
+        if (
+            client.gate != 0
+            or command.needs_replica_support
+            or (self.gates.closed != 0 and not self.is_only_memory_limited(client, command))
+        ):
             answer = self.admission.answer(client, command, argv)
             if answer is not None:
                 self.act_on(answer, client, command, argv)

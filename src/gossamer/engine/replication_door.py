@@ -5,6 +5,7 @@ from typing import Final
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
+from gossamer.commands.table import Command
 from gossamer.engine.client import Client
 
 NO_REPLICATION: Final = b"ERR this server has no replication"
@@ -36,6 +37,10 @@ class ReplicationDoor:
     def count_durable_at(self, offset: i64) -> i64:
         """How many replicas have everything up to there on their disks."""
         return 0
+
+    def refusal(self, command: Command, argv: list[bytes]) -> bytes | None:
+        """The error for a command with `needs_replica_support`, if a replica could not apply it."""
+        return None
 
     def ask_for_acknowledgements(self) -> None:
         """Have the replicas say soon how far they are."""

@@ -13,7 +13,7 @@ from gossamer.engine.engine import Caller
 from gossamer.engine.replication_door import NO_REPLICATION
 from gossamer.replication.failover import NOTHING
 from gossamer.replication.primary_link import CONNECTED, NO_PRIMARY, STATE_NAMES
-from gossamer.replication.replica import ONLINE, WITHOUT_DATA, WITHOUT_FUNCTIONS
+from gossamer.replication.replica import ONLINE, STOPS_AT_ERRORS, WITHOUT_DATA, WITHOUT_FUNCTIONS
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.role import Role
 from gossamer.resp.errors import NOT_INTEGER, SYNTAX
@@ -174,6 +174,7 @@ def configure(replicas: Replicas, client: Caller, name: bytes, value: bytes) -> 
         if not is_int64(value):
             raise CommandError(NOT_INTEGER)
         replicas.replica_of(client).port = to_int64(value)
+        replicas.replica_of(client).is_server = True
     elif name == b"ip-address":
         if len(value) > 255:
             raise CommandError(
@@ -186,6 +187,8 @@ def configure(replicas: Replicas, client: Caller, name: bytes, value: bytes) -> 
             replica.knows_eof = True
         elif value.lower() == b"psync2":
             replica.knows_psync2 = True
+        elif value.lower() == STOPS_AT_ERRORS:
+            replica.stops_at_errors = True
     elif name == b"rdb-only":
         if not is_int64(value):
             raise CommandError(NOT_INTEGER)

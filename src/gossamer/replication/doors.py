@@ -35,6 +35,12 @@ class Surroundings:
 
     # -- the rest -----------------------------------------------------------------------------------------
 
+    def connect_to_replica(
+        self, host: bytes, port: i64, handler: OutgoingHandler
+    ) -> tuple[Callable[[bytes], None], Callable[[], None]]:
+        """Begin a further connection; returns the functions that send and close. Raises OSError."""
+        raise NotImplementedError
+
     def open_pipe(self) -> ChildPipe:
         """A pipe from the child that is forked next. Raises OSError."""
         raise NotImplementedError

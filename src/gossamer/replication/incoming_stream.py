@@ -76,6 +76,7 @@ class IncomingStream:
         client = self.client
         if client is not None:
             self.forward()
+            self.stream.drop_unfinished_requirements()
             self.client = None
             self.database = client.db.index
             client.door = ClientDoor()
@@ -121,6 +122,7 @@ class IncomingStream:
                     break
                 if engine.gates.closed & GATE_DISK_ERROR:
                     self.check_disk(argv)
+                self.stream.note_requirements(argv, self.read_offset() - parser.buffered_bytes())
                 errors: i64 = engine.statistics.error_replies
                 queued = client.queued
                 state.hides_expired = False

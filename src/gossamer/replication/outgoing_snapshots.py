@@ -22,12 +22,15 @@ from gossamer.engine.gates import GATE_LOADING
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.persistence.persistence import Persistence
 from gossamer.persistence.snapshot import READERS_REDIS, READERS_UNKNOWN, READERS_VALKEY, SnapshotContent
+from gossamer.replication.capabilities import explanation
+from gossamer.replication.data_requirements import DATA_REQUIREMENTS, first_required
 from gossamer.replication.doors import Surroundings
 from gossamer.replication.replica import BULK, WAIT_END, WITHOUT_DATA, WITHOUT_FUNCTIONS, Replica
 from gossamer.replication.replicas import Replicas, TransferDoor
 
 PIECE_BYTES: Final = 65536
 TURN_BYTES: Final = 4 << 20  # to one replica, before others are looked after
+STATUS_UNSUPPORTED: Final = 64  # a child's exit status, plus an index of DATA_REQUIREMENTS
 
 
 @final
@@ -44,9 +47,13 @@ class TransferWork:
         self.aux: list[tuple[bytes, bytes]] = []
         self.now_s: i64 = 0
         self.readers: i64 = READERS_UNKNOWN
+        self.lacking: list[bytes] = []
 
     def run(self) -> i64:
         content = self.content()
+        required = first_required(content, self.lacking)
+        if required:  # the replica would delete its data, and then fail to load ours
+            return STATUS_UNSUPPORTED + DATA_REQUIREMENTS.index(required)
         write = self.write
         if self.mark:
             write(b"$EOF:" + self.mark + b"\r\n")
@@ -162,6 +169,8 @@ class OutgoingSnapshots(TransferDoor):
     def fork(self, replicas: list[Replica], write: Callable[[bytes], None], mark: bytes) -> None:
         work = TransferWork(self.persistence.snapshots.content, replicas[0], write)
         work.mark = mark
+        capabilities = self.replicas.capabilities
+        work.lacking = [each for each in DATA_REQUIREMENTS if capabilities.lacks(replicas[0], each)]
         work.readers = readers_of(replicas)
         work.now_s = self.engine.turn.unix_us() // 1_000_000
         work.aux = self.find_history()
@@ -185,7 +194,9 @@ class OutgoingSnapshots(TransferDoor):
         self.child_id = -1
         self.ended = None
         receivers = self.receivers()
-        if status != 0:
+        if STATUS_UNSUPPORTED <= status < STATUS_UNSUPPORTED + len(DATA_REQUIREMENTS):
+            self.turn_away(receivers, DATA_REQUIREMENTS[status - STATUS_UNSUPPORTED])
+        elif status != 0:
             self.log.warning("The snapshot for replicas failed")
             for replica in receivers:
                 replica.client.door.close()
@@ -198,6 +209,13 @@ class OutgoingSnapshots(TransferDoor):
         self.remove_file()
         self.tell_persistence()
         self.replicas.start_transfers()
+
+    def turn_away(self, receivers: list[Replica], requirement: bytes) -> None:
+        self.replicas.capabilities.note_in_data(requirement)
+        for replica in receivers:
+            self.log.warning(f"Cannot send the data set: {explanation(replica, requirement).decode()}")
+            replica.version = 0  # an older one would not help
+            replica.client.door.close()
 
     def forget(self, replica: Replica) -> None:
         unsent_file = self.files.pop(replica.client.client_id, None)

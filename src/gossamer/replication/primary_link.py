@@ -22,6 +22,7 @@ from gossamer.replication.doors import LinkDoor
 from gossamer.replication.health import ReplicaHealth
 from gossamer.replication.incoming_stream import IncomingStream, WriteFailed
 from gossamer.replication.position import ID_BYTES, NO_OFFSET, is_replication_id, offset_of
+from gossamer.replication.replica import STOPS_AT_ERRORS
 from gossamer.replication.replicas import Replicas
 from gossamer.resp.writer import ReplyWriter
 
@@ -274,7 +275,9 @@ class PrimaryLink:
         address = config.settings.replica_announce_ip
         if address:
             self.send_request(ASKED_ADDRESS, [b"REPLCONF", b"ip-address", address])
-        self.send_request(ASKED_CAPABILITIES, [b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])
+        self.send_request(
+            ASKED_CAPABILITIES, [b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", STOPS_AT_ERRORS]
+        )
         self.send_request(ASKED_VERSION, [b"REPLCONF", b"version", READS_LIKE])
 
     def directive(self, what: str) -> str:

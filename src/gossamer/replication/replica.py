@@ -16,13 +16,15 @@ STATE_NAMES: Final = (
     b"wait_bgsave", b"wait_bgsave", b"wait_bgsave", b"send_bulk", b"online", b"rdb_transmitted",
 )  # fmt: skip
 
+STOPS_AT_ERRORS: Final = b"stops-at-errors"  # REPLCONF capa; other servers ignore it
+
 WITHOUT_DATA: Final = 1  # bits of Replica.filter
 WITHOUT_FUNCTIONS: Final = 2
 
 
 @final
 class Replica:
-    """One replica, as its connection knows it."""
+    """One replica. It is large because it records its handshake, its probe, its snapshot and its offsets."""
 
     def __init__(self, client: Client) -> None:
         self.client: Client = client
@@ -35,6 +37,14 @@ class Replica:
         self.rdb_only: bool = False
         self.says_valkey: bool = False  # REPLCONF version, which Redis does not say
         self.valkey_version: i64 = 0  # the first number of its version
+        self.is_server: bool = False  # it announced a listening port, which tools do not
+        self.stops_at_errors: bool = False
+        self.supported: set[bytes] | None = None  # see requirements.py; None: it is sent everything
+        self.is_identified: bool = False  # `supported` is its own answer, and not an assumption
+        self.is_being_probed: bool = False
+        self.next_probe_us: i64 = 0
+        self.wanted_id: bytes = b""  # the arguments of a PSYNC that waits for the probe
+        self.wanted_offset: i64 = 0
         self.version: int = 0  # of the snapshot that it waits for or has
         self.is_heard: bool = False  # it has acknowledged something
         self.acknowledges: bool = True  # a replica that came with SYNC does not
@@ -60,6 +70,21 @@ class Replica:
 
     def is_online(self) -> bool:
         return self.state == ONLINE
+
+    def skips_errors(self) -> bool:
+        """Whether it would skip a write that it cannot apply, and go on acknowledging."""
+        return self.is_server and not self.stops_at_errors and not self.rdb_only
+
+    def has_data(self) -> bool:
+        """Whether it has been given the data set."""
+        return self.is_heard or self.state == BULK or self.state == ONLINE
+
+    def shares_snapshot_with(self, other: "Replica") -> bool:
+        return (
+            self.filter == other.filter
+            and self.version == other.version
+            and self.supported == other.supported
+        )
 
     def label(self) -> str:
         return f"{self.host().decode('utf-8', 'replace')}:{self.port or '<unknown-port>'}"

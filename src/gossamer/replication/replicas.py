@@ -15,6 +15,7 @@ from typing import final
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.event_log import EventLog
+from gossamer.commands.table import Command
 from gossamer.config.config import bounded
 from gossamer.engine.client import GATE_REPLY, Client
 from gossamer.engine.doors import Facts
@@ -22,6 +23,7 @@ from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_REPLICAS
 from gossamer.engine.pausing import BY_MIGRATION
 from gossamer.engine.replication_door import ReplicationDoor
+from gossamer.replication.capabilities import Capabilities, explanation
 from gossamer.replication.replica import (
     BULK,
     HANDSHAKE,
@@ -74,6 +76,7 @@ class Replicas(ReplicationDoor):
         self.without_replicas_since_us: i64 = 0
         self.acknowledgement_wanted: bool = False
         self.versions: SnapshotVersions = SnapshotVersions()
+        self.capabilities: Capabilities = Capabilities(engine)
         self.seconds: i64 = 0
         self.safe_start: SafeStart = SafeStart(engine, self.stream)
         self.serves: bool = True  # not a replica whose own link is down
@@ -150,7 +153,7 @@ class Replicas(ReplicationDoor):
     def synchronize(self, client: Client, replication_id: bytes, offset: i64, by_psync: bool) -> None:
         """PSYNC or SYNC: go on with the stream from the offset, or begin with a snapshot."""
         replica = self.replica_of(client)
-        if replica.state != HANDSHAKE:
+        if replica.state != HANDSHAKE or replica.is_being_probed:
             return
         if not self.serves:
             client.reply.error(b"NOMASTERLINK Can't SYNC while not connected with my master")
@@ -159,6 +162,14 @@ class Replicas(ReplicationDoor):
             client.reply.error(LATER)
             return
         replica.acknowledges = by_psync
+        replica.wanted_id = replication_id
+        replica.wanted_offset = offset
+        if self.capabilities.probe(replica, self.on_probed):
+            return
+        lacking = self.capabilities.first_lacking(replica, self.capabilities.in_data, self.engine.turn.now_us)
+        if lacking:  # with this code a replica keeps its data and tries again
+            client.reply.error(b"NOMASTERLINK Cannot send the data set: " + explanation(replica, lacking))
+            return
         client.is_replica = True
         client.set_gate(GATE_REPLY, True)
         self.log.notice(f"Replica {replica.label()} asks for synchronization")
@@ -176,6 +187,24 @@ class Replicas(ReplicationDoor):
         if not self.join(replica):
             self.start_transfers()
 
+    def on_probed(self, replica: Replica) -> None:
+        self.synchronize(replica.client, replica.wanted_id, replica.wanted_offset, replica.acknowledges)
+        replica.client.mark_pending()
+
+    def may_be_sent(self, replica: Replica, offset: i64) -> bool:
+        """Whether the replica can apply the stream from this offset on. Logs the reason if not."""
+        if replica.supported is None:
+            return True
+        lacking = self.capabilities.first_lacking(replica, self.stream.required, offset)
+        if lacking:
+            self.log.warning(
+                f"Cannot continue the replication stream: {explanation(replica, lacking).decode()}"
+            )
+        return not lacking
+
+    def refusal(self, command: Command, argv: list[bytes]) -> bytes | None:
+        return None if self.engine.is_replica else self.capabilities.refusal(self.attached(), command, argv)
+
     def go_on(self, replica: Replica, replication_id: bytes, offset: i64) -> bool:
         """A partial synchronisation, where the backlog has what it takes."""
         stream = self.stream
@@ -185,6 +214,8 @@ class Replicas(ReplicationDoor):
         stream.seal()
         if not backlog.holds(offset):
             self.log.notice(f"Unable to partial resync with replica {replica.label()} for lack of backlog")
+            return False
+        if not self.may_be_sent(replica, offset):
             return False
         self.engine.statistics.sync_partial += 1
         replica.position = offset
@@ -224,8 +255,7 @@ class Replicas(ReplicationDoor):
         if not self.door.runs_to_disk():
             return False
         for other in self.by_client.values():
-            same = other.filter == replica.filter and other.version == replica.version
-            if other.state == WAIT_END and same:
+            if other.state == WAIT_END and other.shares_snapshot_with(replica):
                 self.begin_bulk(replica, other.position)
                 self.log.notice("Waiting for end of BGSAVE for SYNC")
                 return True
@@ -247,7 +277,7 @@ class Replicas(ReplicationDoor):
             return
         config = self.engine.config
         first = waiting[0]
-        chosen = [r for r in waiting if r.filter == first.filter and r.version == first.version]
+        chosen = [r for r in waiting if r.shares_snapshot_with(first)]
         to_disk = not config.settings.repl_diskless_sync or not all([r.knows_eof for r in chosen])
         if first.filter and all([r.knows_eof for r in chosen]):
             to_disk = False
@@ -377,6 +407,7 @@ class Replicas(ReplicationDoor):
         attached = self.attached()
         timeout_us: i64 = config.settings.repl_timeout * 1_000_000
         for replica in attached:
+            self.capabilities.probe(replica, self.on_probed)
             silent = self.engine.turn.now_us - replica.acknowledged_us > timeout_us
             if replica.state == ONLINE and replica.acknowledges and silent:
                 self.log.notice(f"Disconnecting timedout replica (streaming sync): {replica.label()}")

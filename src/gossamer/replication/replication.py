@@ -39,6 +39,7 @@ class Replication:
         self.replicas: Replicas = Replicas(
             engine, self.transfers, engine.doors.hooks.random_bytes(20).hex().encode()
         )
+        self.replicas.capabilities.surroundings = surroundings
         self.transfers.replicas = self.replicas
         self.transfers.find_history = self.history_aux
         self.sync: IncomingSnapshot = IncomingSnapshot(engine, persistence, self.replicas, surroundings)
@@ -119,6 +120,10 @@ class Replication:
         """Send a replica the part of the stream that it does not have yet, as far as its connection takes it."""
         backlog = self.replicas.stream.backlog
         client = replica.client
+        if not client.closed and not self.replicas.may_be_sent(replica, replica.position):
+            replica.version = 0  # it has not refused its snapshot
+            client.door.close()
+            return
         sent: i64 = 0
         while backlog is not None and replica.position <= backlog.end and unsent(client) == 0:
             if client.closed:

@@ -12,6 +12,7 @@ from mypy_extensions import i64
 
 from gossamer.engine.doors import HEARS_REPLICAS, WriteFeed
 from gossamer.replication.backlog import BLOCK_BYTES, Backlog
+from gossamer.replication.requirements import may_require, of_write
 from gossamer.resp.writer import ReplyWriter
 
 NO_ID: Final = b"0" * 40
@@ -21,6 +22,7 @@ _EXEC: Final = b"*1\r\n$4\r\nEXEC\r\n"
 _PING: Final = b"*1\r\n$4\r\nPING\r\n"
 _GETACK: Final = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n"
 _SELECT: Final = b"SELECT"
+_SPELLINGS_MAX: Final = 4096
 
 
 @final
@@ -35,6 +37,11 @@ class Stream(WriteFeed):
         self.writer: ReplyWriter = ReplyWriter()
         self.database: i64 = -1
         self.told: i64 = 0  # the offset of the last byte while there is no backlog
+        self.required: dict[bytes, i64] = {}  # for each requirement, the end of the last write that has it
+        self.names: dict[
+            bytes, bytes
+        ] = {}  # by spelling: in lower case, or empty if it never requires anything
+        self.last_spelling: bytes = b""
 
     def offset(self) -> i64:
         """Of the last byte."""
@@ -57,6 +64,7 @@ class Stream(WriteFeed):
         self.writer.out.truncate(0)
         self.backlog = None
         self.told = offset
+        self.required = {}
         self.change_id(replication_id)
 
     def pass_on(self, data: bytes) -> None:
@@ -92,6 +100,27 @@ class Stream(WriteFeed):
             backlog.append(out.getvalue())
             out.truncate(0)
 
+    def note_requirements(self, argv: list[bytes], end: i64) -> None:
+        """Record what a replica needs for the command that ends at this offset."""
+        spelling = argv[0]
+        previous = self.last_spelling
+        self.last_spelling = spelling
+        if spelling == b"SET" and (len(argv) == 3 or (len(argv) == 5 and argv[3] == b"PXAT")):
+            return
+        name = self.names.get(spelling)
+        if name is None:
+            name = spelling.lower() if may_require(spelling.lower()) else b""
+            if len(self.names) < _SPELLINGS_MAX:
+                self.names[spelling] = name
+        # The XGROUP SETID that ends an XREADGROUP only adds a counter, which Redis 6.2 does not keep.
+        if name and not (name == b"xgroup" and previous == b"XCLAIM"):
+            for requirement in of_write(name, argv):
+                self.required[requirement] = end
+
+    def drop_unfinished_requirements(self) -> None:
+        """On a replica: the commands that were noted beyond the present offset will not be passed on."""
+        self.required = {name: min(end, self.offset()) for name, end in self.required.items()}
+
     # -- what is told -------------------------------------------------------------------------------------
 
     def hears(self) -> i64:
@@ -108,6 +137,7 @@ class Stream(WriteFeed):
     def feed(self, db_index: i64, argv: list[bytes]) -> None:
         self.select(db_index)
         self.writer.bulk_array(argv)
+        self.note_requirements(argv, self.offset())
         if len(self.writer.out) > BLOCK_BYTES:
             self.seal()
 

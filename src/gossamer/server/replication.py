@@ -31,9 +31,19 @@ class ServerSurroundings(Surroundings):
     def connect(self, host: bytes, port: i64, handler: OutgoingHandler) -> None:
         if self.loop.stopped:
             return
-        config = self.engine.config
         connection = OutgoingConnection(self.loop, handler)
         self.connection = connection
+        self.open(connection, host, port)
+
+    def connect_to_replica(
+        self, host: bytes, port: i64, handler: OutgoingHandler
+    ) -> tuple[Callable[[bytes], None], Callable[[], None]]:
+        connection = OutgoingConnection(self.loop, handler)
+        self.open(connection, host, port)
+        return connection.send, connection.close
+
+    def open(self, connection: OutgoingConnection, host: bytes, port: i64) -> None:
+        config = self.engine.config
         try:
             context: object | None = None
             if config.settings.tls_replication:

@@ -467,6 +467,10 @@ class Scripts:
             return compat.signed(NOT_ALLOWED) if compat.pluggable_script_engines else NOT_ALLOWED
         if running.flags & NO_WRITES and (flags & WRITE or command.name in REPLICATED_READS):
             return READ_ONLY
+        if command.needs_replica_support and not running.caller.brings_own_data:
+            unsupported = self.doors.replication.refusal(command, argv)
+            if unsupported is not None:
+                return b"-" + unsupported + b"\r\n"
         if self.gates.closed == 0 and not running.out_of_memory and not running.caller.gate & GATE_ACL:
             if self.doors.cluster is None:
                 return b""  # neither the server's state nor the user's rights forbid it

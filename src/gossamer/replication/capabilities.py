@@ -1,0 +1,164 @@
+"""Keeps Redis and Valkey replicas from receiving what they cannot apply: they would skip it and still acknowledge it.
+
+Owns what each replica is known or assumed to support. Gossamer replicas stop at such a write by themselves, and tools
+(which announce no port) report it, so neither is restricted.
+"""
+
+from collections.abc import Callable
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.compat import REDIS_72, compat_for
+from gossamer.commands.table import WRITE, Command
+from gossamer.engine.engine import Engine
+from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
+from gossamer.replication import requirements
+from gossamer.replication.doors import Surroundings
+from gossamer.replication.probe import Probe
+from gossamer.replication.replica import Replica
+from gossamer.replication.requirements import ARRAYS, MODULE_TYPES, REDIS_7, RELEASES_OF, VALKEY_9
+
+PROBE_POLL_MS: Final = 2
+PROBE_CONNECT_US: Final = 1_500_000
+PROBE_REPLY_US: Final = 5_000_000
+PROBE_RETRY_US: Final = 30_000_000
+SNAPSHOT_RETRY_US: Final = 5_000_000
+
+
+@final
+class Capabilities:
+    def __init__(self, engine: Engine) -> None:
+        self.engine: Engine = engine
+        self.surroundings: Surroundings | None = None
+        self.in_data: dict[bytes, i64] = {}  # what a recent snapshot required, and until when that counts
+
+    def probe(self, replica: Replica, then: Callable[[Replica], None]) -> bool:
+        """Start asking a replica, if that is due. If so, `then` is called afterwards, between commands."""
+        surroundings = self.surroundings
+        if surroundings is None or not replica.skips_errors() or replica.is_identified:
+            return False
+        if replica.is_being_probed or self.engine.turn.now_us < replica.next_probe_us:
+            return False
+        names = {*RELEASES_OF, *MODULE_TYPES.values(), *self.guard_commands()}
+        attempt = ProbeAttempt(self.engine, replica, Probe(sorted(names)), then)
+        attempt.start(surroundings)
+        return True
+
+    def guard_commands(self) -> list[bytes]:
+        """Have admission check the commands that a replica may lack. Returns the names of module commands."""
+        modules: list[bytes] = []
+        for command in self.engine.commands.by_name.values():
+            if requirements.is_module_command(command.name):
+                modules.append(command.name)
+            if requirements.may_be_refused(command.name, self.engine.limits.compat):
+                for each in [command, *command.subcommands.values()]:
+                    each.needs_replica_support = each.flags & WRITE != 0
+        return modules
+
+    def lacks(self, replica: Replica, requirement: bytes) -> bool:
+        supported = replica.supported
+        if supported is None or requirement in supported:
+            return False
+        if not replica.is_identified:
+            return not self.engine.limits.allow_newer_data
+        return requirement != REDIS_7 or self.engine.config.settings.rdb_version != VERSION_OLDEST_WRITTEN
+
+    def first_lacking(self, replica: Replica, marks: dict[bytes, i64], least: i64) -> bytes:
+        """A requirement that the replica lacks, of those marked with `least` or more; empty if there is none."""
+        for requirement, mark in marks.items():
+            if mark >= least and self.lacks(replica, requirement):
+                return requirement
+        return b""
+
+    def note_in_data(self, requirement: bytes) -> None:
+        self.in_data[requirement] = self.engine.turn.now_us + SNAPSHOT_RETRY_US
+
+    def refusal(self, replicas: list[Replica], command: Command, argv: list[bytes]) -> bytes | None:
+        """The error for a write that one of the replicas could not apply."""
+        name = command.full_name.partition(b"|")[0]
+        for requirement in requirements.of_request(name, argv, self.engine.limits.compat):
+            for replica in replicas:
+                if replica.has_data() and self.lacks(replica, requirement):
+                    return b"ERR This write cannot be replicated: " + explanation(replica, requirement)
+        return None
+
+
+def explanation(replica: Replica, requirement: bytes) -> bytes:
+    words = (replica.label().encode(), requirements.described(requirement))
+    if replica.is_identified:
+        return b"replica %b lacks %b. Upgrade or detach it" % words
+    return (
+        b"replica %b may lack %b, and could not be asked. If it does not, set 'allow-newer-data yes'" % words
+    )
+
+
+@final
+class ProbeAttempt:
+    """The connection and the deadline of a probe, and what follows from its result."""
+
+    def __init__(
+        self, engine: Engine, replica: Replica, probe: Probe, then: Callable[[Replica], None]
+    ) -> None:
+        self.engine: Engine = engine
+        self.replica: Replica = replica
+        self.probe: Probe = probe
+        self.then: Callable[[Replica], None] = then
+        self.close: Callable[[], None] | None = None
+        self.steps: i64 = 0
+        self.deadline_us: i64 = engine.turn.now_us + PROBE_CONNECT_US
+
+    def start(self, surroundings: Surroundings) -> None:
+        replica = self.replica
+        replica.is_being_probed = True
+        # Not the address that it announces: a client must not be able to direct this server to another host.
+        host = replica.client.address.rpartition(b":")[0].strip(b"[]")
+        if not 0 < replica.port <= 65535 or replica.client.address.endswith(b":0"):
+            self.probe.on_lost("it has no TCP port")
+        else:
+            try:
+                self.probe.send, self.close = surroundings.connect_to_replica(host, replica.port, self.probe)
+            except OSError as error:
+                self.probe.on_lost(error.strerror or str(error))
+        surroundings.add_timer(0, self.poll)
+
+    def poll(self) -> int:
+        probe = self.probe
+        now_us: i64 = self.engine.turn.now_us
+        if probe.steps != self.steps:
+            self.steps = probe.steps
+            self.deadline_us = now_us + PROBE_REPLY_US
+        if now_us > self.deadline_us or self.replica.client.closed:
+            probe.on_lost("timeout")
+        if not probe.is_over:
+            return PROBE_POLL_MS
+        close = self.close
+        if close is not None:
+            close()
+        if not self.replica.client.closed:
+            self.conclude()
+            self.then(self.replica)
+        return -1
+
+    def conclude(self) -> None:
+        replica = self.replica
+        commands = self.probe.commands
+        failure = self.probe.failure
+        if not failure and VALKEY_9 in commands and (ARRAYS in commands or not replica.says_valkey):
+            failure = "another server answers at its address"  # behind NAT, possibly this one
+        if failure:
+            release = self.engine.limits.compat
+            if replica.says_valkey:
+                release = compat_for("valkey", str(int(replica.valkey_version)))
+            elif release.valkey:
+                release = REDIS_72
+            commands = requirements.commands_of(release)
+            if replica.next_probe_us == 0:
+                self.engine.doors.log.notice(
+                    f"Cannot ask replica {replica.label()} for its commands ({failure}): "
+                    f"assuming {release.name} without modules, unless allow-newer-data is set"
+                )
+        replica.supported = requirements.met_by(commands, replica.says_valkey)
+        replica.is_identified = not failure
+        replica.is_being_probed = False
+        replica.next_probe_us = self.engine.turn.now_us + PROBE_RETRY_US

@@ -1,0 +1,51 @@
+"""Finds data that a replica could not load. It may walk the whole keyspace, so it runs in the snapshot's child."""
+
+from typing import Final
+
+from gossamer.datatypes.module_values import ModuleValue
+from gossamer.keyspace.walker import Walker
+from gossamer.persistence.snapshot import SnapshotContent
+from gossamer.rdb.format import VERSION_WITH_ARRAYS, VERSION_WITH_FIELD_EXPIRY, VERSION_WITH_IDEMPOTENCE
+from gossamer.rdb.input import Input
+from gossamer.rdb.modules import module_type_name
+from gossamer.replication.requirements import FIELD_EXPIRY, MODULE_TYPES, REDIS_7, rdb_version
+
+DATA_REQUIREMENTS: Final = [
+    REDIS_7,
+    FIELD_EXPIRY,
+    rdb_version(VERSION_WITH_IDEMPOTENCE),
+    rdb_version(VERSION_WITH_ARRAYS),
+    *MODULE_TYPES.values(),
+]
+
+
+def first_required(content: SnapshotContent, lacking: list[bytes]) -> bytes:
+    """One of `lacking` that the data set requires; empty if there is none."""
+    if not lacking:
+        return b""
+    keyspace = content.keyspace
+    if FIELD_EXPIRY in lacking and any([db.timed_hashes.count() > 0 for db in keyspace.databases]):
+        return FIELD_EXPIRY
+    if keyspace.state.may_need_newer_rdb:
+        version = rdb_version(content.version_for_values(VERSION_WITH_FIELD_EXPIRY))
+        if version in lacking:
+            return version
+    if REDIS_7 in lacking and not content.fits_version_9():
+        return REDIS_7
+    return first_module(content, {name: each for name, each in MODULE_TYPES.items() if each in lacking})
+
+
+def first_module(content: SnapshotContent, lacking: dict[bytes, bytes]) -> bytes:
+    """`lacking` has the requirements by the name of a value type or of auxiliary data."""
+    modules = content.keyspace.modules
+    names = [aux_type.name for aux_type in modules.aux()]
+    for name in names + [module_type_name(Input(record).unsigned()) for record in modules.opaque_aux]:
+        if name in lacking:
+            return lacking[name]
+    for database in content.keyspace.databases:
+        walker = Walker(database)
+        while walker.next():
+            value = walker.value
+            if isinstance(value, ModuleValue) and value.type_name() in lacking:
+                return lacking[value.type_name()]
+    return b""

@@ -1,0 +1,92 @@
+"""Asks a Redis or Valkey replica which commands it has, over a connection to its client port.
+
+The handshake does not tell: those of Redis 7.2 and 7.4 are identical, with or without modules. No credentials are sent.
+If the replica refuses to answer, each name is sent without arguments, because "unknown command" takes precedence
+over authentication and ACL errors.
+"""
+
+from collections.abc import Callable
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.errors import ProtocolError
+from gossamer.base.outgoing import OutgoingHandler
+from gossamer.resp.reply_reader import NOTHING, ErrorReply, ReplyReader
+from gossamer.resp.requests import request_bytes
+
+PROBE_REPLY_BYTES: Final = 1 << 20
+NAMES_PER_BATCH: Final = 8  # an unauthenticated client may have 1 KB of pending replies
+NO_SUCH_COMMAND: Final = b"gossamer-probe"
+_ROLE: Final = b"ROLE"
+_COMMAND: Final = b"COMMAND"
+
+
+@final
+class Probe(OutgoingHandler):
+    """One attempt. Its owner sets `send`, and closes the connection once `is_over`."""
+
+    def __init__(self, names: list[bytes]) -> None:
+        self.names: list[bytes] = names
+        self.send: Callable[[bytes], None] | None = None
+        self.reader: ReplyReader = ReplyReader(PROBE_REPLY_BYTES)
+        self.awaited: list[bytes] = []
+        self.unasked: list[bytes] = []
+        self.commands: set[bytes] = set()
+        self.steps: i64 = 0  # the connection, and each reply
+        self.is_over: bool = False
+        self.failure: str = ""
+
+    def on_connected(self) -> None:
+        self.steps += 1
+        self.ask([[_ROLE]])
+
+    def ask(self, requests: list[list[bytes]]) -> None:
+        send = self.send
+        assert send is not None
+        self.awaited = [request[0] for request in requests]
+        send(b"".join([request_bytes(request) for request in requests]))
+
+    def on_data(self, data: bytes) -> None:
+        try:
+            self.reader.feed(data)
+            while self.awaited:
+                reply = self.reader.next()
+                if reply is NOTHING:
+                    return
+                self.steps += 1
+                self.take(self.awaited.pop(0), reply)
+        except ProtocolError:
+            self.on_lost("the reply is not valid RESP")
+        if self.unasked:
+            self.ask([[name] for name in self.unasked[:NAMES_PER_BATCH]])
+            del self.unasked[:NAMES_PER_BATCH]
+        else:
+            self.is_over = True
+
+    def take(self, request: bytes, reply: object) -> None:
+        if request == _ROLE:
+            if isinstance(reply, list) and reply[:1] != [b"slave"]:
+                self.on_lost("another server answers at its address")
+            elif isinstance(reply, ErrorReply) and reply.code() == b"DENIED":
+                self.on_lost("it is in protected mode")
+            elif isinstance(reply, ErrorReply):  # a long request would close an unauthenticated connection
+                self.unasked = [NO_SUCH_COMMAND, *self.names]
+            else:
+                self.ask([[_COMMAND, b"INFO", *self.names]])
+        elif request == _COMMAND:
+            if isinstance(reply, list) and len(reply) == len(self.names):
+                self.commands = {self.names[index] for index in range(len(reply)) if reply[index]}
+            else:
+                self.unasked = [NO_SUCH_COMMAND, *self.names]
+        elif not (isinstance(reply, ErrorReply) and reply.message.startswith(b"ERR unknown command")):
+            self.commands.add(request)
+            if request == NO_SUCH_COMMAND:
+                self.on_lost("it tells nothing before authentication")
+
+    def on_lost(self, reason: str) -> None:
+        if not self.is_over:
+            self.is_over = True
+            self.failure = reason
+            self.awaited = []
+            self.unasked = []

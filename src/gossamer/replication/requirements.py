@@ -1,0 +1,170 @@
+"""What a replica must support to apply a write or to load a snapshot.
+
+A requirement is the name of a command. An option or a value type is represented by a command that came with it, and
+an RDB version by `rdb-<version>`. What Redis 6.2 can do requires nothing.
+"""
+
+from typing import Final
+
+from gossamer.base.compat import Compat
+from gossamer.base.errors import CorruptError
+from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES, TYPE_ARRAY, TYPE_MODULE_2, VERSION_OLDEST_WRITTEN
+from gossamer.rdb.input import Input
+from gossamer.rdb.modules import module_type_name
+
+FIELD_EXPIRY: Final = b"hpexpireat"
+REDIS_7: Final = b"function"
+ARRAYS: Final = b"arset"
+STREAM_REFERENCES: Final = b"xdelex"
+VALKEY_9: Final = b"delifeq"
+NONE: Final[list[bytes]] = []
+
+# The releases that have each command, as marks of base/compat.py.
+RELEASES_OF: Final = {
+    name: marks
+    for marks, names in [
+        ("", b"function spublish"),
+        ("since_72", b"waitaof"),
+        ("expires_fields", b"hpexpireat hpersist"),
+        ("redis_80|valkey_91", b"hsetex hgetex hgetdel"),
+        ("redis_88|valkey_91", b"msetex"),
+        ("redis_88", b"delex increx xdelex xackdel xnack xcfgset xidmprecord trimslots"),
+        ("redis_88", b"arset armset ardel ardelrange arinsert arring arseek"),
+        ("valkey_91", b"delifeq"),
+    ]
+    for name in names.split()
+}
+RDB_READERS: Final = {10: REDIS_7, 11: b"waitaof", 12: FIELD_EXPIRY, 13: b"xcfgset", 14: ARRAYS, 80: VALKEY_9}
+MODULE_TYPES: Final = {
+    b"ReJSON-RL": b"json.set", b"MBbloom--": b"bf.add", b"MBbloomCF": b"cf.add", b"CMSk-TYPE": b"cms.incrby",
+    b"TopK-TYPE": b"topk.add", b"TDIS-TYPE": b"tdigest.add", b"TSDB-TYPE": b"ts.add", b"vectorset": b"vadd",
+    b"ft_index0": b"ft.create", b"scdtype00": b"ft.dictadd", b"trietype0": b"ft.sugadd",
+}  # fmt: skip
+
+# Commands with newer options: where options begin, and what each word requires.
+_REFERENCES: Final = dict.fromkeys([b"keepref", b"delref", b"acked"], STREAM_REFERENCES)
+_OPTIONS: Final[dict[bytes, tuple[int, dict[bytes, bytes]]]] = {
+    b"set": (3, dict.fromkeys([b"ifeq", b"ifne", b"ifdeq", b"ifdne"], b"delex")),
+    b"pexpireat": (3, dict.fromkeys([b"nx", b"xx", b"gt", b"lt"], REDIS_7)),
+    b"bitop": (1, dict.fromkeys([b"diff", b"diff1", b"andor", b"one"], STREAM_REFERENCES)),
+    b"xadd": (2, {**_REFERENCES, b"idmp": b"xcfgset", b"idmpauto": b"xcfgset"}),
+    b"xtrim": (2, _REFERENCES),
+    b"xgroup": (5, {b"entriesread": REDIS_7}),
+    b"xsetid": (3, {b"entriesadded": REDIS_7, b"maxdeletedid": REDIS_7}),
+    b"zunionstore": (3, {b"count": ARRAYS}),
+    b"zinterstore": (3, {b"count": ARRAYS}),
+    b"geosearchstore": (3, {b"bypolygon": VALKEY_9}),
+    b"cluster": (1, {b"flushslot": VALKEY_9}),
+}
+_TAKE_A_NUMBER: Final = frozenset([b"maxlen", b"minid", b"limit", b"=", b"~"])
+_VECTOR_WRITES: Final = frozenset([b"vadd", b"vrem", b"vsetattr"])
+_RESTORES: Final = frozenset([b"restore", b"restore-asking"])
+_EXPIRE_FIELDS: Final = frozenset([b"hexpire", b"hpexpire", b"hexpireat", b"hpexpireat"])
+_TIME_UNITS: Final = frozenset([b"ex", b"px", b"exat", b"pxat"])
+_TYPES_WITH_FIELD_EXPIRY: Final = b"\x16\x17\x18\x19"
+# Requests that this server propagates as older commands, or that clients must not be refused.
+_NEVER_REFUSED: Final = frozenset(
+    b"set pexpireat bitop delex delifeq increx xdelex xackdel hgetdel hpersist trimslots cluster".split()
+)
+
+
+def rdb_version(version: int) -> bytes:
+    return b"rdb-%d" % version
+
+
+def is_module_command(name: bytes) -> bool:
+    return name.find(b".") >= 0 or name in _VECTOR_WRITES
+
+
+def may_require(name: bytes) -> bool:
+    """Whether a command, in lower case, can have requirements in the replication stream."""
+    return name in RELEASES_OF or name in _OPTIONS or name in _RESTORES or is_module_command(name)
+
+
+def of_write(name: bytes, argv: list[bytes]) -> list[bytes]:
+    """The requirements of a command in the stream for which `may_require` holds."""
+    if name in _OPTIONS:
+        return _of_options(name, argv)
+    if name not in _RESTORES:
+        return [name]
+    if len(argv) < 4 or len(argv[3]) <= PAYLOAD_FOOTER_BYTES:
+        return NONE
+    version = argv[3][-PAYLOAD_FOOTER_BYTES]
+    return _of_payload(argv[3]) + ([rdb_version(version)] if version > VERSION_OLDEST_WRITTEN else NONE)
+
+
+def may_be_refused(name: bytes, compat: Compat) -> bool:
+    """Whether a client's write command can lead to something in the stream that has requirements."""
+    if name in _NEVER_REFUSED or (name == b"msetex" and not compat.propagates_msetex):
+        return False
+    if name in _OPTIONS:
+        return any([compat.has(RELEASES_OF[required]) for required in _OPTIONS[name][1].values()])
+    return name in _EXPIRE_FIELDS or may_require(name)
+
+
+def of_request(name: bytes, argv: list[bytes], compat: Compat) -> list[bytes]:
+    """The requirements of a client's request for which `may_be_refused` holds."""
+    if name in _EXPIRE_FIELDS:
+        return [FIELD_EXPIRY]
+    if name in _RESTORES:
+        return _of_payload(argv[3])
+    if name == b"hgetex" or (name == b"hsetex" and not compat.propagates_hsetex):
+        for word in argv[2:]:
+            if word.lower() == b"fields":
+                break
+            if word.lower() in _TIME_UNITS:
+                return [FIELD_EXPIRY]
+        return NONE
+    return of_write(name, argv)
+
+
+def _of_options(name: bytes, argv: list[bytes]) -> list[bytes]:
+    first, words = _OPTIONS[name]
+    found = NONE
+    previous = b""
+    for index in range(first, min(len(argv), 2) if first == 1 else len(argv)):
+        word = argv[index].lower()
+        if word in words and (word != b"count" or previous == b"aggregate"):
+            found = [*found, words[word]]
+        elif name == b"xadd" and not word.isalpha() and previous not in _TAKE_A_NUMBER:
+            break  # the entry's ID; its fields follow
+        previous = word
+    return found
+
+
+def _of_payload(payload: bytes) -> list[bytes]:
+    """What the value in a DUMP payload requires, in whichever RDB version it is written."""
+    if len(payload) <= PAYLOAD_FOOTER_BYTES:
+        return NONE
+    if payload[0] == TYPE_MODULE_2:
+        try:
+            name = module_type_name(Input(payload[1:10]).unsigned())
+        except CorruptError:
+            return NONE  # RESTORE refuses it
+        return [MODULE_TYPES[name]] if name in MODULE_TYPES else NONE
+    if payload[0] == TYPE_ARRAY:
+        return [ARRAYS]
+    return [FIELD_EXPIRY] if _TYPES_WITH_FIELD_EXPIRY.find(payload[:1]) >= 0 else NONE
+
+
+def met_by(commands: set[bytes], says_valkey: bool) -> set[bytes]:
+    """The requirements that a server with these commands meets."""
+    met = commands | {rdb_version(version) for version, name in RDB_READERS.items() if name in commands}
+    # Valkey does not read the versions of Redis 7.4. An older Gossamer, which also announces a version, does.
+    if says_valkey and STREAM_REFERENCES not in commands:
+        met.discard(rdb_version(12))
+    return met
+
+
+def commands_of(release: Compat) -> set[bytes]:
+    return {name for name, marks in RELEASES_OF.items() if release.has(marks)}
+
+
+def described(requirement: bytes) -> bytes:
+    if requirement == FIELD_EXPIRY:
+        return b"hash field expiry"
+    if requirement.startswith(b"rdb-"):
+        return b"RDB version " + requirement[4:]
+    if is_module_command(requirement):
+        return b"the module command " + requirement.upper()
+    return b"the features that came with " + requirement.upper()
