@@ -158,7 +158,7 @@ SUBCOMMANDS: Final = (
         [SOURCE, STORE, KEY_FILE],
         Writes.FILES,
         ["gossamer backup check @orders s3://backups/orders"],
-        needs=SNAPSHOT_COMMANDS,
+        needs=f"{SNAPSHOT_COMMANDS} cluster|info",
         exit_status=CHECK_STATUS,
         failures=failures,
     ),

@@ -4,6 +4,7 @@ import io
 
 import pytest
 
+from gossamer.ops.backup.archive import KeyCount, with_counts
 from gossamer.ops.backup.create import Backup, store_snapshot
 from gossamer.ops.backup.records import ShardRecord
 from gossamer.ops.data.dataset import DataError
@@ -88,6 +89,26 @@ def test_an_archive_replays_an_atomic_slot_migration(kind, tmp_path):
             wait_until(lambda: not do(cluster.nodes[0], "DBSIZE"))
             archived_until(tmp_path, now_ms())
         assert restored(tmp_path, "--to", "latest") == data(*cluster.nodes)
+    assert list(tmp_path.glob("*/stream/*/keys-*-19"))
+
+
+def test_a_replay_with_fewer_keys_than_the_source_fails(tmp_path):
+    store, hidden = tmp_path / "store", "redis.set_repl(redis.REPL_NONE);redis.call('set','hidden',1)"
+    with ServerProcess(REDIS, AT_ONCE) as source, ServerProcess(REDIS) as target:
+        with following(source.port, store), source.client() as client:
+            client.pipeline([("EVAL", hidden, 0), ("SET", "a", 1)])
+        reason = "the source had 2 keys and the replay 1"
+        assert reason in fails("restore", store, target, "--to", "latest")
+        assert reason in fails("restore", store, tmp_path / "out.rdb", "--to", "latest")
+        assert reason in fails("backup", "verify", store, status=3)
+        assert reason in succeeds("restore", store, target, "--to", "latest", "--replace", "--allow-loss")
+        assert do(target, "KEYS *") == [b"a"]
+
+
+def test_key_counts_are_checked_at_their_exact_offsets():
+    _, first, inside, last, _ = counts = [KeyCount(offset, 1) for offset in (9, 10, 12, 15, 16)]
+    stream = filter(None, with_counts([b"abc", b"de"], 10, counts))
+    assert list(stream) == [first, b"ab", inside, b"c", b"de", last]
 
 
 def test_an_archive_is_mentioned_replayed_and_verified(tmp_path):

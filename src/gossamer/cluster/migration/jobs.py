@@ -456,7 +456,10 @@ class SlotJobs:
             return
         if core.state.myself.is_primary():
             if state != SUCCESS:
-                core.door.delete_keys([slot for slot in sorted(job.slots) if core.state.is_stray(slot)])
+                strays = [slot for slot in sorted(job.slots) if core.state.is_stray(slot)]
+                core.door.delete_keys(strays)
+                if len(strays) < len(job.slots):
+                    state = SUCCESS  # any other state tells a reader of the stream to drop the keys that stay
             words = [b"CLUSTER", b"SYNCSLOTS", b"FINISH", b"STATE", state, b"NAME", job.name]
             self.tell_replicas([*words, b"MESSAGE", message] if message else words)
         elif not was_on_primary:

@@ -12,14 +12,16 @@ moments can be restored:
 
     checkpoint-<ms>-<offset>     every write up to that time is stored, and ends at that offset
     late-<from ms>-<to ms>       the times of the writes in between are unknown, so those moments are excluded
+    keys-<offset>-<count>        the source had so many keys at that offset; a replay must have them too
 """
 
 from __future__ import annotations
 
+import itertools
 import re
 import struct
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Final
@@ -53,6 +55,12 @@ class Segment:
         return Segment(int(found[1], 16), int(found[2], 16), int(found[3]), int(found[4]), file)
 
 
+@dataclass(frozen=True)
+class KeyCount:
+    offset: int
+    keys: int
+
+
 class SegmentWriter:
     """Archives the stream of one shard. `flush` stores everything that was added so far."""
 
@@ -64,6 +72,9 @@ class SegmentWriter:
         self.offset = offset  # the end of what was added
         self.now_ms = 0
         self.checkpoints: list[str] = []
+        self.last_count: KeyCount | None = None
+        self.recent_counts: list[str] = []
+        self.lasting_count_s = time.monotonic() + JOINED_S
         self.frames: list[tuple[int, bytes]] = []
         self.pending_bytes = 0
         self.recent: list[tuple[int, bytes]] = []  # stored in short segments since `recent_start`
@@ -89,6 +100,20 @@ class SegmentWriter:
             self.checkpoints.append(name)
         self.store.delete(self.checkpoints[:-2])
         del self.checkpoints[:-2]
+
+    def note_count(self, count: KeyCount) -> None:
+        """Store a key count. One a minute is kept, and the latest two."""
+        if count == self.last_count:
+            return
+        name = f"{self.folder}/keys-{count.offset}-{count.keys}"
+        self.store.put(name, b"")
+        self.last_count = count
+        if time.monotonic() >= self.lasting_count_s:
+            self.lasting_count_s = time.monotonic() + JOINED_S
+        else:
+            self.recent_counts.append(name)
+        self.store.delete(self.recent_counts[:-2])
+        del self.recent_counts[:-2]
 
     def flush(self) -> None:
         """Store all bytes that are still pending."""
@@ -154,6 +179,7 @@ class Window:
     segments: list[list[Segment]]  # the segments of each shard
     late: list[tuple[int, int]]
     damage: list[str] = field(default_factory=list)  # why it ends earlier than it once did
+    counts: list[list[KeyCount]] = field(default_factory=list)  # of each shard, by offset
 
     def periods(self) -> list[tuple[int, int]]:
         """The periods of time to which the backup can be restored."""
@@ -208,6 +234,7 @@ def listed_window(store: Store, manifest: Manifest) -> Window:
         if manifest.has_checkpoints:
             last_ms = checkpoint_ms if promised <= end else min(last_ms, checkpoint_ms)
         window.segments.append(segments)
+        window.counts.append([KeyCount(*note) for note in notes_in(own, "keys")])
         window.last_ms = min(window.last_ms, last_ms)
     return window
 
@@ -248,6 +275,18 @@ def frames_of(
                 yield data[max(0, offset - at) :]
                 offset = at + len(data)
             at += len(data)
+
+
+def with_counts(frames: Iterable[bytes], offset: int, counts: list[KeyCount]) -> Iterator[bytes | KeyCount]:
+    """The stream after an offset, with each key count at its place."""
+    ahead = [count for count in reversed(counts) if count.offset >= offset]
+    for data in itertools.chain([b""], frames):
+        while ahead and (size := ahead[-1].offset - offset) <= len(data):
+            yield data[:size]
+            yield ahead.pop()
+            data, offset = data[size:], offset + size
+        yield data
+        offset += len(data)
 
 
 def read_segment(store: Store, segment: Segment, key: bytes | None) -> tuple[int, list[tuple[int, bytes]]]:

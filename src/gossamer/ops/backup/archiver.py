@@ -19,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass
 from typing import Final
 
-from gossamer.ops.backup.archive import SEGMENT_BYTES, SegmentWriter, moment_text, stream_folder
+from gossamer.ops.backup.archive import SEGMENT_BYTES, KeyCount, SegmentWriter, moment_text, stream_folder
 from gossamer.ops.backup.create import (
     Backup,
     BackupError,
@@ -41,6 +41,7 @@ PATIENCE_S: Final = 10.0  # for a stream to catch up, or to continue after a fai
 MIGRATION_PATIENCE_MS: Final = 3_600_000  # for an atomic migration whose end never shows in the stream
 STALLED_S: Final = 3.0  # without storing anything, the archiver stops passing for a healthy replica
 HELD_BYTES: Final = 4 * SEGMENT_BYTES  # kept here while the store fails; the server keeps the rest
+RECENT_COUNTS: Final = 16
 PING: Final = b"*1\r\n$4\r\nping\r\n"
 
 
@@ -76,6 +77,7 @@ class Receiver:
         self.frames: deque[tuple[int, bytes]] = deque()  # not handed to the writer yet
         self.offset = self.record.offset  # the end of `frames`
         self.confirmed_offset = self.offset
+        self.counts: deque[KeyCount] = deque(maxlen=RECENT_COUNTS)
         self.is_counted = False  # for min-replicas-to-write
 
     def take_snapshot(self, store: Store, stop: threading.Event) -> None:
@@ -87,6 +89,11 @@ class Receiver:
         record.node, record.role = str(feed.node.address), feed.node.role
         store_snapshot(Stoppable(snapshot, stop), store, backup.manifest.name, backup.options.key, record)
         backup.check_record(record, feed.node, feed.info)
+
+    def checkpoint(self, at_ms: int) -> None:
+        if covered := [count for count in self.counts if count.offset <= self.confirmed_offset]:
+            self.writer.note_count(covered[-1])
+        self.writer.checkpoint(at_ms, self.confirmed_offset)
 
     def held_bytes(self) -> int:
         return self.offset - self.writer.offset + self.writer.pending_bytes
@@ -325,6 +332,9 @@ class Archiver:
                 if asked_ms - moves.migration_ms > MIGRATION_PATIENCE_MS:
                     self.problem = error
                 raise error
+        for receiver, offset in goals:
+            if (keys := positions.keys.get(receiver.feed.replication_id)) is not None:
+                receiver.counts.append(KeyCount(offset, keys))
 
     def match(self, positions: Positions) -> list[tuple[Receiver, int]]:
         """Each receiver with the offset of its primary. Raises BackupError if keys are not being followed."""
@@ -356,7 +366,7 @@ class Archiver:
                 while timeline.late:
                     self.receivers[0].writer.note_late(*timeline.late[-1])
                     timeline.late.pop()
-                self.in_parallel(lambda r: r.writer.checkpoint(timeline.confirmed_ms, r.confirmed_offset))
+                self.in_parallel(lambda receiver: receiver.checkpoint(timeline.confirmed_ms))
                 self.checkpoint_ms = timeline.confirmed_ms
                 for receiver in self.receivers:
                     receiver.feed.stored_offset = receiver.confirmed_offset

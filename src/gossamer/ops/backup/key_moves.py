@@ -11,6 +11,7 @@ import bisect
 from typing import Final
 
 from gossamer.base.limits import Limits
+from gossamer.ops.backup.migration_events import MigrationEvent, migration_event
 from gossamer.resp.parser import RequestParser
 
 ANY_SIZE_BYTES: Final = 1 << 60  # the server has accepted it already
@@ -46,7 +47,8 @@ class KeyMoves:
                 self.take_half(argv[1], False, shard, at_ms)
             elif name in (b"CLUSTER", b"TRIMSLOTS"):
                 self.migration_ms = at_ms
-                self.take_migration(shard, [word.upper() for word in argv[2:]])
+                if event := migration_event(argv):
+                    self.take_migration(shard, event)
             elif self.halves and len(argv) > 1:
                 written = (self.databases[shard], argv[1])
                 if self.halves.get(written, ())[:2] == (True, shard):
@@ -61,19 +63,14 @@ class KeyMoves:
                 first_ms = min(first_ms, self.spans.pop()[0])
             self.spans.append((first_ms, at_ms))
 
-    def take_migration(self, shard: int, words: list[bytes]) -> None:
-        if b"NAME" in words[:-1]:  # Valkey: ESTABLISH ... NAME id ..., FINISH ... NAME id
-            name, is_over = words[words.index(b"NAME") + 1], words[0] == b"FINISH"
-            if is_over:
-                self.is_ambiguous |= shard in self.switched
-            elif not any(shard == running for running, _ in self.migrations):
-                self.switched.discard(shard)
-        elif words[1:-1] == [b"ASM-TASK"]:  # Redis: CONF ASM-TASK id:source:target:operation:state:slots
-            name, *rest = words[2].split(b":")
-            is_over = not rest or bool({b"COMPLETED", b"FAILED", b"CANCELED"}.intersection(rest))
-        else:
+    def take_migration(self, shard: int, event: MigrationEvent) -> None:
+        if event.is_over:
+            self.is_ambiguous |= event.is_valkey_protocol and shard in self.switched
+            self.migrations.discard((shard, event.name))
             return
-        (self.migrations.discard if is_over else self.migrations.add)((shard, name))
+        if not any(shard == running for running, _ in self.migrations):
+            self.switched.discard(shard)
+        self.migrations.add((shard, event.name))
 
     def span_around(self, at_ms: int) -> tuple[int, int]:
         """The span that holds a moment; the moment itself if no key was between two shards then."""

@@ -16,6 +16,7 @@ from gossamer.ops.backup.archive import (
     moment_text,
     window_of,
     window_text,
+    with_counts,
 )
 from gossamer.ops.backup.records import MANIFEST, Manifest, backups_at, open_shard, snapshot_damage
 from gossamer.ops.backup.replay import Replayed
@@ -153,8 +154,11 @@ def replayed_parts(store: Store, manifest: Manifest, window: Window, choice: Cho
     snapshots = snapshot_parts(store, manifest, choice.key)
 
     def replay(index: int) -> Readable:
-        stream = frames_of(store, window.segments[index], manifest.shards[index].offset, to_ms, choice.key)
-        replayed = Replayed(snapshots[index], stream, manifest.server, choice.replay_server)
+        offset = manifest.shards[index].offset
+        frames = frames_of(store, window.segments[index], offset, to_ms, choice.key)
+        stream = with_counts(frames, offset, window.counts[index])
+        replayed = Replayed(snapshots[index], stream, manifest, choice.replay_server)
+        parts[index].missing, parts[index].surplus = replayed.missing, replayed.surplus
         parts[index].importing = replayed.importing()
         parts[index].module_aux = replayed.module_aux
         return replayed

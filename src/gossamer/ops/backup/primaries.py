@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Final
 
 from gossamer.ops.backup.create import BackupError, shards_to_save
-from gossamer.ops.common.client import Connection, Refused, Unreachable
+from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
 from gossamer.ops.common.discovery import (
     Connect,
     Node,
@@ -20,12 +21,14 @@ from gossamer.ops.common.discovery import (
     System,
     discover,
     read_cluster,
-    replication_fields,
 )
 from gossamer.ops.common.targets import Address, Target
+from gossamer.ops.data.server_facts import counts_by_database, info_of
 from gossamer.ops.data.shards import candidates
 
 REDISCOVER_S: Final = 10.0
+# While it is set, Redis 8 still counts keys that its stream has already removed.
+TRIMMING: Final = "cluster_slot_migration_active_trim_running"
 
 
 class ShardNodes:
@@ -61,6 +64,7 @@ class ShardNodes:
 @dataclass
 class Positions:
     offsets: dict[str, int] = field(default_factory=dict)  # by replication ID
+    keys: dict[str, int] = field(default_factory=dict)  # at those offsets, where that is known
     empty: set[str] = field(default_factory=set)  # the IDs of primaries that neither own nor import a slot
     counting: set[str] = field(default_factory=set)  # those that count a tool for min-replicas-to-write
     slots_agree: bool = True
@@ -109,6 +113,8 @@ class Primaries:
             connection, fields = self.ask(shard)
             stream = asked[shard.primary.node_id] = fields["master_replid"]
             positions.offsets[stream] = int(fields["master_repl_offset"])
+            if fields.get(TRIMMING, "0") == "0":
+                positions.keys[stream] = sum(counts_by_database(fields).values())
             if "min_slaves_good_slaves" in fields and any(",port=0," in text for text in fields.values()):
                 positions.counting.add(stream)
             if self.system.kind == "cluster":
@@ -129,7 +135,7 @@ class Primaries:
             try:
                 if node.address not in self.connections:
                     self.connections[node.address] = self.connect(node.address, self.given.access)
-                fields = replication_fields(self.connections[node.address])
+                fields = self.fields_of(self.connections[node.address])
             except Unreachable as error:
                 if self.connections.pop(node.address, None) is not None:
                     raise
@@ -139,6 +145,17 @@ class Primaries:
             if "master_replid" in fields and (is_in_sync or fields.get("role") == "master"):
                 return self.connections[node.address], fields
         raise problem or Unreachable(shard.primary.address, "it has no primary")
+
+    def fields_of(self, connection: Connection) -> dict[str, str]:
+        """The offset and the key counts come from one reply, so they belong to the same moment."""
+        fields: dict[str, str] = {}
+        if self.system.kind == "cluster":
+            with suppress(Refused):
+                fields = info_fields(text_of(connection.call("CLUSTER", "INFO")))
+        fields |= info_of(connection)
+        if self.system.kind == "cluster" and "mem_cluster_slot_migration_input_buffer" in fields:
+            fields.setdefault(TRIMMING, "unknown")
+        return fields
 
     def close(self) -> None:
         while self.connections:

@@ -7,15 +7,19 @@ have expired since. It is not a cluster node, so the commands of atomic slot mig
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing, suppress
 from typing import Final
 
 from gossamer.base.crc16 import key_slot
+from gossamer.ops.backup.archive import KeyCount
+from gossamer.ops.backup.migration_events import MigrationEvent, migration_event, slots_in
+from gossamer.ops.backup.records import Manifest
 from gossamer.ops.backup.scratch import ANSWER_S, POLL_S, START_S, ScratchServer
 from gossamer.ops.data.dataset import Part
 from gossamer.ops.data.extras import ModuleRecord
 from gossamer.ops.data.reader import Discarding
+from gossamer.ops.data.server_facts import counts_by_database
 from gossamer.ops.data.write_stream import WriteStream, first_database
 from gossamer.rdb.entries import EntryReader
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES
@@ -30,16 +34,17 @@ ADVICE: Final = (
 )
 
 
-def slots_in(bounds: Sequence[bytes]) -> set[int]:
-    """The slots of ranges given as first, last, first, last ..."""
-    numbers = [int(bound) for bound in bounds if bound.isdigit()]
-    return {slot for a, b in zip(numbers[::2], numbers[1::2], strict=False) for slot in range(a, b + 1)}
-
-
 class Replayed:
     """The snapshot that a shard would have given at a past moment. `read` works as for any snapshot."""
 
-    def __init__(self, snapshot: Part, stream: Iterable[bytes], server: str, program: str = "") -> None:
+    def __init__(
+        self, snapshot: Part, stream: Iterable[bytes | KeyCount], manifest: Manifest, program: str = ""
+    ) -> None:
+        self.missing = self.surplus = (
+            ""  # the first key count of the source that the replay was below, or above
+        )
+        # The Gossamer that wrote no checkpoints could keep the keys of a failed import, and sent a DEL for the others.
+        self.drops_failed_imports = manifest.has_checkpoints or manifest.server.startswith("valkey 9")
         self.offset = 0
         self.outgoing = bytearray()
         self.db_index = 0
@@ -50,7 +55,7 @@ class Replayed:
             with socket.create_server(("127.0.0.1", 0)) as listener:
                 arguments = ["--replicaof", "127.0.0.1", str(listener.getsockname()[1])]
                 arguments += ["--repl-timeout", str(FOREVER_S)]
-                self.server = resources.enter_context(ScratchServer(server, arguments, program))
+                self.server = resources.enter_context(ScratchServer(manifest.server, arguments, program))
                 listener.settimeout(START_S)
                 try:
                     self.peer = resources.enter_context(listener.accept()[0])
@@ -92,9 +97,12 @@ class Replayed:
             self.module_aux = [raw for _, raw in reader.module_aux() if ModuleRecord(raw).definitions is None]
         self.wait()
 
-    def send_stream(self, stream: Iterable[bytes]) -> None:
+    def send_stream(self, stream: Iterable[bytes | KeyCount]) -> None:
         writes = WriteStream(self.db_index)
         for data in stream:
+            if isinstance(data, KeyCount):
+                self.reconcile(data)
+                continue
             for unit in writes.units(data):
                 for db_index, argv in unit:
                     self.take(db_index, argv)
@@ -102,14 +110,24 @@ class Replayed:
         if self.server.info("stats").get("unexpected_error_replies", "0") != "0":
             raise self.server.failure(f"could not replay some writes ({ADVICE})")
 
+    def reconcile(self, source: KeyCount) -> None:
+        self.wait()
+        keys = sum(counts_by_database(self.server.info("keyspace")).values())
+        text = f"at offset {source.offset} the source had {source.keys:,} keys and the replay {keys:,}"
+        if keys < source.keys:
+            self.missing = self.missing or text
+        elif keys > source.keys and not self.importing():  # a server does not count what it is importing
+            self.surplus = self.surplus or text
+
     def take(self, db_index: int, argv: list[bytes]) -> None:
         match argv:
             case [b"TRIMSLOTS", _, _, *bounds] | [b"SFLUSH", *bounds]:
                 self.delete_slots(slots_in(bounds))
             case [b"CLUSTER", subcommand, slot, *_] if subcommand.upper() == b"FLUSHSLOT":
                 self.delete_slots({int(slot)})
-            case [b"CLUSTER", *words]:
-                self.note_migration(words)
+            case [b"CLUSTER", *_]:
+                if event := migration_event(argv):
+                    self.note_migration(event)
             case [b"RESTORE", key, ttl, payload, *options] if payload.endswith(bytes(8)):
                 version = int.from_bytes(payload[-10:-8], "little")  # Redis omits the checksum in a migration
                 payload = with_footer(payload[:-PAYLOAD_FOOTER_BYTES], version)
@@ -117,20 +135,11 @@ class Replayed:
             case _:
                 self.send(db_index, argv)
 
-    def note_migration(self, words: list[bytes]) -> None:
-        match words[1:]:
-            case [b"ESTABLISH", b"SOURCE", _, b"NAME", name, b"SLOTSRANGE", *bounds]:  # Valkey
-                self.imports[name] = slots_in(bounds)
-            case [b"FINISH", b"STATE", state, b"NAME", name, *_]:
-                slots = self.imports.pop(name, set())
-                # Gossamer names states in lower case, and sends a DEL for each key of a failed import that it drops.
-                if state.isupper() and state != b"SUCCESS":
-                    self.delete_slots(slots)
-            case [b"CONF", b"ASM-TASK", task] if b":import:" in task:  # Redis
-                name, *_, state, ranges = task.split(b":")
-                self.imports[name] = slots_in(ranges.replace(b"-", b" ").split())
-                if state in (b"completed", b"failed", b"canceled"):
-                    del self.imports[name]
+    def note_migration(self, event: MigrationEvent) -> None:
+        if not event.is_over:
+            self.imports[event.name] = event.imported
+        elif (slots := self.imports.pop(event.name, None)) and event.drops_keys and self.drops_failed_imports:
+            self.delete_slots(slots)
 
     def importing(self) -> set[int]:
         return set().union(*self.imports.values())

@@ -94,7 +94,11 @@ def verify_archive(
     end_ms = 0
     if window.periods():
         parts = replayed_parts(store, manifest, window, choice)
-        count = sum(1 for _ in DataReader(parts, Scope(), Ledger(), progress).entries())
+        ledger = Ledger()
+        count = sum(1 for _ in DataReader(parts, Scope(), ledger, progress).entries())
+        if any(part.missing for part in parts):
+            verdict.problems += loss_lines(ledger.losses)
+        verdict.lines += [f"note     {line}" for line in loss_lines(ledger.notes)]
         end_ms = parts[0].taken_ms
         verdict.lines.append(
             f"archive  {len(segments):,} segments replayed to {moment_text(end_ms)}: {count:,} keys"

@@ -54,6 +54,8 @@ class Part:
     importing: set[int] = field(default_factory=set)  # slots whose keys may be incomplete copies here
     keys: dict[int, int] | None = None  # the keys it must have in each database, if that is known
     databases: set[int] | None = None  # those known to have keys, without reading the part
+    missing: str = ""  # the evidence that a replay has fewer keys than its source had
+    surplus: str = ""  # or more, as when the snapshot came from a writable replica
     has_repeats: bool = False  # SCAN may have returned a key twice
     module_aux: Sequence[bytes] = ()  # records that belong to it, but are not in its stream
 

@@ -152,6 +152,10 @@ class DataReader:
                     yield entry
                 else:
                     self.ledger.filtered += 1
+        if part.missing:
+            self.ledger.losses.add(f"replay with missing keys ({part.missing})", part.name.encode())
+        if part.surplus:
+            self.ledger.notes.add(f"replay with extra keys ({part.surplus})", part.name.encode())
         if part.keys is not None and counts != Counter(part.keys):
             raise DataError(
                 f"{part.name}: has {counts.total():,} keys, its manifest lists {sum(part.keys.values()):,}"
