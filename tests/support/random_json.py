@@ -2,7 +2,7 @@
 
 import json
 
-NAMES = ["a", "b", "c", "ab", "a b", "é", 'q"']
+NAMES = ["a", "b", "c", "da", "e f", "é", 'q"']
 SCALARS = [0, 1, 2, -3, 70, 1.0, 2.5, -0.25, True, False, None, "", "a", "b", 'é\n"\\', '"a":[{,', "x\\" * 40]
 LITERALS = ["0", "1", "2.5", "-3", "true", "null", '"a"', "'b'"]
 
@@ -35,26 +35,28 @@ def condition(rng):
     return operand() + rng.choice(["==", "!=", "<", "<=", ">", ">="]) + rng.choice([*LITERALS, operand()])
 
 
-def step(rng, descends):
+def step(rng, descends, filters):
     def bound():
         return rng.choice(["", 0, 1, 2, -1, -2, 40])
 
     return rng.choice([
         ".a", ".b", ".c", ".*", ".*", "[*]", "[0]", "[1]", "[-1]", "[1,0,35]", '["b","a"]', f"['{rng.choice(NAMES)}']",
-        f"[{bound()}:{bound()}]", f"[{bound()}::2]", f"[?({condition(rng)})]",
+        f"[{bound()}:{bound()}]", f"[{bound()}::2]",
         *(["..a", "..b", "..*", "..[0]", "[0,0]"] if descends else []),
+        *([f"[?({condition(rng)})]"] * 2 if filters else []),
     ])  # fmt: skip
 
 
-def path(rng, descends=True):
+def path(rng, descends=True, filters=True):
     """With `descends`, matches may repeat and lie inside one another."""
-    steps = "".join(step(rng, descends) for _ in range(rng.choice([0, 1, 1, 1, 2, 2, 2, 3])))
+    steps = "".join(step(rng, descends, filters) for _ in range(rng.choice([0, 1, 1, 1, 2, 2, 2, 3])))
     return "$" + steps if rng.random() < 0.75 else steps or "."
 
 
-def command(rng, large=False, overlapping_writes=True):
+def command(rng, large=False, unrestricted=True):
+    """Unless `unrestricted`, writes avoid what Redis Stack 7.4 gets wrong: filters, and matches that move others."""
     key = "missing" if rng.random() < 0.02 else "k"
-    anywhere, where = path(rng), path(rng, overlapping_writes)
+    anywhere, nested, where = path(rng), path(rng, True, unrestricted), path(rng, unrestricted, unrestricted)
     new, first, second = (
         text(rng, rng.randrange(3), large),
         rng.randint(-4, 4),
@@ -65,10 +67,10 @@ def command(rng, large=False, overlapping_writes=True):
         [rng.choice(["TYPE", "RESP", "OBJKEYS"]), anywhere], [rng.choice(["STRLEN", "ARRLEN", "OBJLEN"]), anywhere],
         ["ARRINDEX", anywhere, new, *rng.choice([[], [first], [first, second]])],
         ["SET", where, new, *rng.choice([[], [], ["NX"], ["XX"]])], ["MERGE", where, new],
-        ["MSET", where, new, *([key, anywhere] if overlapping_writes else ["other", "$"]), "1"],
-        ["DEL", where], ["CLEAR", where], ["TOGGLE", anywhere], ["STRAPPEND", anywhere, '"é\\""'],
-        [rng.choice(["NUMINCRBY", "NUMMULTBY"]), anywhere, rng.choice(["2", "-1", "0.5"])],
-        ["ARRAPPEND", anywhere, new, "1"], ["ARRINSERT", where, first if overlapping_writes else 0, new],
+        ["MSET", where, new, *([key, anywhere] if unrestricted else ["other", "$"]), "1"],
+        ["DEL", where], ["CLEAR", where], ["TOGGLE", nested], ["STRAPPEND", nested, '"é\\""'],
+        [rng.choice(["NUMINCRBY", "NUMMULTBY"]), nested, rng.choice(["2", "-1", "0.5"])],
+        ["ARRAPPEND", nested, new, "1"], ["ARRINSERT", where, first if unrestricted else 0, new],
         ["ARRPOP", where, second], ["ARRTRIM", where, first, second],
     ])  # fmt: skip
     return [f"JSON.{name}", key, *words]

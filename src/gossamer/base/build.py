@@ -26,6 +26,7 @@ HOT_MODULES: Final = (
     "gossamer.server.*",
     "gossamer.modules.api",
     "gossamer.modules.declaration",
+    "gossamer.modules.json.*",
 )
 
 # Modules of those packages that stay interpreted: they run at start-up or for an administrator only, and are
@@ -39,6 +40,8 @@ COLD_MODULES: Final = (
     "gossamer.server.embedded_directory",
     "gossamer.config.hints",
     "gossamer.config.ignored",
+    "gossamer.modules.json.declarations",
+    "gossamer.modules.json.library",
     "gossamer.server.process.crash_report",
     "gossamer.server.process.file_lock",
     "gossamer.server.process.start_code",
@@ -97,6 +100,10 @@ FAST_MODULES: Final = (
     "gossamer.engine.transactions",
     "gossamer.engine.waiting",
     "gossamer.engine.watches",
+    "gossamer.modules.json.nodes",
+    "gossamer.modules.json.parsing",
+    "gossamer.modules.json.scanning",
+    "gossamer.modules.json.selection",
     "gossamer.persistence.aof",
     "gossamer.rdb.entries",
     "gossamer.rdb.input",

@@ -10,6 +10,7 @@ from gossamer.commands.session import Session
 from gossamer.datatypes.module_values import ModuleValue
 from gossamer.modules.api import lookup, save
 from gossamer.modules.json.declarations import JSON
+from gossamer.modules.json.library import first_value
 from gossamer.modules.json.nodes import Node, divided, kind_of, size_of
 from gossamer.modules.json.parsing import MAX_DEPTH, canonical, survey
 from gossamer.modules.json.paths import Path, Term, compile_path
@@ -43,6 +44,16 @@ def integer(word: bytes) -> i64:
     if not valid:
         raise CommandError(b"Couldn't parse as integer")
     return number
+
+
+def new_value(session: Session, text: bytes) -> bytes:
+    """Redis Stack ignores what follows a value, so a write that it has accepted is replayed without that."""
+    try:
+        return canonical(text)
+    except CommandError:
+        if not session.state.is_replaying():
+            raise
+    return canonical(first_value(text))
 
 
 def operand(text: bytes) -> bytes:

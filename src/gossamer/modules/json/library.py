@@ -59,6 +59,16 @@ def _rounded(token: re.Match[bytes]) -> bytes:
     return text + b".0" if wide or text == b"-0" else text
 
 
+def first_value(text: bytes) -> bytes:
+    """The text without any characters that follow a complete value."""
+    try:
+        _format(text, indent=-1)
+    except (msgspec.DecodeError, RecursionError) as error:
+        if found := re.search(r"trailing characters \(byte (\d+)", str(error)):
+            return text[: int(found[1]) - 1]
+    return text
+
+
 def check_utf8(text: bytes) -> None:
     try:
         text.decode()
@@ -77,6 +87,8 @@ def _explain(message: str, text: bytes) -> CommandError:
     if "out of range" in message:
         numbers = (token for token in _STRING_OR_NUMBER.finditer(text) if _overflows(token[0]))
         return syntax_error("number out of range", text, next((token.end() for token in numbers), len(text)))
+    if "truncated" in message and (lone := re.search(rb"(?i)\\ud[89ab]..[^\\].{0,5}$", text)):
+        return syntax_error("unexpected end of hex escape", text, lone.start() + 7)
     found = re.search(r": (.*) \(byte (\d+)\)", message)
     offset = int(found[2]) if found else len(text)
     reason, distance = _REASONS.get(found[1], (found[1], 0)) if found else ("expected value", 1)

@@ -319,7 +319,7 @@ def kind_of(node: Node) -> i64:
     code: i64 = node[0]
     if 45 <= code <= 57:
         return NUMBER
-    return BOOLEAN if code == 102 else code
+    return i64(BOOLEAN) if code == 102 else code
 
 
 def is_container(node: Node) -> bool:

@@ -8,15 +8,15 @@ from typing import Final
 
 from mypy_extensions import i64
 
-from gossamer.base.intrinsics import cut, load, store
+from gossamer.base.intrinsics import cut, find_byte, load, store
 from gossamer.base.numbers import parse_int64
 from gossamer.modules.json.library import dumps, loads, minify, rewrite, syntax_error
 from gossamer.modules.json.scanning import (
+    BACKSLASH,
     BRACE_BIT,
     CLOSE_OBJECT,
     OPEN_OBJECT,
     QUOTE,
-    has_escape,
     string_end,
 )
 
@@ -36,7 +36,9 @@ def canonical(text: bytes, depth: i64 = 0) -> bytes:
     if parse_int64(text)[0]:
         return text
     need = survey(text, depth)
-    if need == _MINIFY and not (has_escape(text) and (text.find(b"\\u") >= 0 or text.find(b"\\/") >= 0)):
+    if find_byte(text, BACKSLASH) >= 0 and (text.find(b"\\u") >= 0 or text.find(b"\\/") >= 0):
+        need |= _REWRITE
+    if need == _MINIFY:
         return minify(text)
     return rewrite(text, need == _ROUND_INTEGERS)
 
@@ -125,7 +127,7 @@ def _survey_number(text: bytes, start: i64) -> tuple[i64, i64]:
         need = _REWRITE
     elif point < 0:
         negative = start > 0 and text[start - 1] == 45
-        if at - start > (18 if negative else 19) or (negative and text[start] == 48):
+        if at - start > 18 or (negative and text[start] == 48):
             need = _ROUND_INTEGERS
     else:
         padded = text[at - 1] == 48 and at - point > 2
@@ -137,7 +139,7 @@ def _survey_number(text: bytes, start: i64) -> tuple[i64, i64]:
 
 def unquoted(text: bytes) -> bytes:
     """The content of a canonical string, in UTF-8."""
-    if not has_escape(text):
+    if find_byte(text, BACKSLASH) < 0:
         return cut(text, 1, len(text) - 1)
     content: str = loads(text)
     return content.encode()

@@ -202,7 +202,7 @@ class _Parser:
         start = self.at
         value: i64 = 0
         while 48 <= self.code() <= 57:
-            value = value * 10 + self.code() - 48 if value < FAR >> 4 else FAR
+            value = value * 10 + self.code() - 48 if value < FAR >> 4 else i64(FAR)
             self.at += 1
         if self.at == start:
             raise self.fail(expected)

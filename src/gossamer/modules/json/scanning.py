@@ -35,7 +35,9 @@ def string_end(text: bytes, start: i64) -> i64:
             code: i64 = text[at]
             if code == QUOTE:
                 return at + 1
-            at += 2 if code == BACKSLASH else 1
+            if code == BACKSLASH:
+                at += 1
+            at += 1
         found: i64 = text.find(QUOTE, at)
         if found < 0:
             break
@@ -118,13 +120,3 @@ def count_children(text: bytes) -> i64:
         at = value_end(text, at) + 1
         count += 1
     return count >> 1 if text[0] == OPEN_OBJECT else count
-
-
-def has_escape(text: bytes) -> bool:
-    size: i64 = len(text)
-    if size > _SHORT_STRING_BYTES:
-        return text.find(BACKSLASH) >= 0
-    at: i64 = 0
-    while at < size and text[at] != BACKSLASH:
-        at += 1
-    return at < size

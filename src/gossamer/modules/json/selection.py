@@ -48,7 +48,7 @@ class Match:
         self.parent: Match | None = parent
         self.name: bytes = name
         self.index: i64 = index
-        self.depth: i64 = 0 if parent is None else parent.depth + 1
+        self.depth: i64 = i64(0) if parent is None else parent.depth + 1
 
     def replace(self, node: Node) -> None:
         """Change the value, and with it every ancestor. Other matches then need refresh()."""
@@ -76,13 +76,13 @@ class Match:
 def _position(array: Node, index: i64) -> i64:
     if index < 0 and kind_of(array) == ARRAY:
         index += length_of(array)
-    return index if index >= 0 else paths.FAR
+    return index if index >= 0 else i64(paths.FAR)
 
 
 def clamped(index: i64, length: i64) -> i64:
     """An index that may count from the end, within 0 to `length`."""
     if index < 0:
-        return index + length if index > -length else 0
+        return index + length if index > -length else i64(0)
     return index if index < length else length
 
 
@@ -165,7 +165,7 @@ class Selection:
 
     def __init__(self, root: Node, limited: bool) -> None:
         self.root: Match = Match(root, None, b"", 0)
-        self.visits_left: i64 = BASE_VISITS + 2 * size_of(root) if limited else paths.FAR
+        self.visits_left: i64 = BASE_VISITS + 2 * size_of(root) if limited else i64(paths.FAR)
         self.patterns: dict[bytes, Callable[[bytes], object]] = {}
 
     def spend(self, visits: i64) -> None:
@@ -262,7 +262,7 @@ class Selection:
     def slice(self, match: Match, step: Term, found: list[Match]) -> None:
         node = match.node
         self.scan(node)
-        length = length_of(node) if kind_of(node) == ARRAY else 0
+        length = length_of(node) if kind_of(node) == ARRAY else i64(0)
         index = clamped(step.numbers[0], length)
         stop = clamped(step.numbers[1], length)
         picks = isinstance(node, ArrayBranch) or index >= stop

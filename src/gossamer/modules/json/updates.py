@@ -11,6 +11,7 @@ from gossamer.commands.session import Session
 from gossamer.modules.json.documents import (
     begin,
     integer,
+    new_value,
     no_path,
     operand,
     optional_path,
@@ -31,7 +32,7 @@ from gossamer.modules.json.nodes import (
     text_of,
     with_range,
 )
-from gossamer.modules.json.parsing import canonical, unquoted
+from gossamer.modules.json.parsing import unquoted
 from gossamer.modules.json.paths import compile_path
 from gossamer.modules.json.replies import write_scalar
 from gossamer.modules.json.selection import clamped
@@ -141,7 +142,7 @@ def json_strappend(session: Session, argv: list[bytes]) -> None:
 
 def _insert(session: Session, argv: list[bytes], appends: bool) -> None:
     position: i64 = 0 if appends else integer(argv[3])
-    texts = [canonical(word) for word in argv[3 if appends else 4 :]]
+    texts = [new_value(session, word) for word in argv[3 if appends else 4 :]]
     edit = begin(session, argv[1], compile_path(argv[2]), ARRAY, b"" if appends else _NOT_AN_ARRAY)
     if edit.path.legacy and not edit.targets:
         raise no_path(edit.path.text, _NOT_AN_ARRAY)

@@ -17,6 +17,7 @@ from gossamer.modules.json.documents import (
     begin,
     document,
     entered,
+    new_value,
     optional_path,
     wrong_arity,
 )
@@ -36,7 +37,7 @@ from gossamer.modules.json.nodes import (
     with_range,
     without_member,
 )
-from gossamer.modules.json.parsing import canonical, unquoted
+from gossamer.modules.json.parsing import unquoted
 from gossamer.modules.json.paths import NAMES, Path, compile_path
 from gossamer.modules.json.selection import Match
 
@@ -132,7 +133,7 @@ def _assign(session: Session, argv: list[bytes], event: bytes, merges: bool) -> 
     key = argv[1]
     may_add, may_replace = _options(argv, not merges)
     value = document(session, key, True)
-    text = canonical(argv[3])
+    text = new_value(session, argv[3])
     path = compile_path(argv[2])
     done = may_add if value is None else may_replace
     if not path.steps and (value is None or not merges):
@@ -164,10 +165,12 @@ def json_mset(session: Session, argv: list[bytes]) -> None:
         path = compile_path(argv[at + 1])
         if path.steps:
             plans.append(
-                _Assignment(_edit(session, argv[at], value, path), canonical(argv[at + 2]), True, True)
+                _Assignment(
+                    _edit(session, argv[at], value, path), new_value(session, argv[at + 2]), True, True
+                )
             )
         else:
-            plans.append(canonical(argv[at + 2]))
+            plans.append(new_value(session, argv[at + 2]))
     for index, plan in enumerate(plans):
         if isinstance(plan, bytes):
             save(session, argv[1 + 3 * index], ModuleValue(JSON, plan), b"json.mset")
