@@ -142,10 +142,13 @@ scale: setup $(STAMPS)/test-tools ## simulate clusters of 200 and 2,000 nodes th
 	@PYTHONPATH=src:tests $(BIN)/python -m sim.compiled sim.cluster.scale_runs $(ARGS)
 
 ##@ Fuzzers
-.PHONY: fuzz packets payloads hostile
+.PHONY: fuzz fuzz-json packets payloads hostile
 
 fuzz: setup $(STAMPS)/test-tools ## a million damaged and split inputs for the request parser; INPUTS=... ARGS="--seed 1"
 	@PYTHONPATH=tests $(BIN)/python -m fuzz.parser_fuzz --inputs $(INPUTS) $(ARGS)
+
+fuzz-json: setup $(STAMPS)/test-tools ## a million damaged JSON documents and paths; INPUTS=... ARGS="--seed 1"
+	@PYTHONPATH=tests $(BIN)/python -m fuzz.json_fuzz --inputs $(INPUTS) $(ARGS)
 
 packets: setup $(STAMPS)/test-tools ## send a million damaged packets to a node of a cluster; INPUTS=... ARGS="--seed 1"
 	@PYTHONHASHSEED=0 PYTHONPATH=tests $(BIN)/python -m fuzz.bus_fuzz --inputs $(INPUTS) $(ARGS)
@@ -204,10 +207,13 @@ pods: setup $(STAMPS)/test-tools ## pods without Kubernetes: servers that come a
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.manifests sentinel
 
 ##@ Benchmarks
-.PHONY: bench kit failovers reshards moves cluster-costs cluster-figures scaling slopes
+.PHONY: bench bench-modules kit failovers reshards moves cluster-costs cluster-figures scaling slopes
 
 bench: setup $(STAMPS)/test-tools ## speed and memory beside Redis and Valkey, about 10 minutes; ARGS="--rows sessions" narrows it
 	@PYTHONPATH=tests $(BIN)/python -m bench $(ARGS)
+
+bench-modules: setup $(STAMPS)/test-tools ## the built-in modules beside Redis Stack (GOSSAMER_STACK_MODULES), about 6 minutes; ARGS="json --sizes 20000"
+	@PYTHONPATH=tests $(BIN)/python -m bench.modules $(ARGS)
 
 kit: setup $(STAMPS)/test-tools ## measure the test kit beside fakeredis and redis-server; ARGS="--failovers 100"
 	@PYTHONPATH=tests $(BIN)/python -m bench.kit_times $(ARGS)
