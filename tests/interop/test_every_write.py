@@ -81,7 +81,6 @@ def test_every_write_replicates_in_both_directions(compat):
         accepted = replicate(peer, replicas, cases(ON_KEYS), target)
         assert list(uncovered(start(peer.client()), accepted)) == []
 
-        # Gossamer also takes commands of other releases, and must translate or refuse all but field expiry.
-        chosen = [case for case in cases(ON_KEYS) if compat != "redis:7.2" or ":fields" not in case]
-        ours = replicate(start(start_gossamer(compat)), [start(start_peer(compat))], chosen, target)
+        # Gossamer also takes commands of other releases, and must translate or refuse them.
+        ours = replicate(start(start_gossamer(compat)), [start(start_peer(compat))], cases(ON_KEYS), target)
         assert set(accepted) - set(ours) == set()

@@ -158,7 +158,7 @@ SUBCOMMANDS: Final = (
         [SOURCE, STORE, KEY_FILE],
         Writes.FILES,
         ["gossamer backup check @orders s3://backups/orders"],
-        needs=f"{SNAPSHOT_COMMANDS} cluster|info",
+        needs=SNAPSHOT_COMMANDS,
         exit_status=CHECK_STATUS,
         failures=failures,
     ),
@@ -187,7 +187,7 @@ SUBCOMMANDS: Final = (
         ],
         Writes.FILES,
         ["gossamer backup follow @orders s3://backups/orders --keep daily=7"],
-        needs=SNAPSHOT_COMMANDS,
+        needs=f"{SNAPSHOT_COMMANDS} cluster|info",
         failures=failures,
     ),
     Subcommand(
