@@ -42,6 +42,7 @@ class Session:
         self.block_timeout_ms: i64 = 0  # 0: for ever
         self.block_polls: bool = False  # time alone may serve it, so the cron runs it again
         self.block_argv: list[bytes] | None = None  # the request to run again; None: as it came
+        self.block_last_argv: list[bytes] | None = None  # answers at the timeout, or when the key is gone
         # The only key that may serve a blocked command while it runs again in the way of Redis 7.0.
         self.ready_key: bytes | None = None
 

@@ -20,11 +20,12 @@ its end.
 import math
 from typing import Final
 
-from librt.strings import BytesWriter, read_i64_le, write_i64_le
+from librt.strings import BytesWriter, write_i64_le
 from librt.vecs import vec
 from mypy_extensions import i64, u8
 
 from gossamer.base.errors import GossamerError
+from gossamer.base.murmur import murmur64
 from gossamer.base.numbers import INT64_MIN
 
 REGISTERS: Final = 16384
@@ -45,9 +46,6 @@ _VALUE_RUN: Final = 4
 _MERGE_STEPS: Final = 5
 _REST_MASK: Final = (1 << 50) - 1
 _REST_MARK: Final = 1 << 50
-_MASK32: Final = 0xFFFFFFFF
-_SIGN32: Final = 1 << 31
-_MULTIPLIER: Final = -0x395B586CA42E166B  # c6a4a7935bd1e995 of MurmurHash64A, as a signed number
 _SEED: Final = 0xADC83B19
 _TOO_LARGE: Final = 9223372036854775808.0
 _ALPHA_INFINITY: Final = 0.721347520444481703680
@@ -60,37 +58,9 @@ class CorruptedHyperLogLog(GossamerError):
 # -- hashing ------------------------------------------------------------------------------------------------
 
 
-def multiplied(value: i64) -> i64:
-    """The low 64 bits of the product with the hash's multiplier, as a signed number."""
-    # Compiled, the product has only those 64 bits, and the C compiler sees that the next lines change
-    # nothing. Interpreted, it has more. A comparison in place of the exclusive or with the sign would hide
-    # that from the compiler.
-    product: i64 = value * _MULTIPLIER
-    upper: i64 = (((product >> 32) & _MASK32) ^ _SIGN32) - _SIGN32
-    return (upper << 32) | (product & _MASK32)
-
-
 def hash64(element: bytes) -> i64:
     """MurmurHash64A with Redis's seed, as a signed number."""
-    size: i64 = len(element)
-    hashed: i64 = multiplied(size) ^ _SEED
-    position: i64 = 0
-    word: i64
-    while size - position >= 8:
-        word = multiplied(read_i64_le(element, position))
-        word ^= (word >> 47) & 0x1FFFF
-        hashed = multiplied(hashed ^ multiplied(word))
-        position += 8
-    if position < size:
-        word = 0
-        i: i64 = size - 1
-        while i >= position:
-            word = (word << 8) | i64(element[i])
-            i -= 1
-        hashed = multiplied(hashed ^ word)
-    hashed ^= (hashed >> 47) & 0x1FFFF
-    hashed = multiplied(hashed)
-    return hashed ^ ((hashed >> 47) & 0x1FFFF)
+    return murmur64(element, _SEED)
 
 
 def place_of(element: bytes) -> i64:

@@ -92,6 +92,8 @@ class Waiting:
                     found = self.type_of(db_index, key)
                 elif command.name == b"xreadgroup":
                     self.end_group_read(client)
+                elif client.block_last_argv is not None:
+                    self.end(client, None)
                 if client in line.clients:
                     stayed += 1
                 if not line.wants(found):
@@ -190,6 +192,10 @@ class Waiting:
         """End a wait without service: by its timeout (error None) or by CLIENT UNBLOCK ... ERROR."""
         command = client.blocked_command
         if command is None:
+            return
+        if error is None and client.block_last_argv is not None:
+            client.blocked_argv = client.block_last_argv
+            self.run_again(client)
             return
         self.rooms.release(client)
         mark: i64 = len(client.reply.out)

@@ -17,7 +17,12 @@ from gossamer.commands.table import Command
 from gossamer.engine.client import Client
 
 SPARE_DEADLINES: Final = 64
-_TYPE_OF_CATEGORY: Final = {"list": b"list", "sortedset": b"zset", "stream": b"stream"}
+_TYPE_OF_CATEGORY: Final = {
+    "list": b"list",
+    "sortedset": b"zset",
+    "stream": b"stream",
+    "timeseries": b"TSDB-TYPE",
+}
 
 
 def awaited_type(command: Command) -> bytes:
@@ -35,7 +40,7 @@ class Line:
         self.for_list: i64 = 0
         self.for_zset: i64 = 0
         self.for_stream: i64 = 0
-        self.group_readers: i64 = 0  # XREADGROUP: woken by a value of any type, and when the key is gone
+        self.group_readers: i64 = 0  # XREADGROUP, TS.READ: woken by any value, and when the key is gone
 
     def count(self, command: Command, by: i64) -> None:
         """A client with this command has come (change 1) or left (-1)."""
@@ -46,7 +51,7 @@ class Line:
             self.for_zset += by
         else:
             self.for_stream += by
-            if command.name == b"xreadgroup":
+            if command.name == b"xreadgroup" or wanted != b"stream":
                 self.group_readers += by
 
     def wants(self, found: bytes) -> bool:
@@ -121,6 +126,7 @@ class WaitingRooms:
             self.polling.pop(client.client_id, None)
         client.blocked_on = []
         client.blocked_argv = None
+        client.block_last_argv = None
         client.blocked_command = None
         self.clients.pop(client.client_id, None)
 

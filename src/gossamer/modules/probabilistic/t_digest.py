@@ -1,0 +1,228 @@
+"""Dunning's merging t-digest. Nodes are pairs of doubles (mean, weight) in a bytes object, in ascending order.
+
+Only writes compress the nodes; reads use a compressed copy. Every answer therefore depends on the set of nodes
+alone, which a snapshot holds in full, and a replica stays equal to its primary whatever either has been asked.
+"""
+
+import math
+from typing import Final, final
+
+from librt.strings import BytesWriter, read_f64_le, write_f64_le
+from mypy_extensions import i64
+
+from gossamer.base.intrinsics import write_span
+
+NODE_BYTES: Final = 16
+MAX_COMPRESSION: Final = 1_000_000
+MAX_WEIGHT: Final = 9007199254740992.0  # doubles count exactly up to here
+_LARGEST: Final = 1.7976931348623157e308
+
+
+def _write_node(out: BytesWriter, mean: float, weight: float) -> None:
+    write_f64_le(out, mean)
+    write_f64_le(out, weight)
+
+
+def _size(nodes: bytes) -> i64:
+    return len(nodes) // NODE_BYTES
+
+
+def _mean(nodes: bytes, index: i64) -> float:
+    return read_f64_le(nodes, index * NODE_BYTES)
+
+
+def _weight(nodes: bytes, index: i64) -> float:
+    return read_f64_le(nodes, index * NODE_BYTES + 8)
+
+
+def _interleaved(old: bytes, new: bytes) -> bytes:
+    """Both runs in order; among equal means the old nodes come first."""
+    out = BytesWriter()
+    taken: i64 = 0
+    for index in range(_size(new)):
+        start = taken
+        while taken < _size(old) and _mean(old, taken) <= _mean(new, index):
+            taken += 1
+        write_span(out, old, start * NODE_BYTES, taken * NODE_BYTES)
+        _write_node(out, _mean(new, index), _weight(new, index))
+    write_span(out, old, taken * NODE_BYTES, len(old))
+    return out.getvalue()
+
+
+def _bounded(mean: float, low: float, high: float, share: float) -> float:
+    """A weighted mean of two values, corrected for rounding and overflow. `share` is that of the higher one."""
+    if mean - mean != 0.0:
+        mean = low * (1.0 - share) + high * share
+    return max(low, min(mean, high))
+
+
+def _compressed(nodes: bytes, total: float, compression: int) -> bytes:
+    if _size(nodes) < 2:
+        return nodes
+    scale = compression / (2.0 * math.pi * total * math.log(total))
+    out = BytesWriter()
+    mean = _mean(nodes, 0)
+    weight = _weight(nodes, 0)
+    before = 0.0
+    for index in range(1, _size(nodes)):
+        next_mean = _mean(nodes, index)
+        next_weight = _weight(nodes, index)
+        joint = weight + next_weight
+        low = before / total
+        high = (before + joint) / total
+        if joint * scale <= min(low * (1.0 - low), high * (1.0 - high)):
+            moved = mean + (next_mean - mean) * next_weight / joint
+            mean = _bounded(moved, mean, next_mean, next_weight / joint)
+            weight = joint
+        else:
+            _write_node(out, mean, weight)
+            before += weight
+            mean = next_mean
+            weight = next_weight
+    _write_node(out, mean, weight)
+    return out.getvalue()
+
+
+def _fraction(value: float, low: float, high: float) -> float:
+    if math.isinf(high - low):
+        return (value / 2.0 - low / 2.0) / (high / 2.0 - low / 2.0)
+    return (value - low) / (high - low)
+
+
+def _spread(weight: float) -> float:
+    """The weight that lies on each side of a node's mean: none for a single observation."""
+    return 0.0 if weight == 1.0 else weight / 2.0
+
+
+@final
+class TDigest:
+    def __init__(self, compression: int) -> None:
+        self.compression = compression
+        self.capacity = 6 * compression + 10
+        self.minimum = _LARGEST
+        self.maximum = -_LARGEST
+        self.total = 0.0
+        self.count = 0  # of nodes, the pending ones included
+        self.compressions = 0
+        self.merged_count = 0
+        self.merged_total = 0.0
+        self._nodes = b""
+        self._pending: list[float] = []
+        self._centroids: bytes | None = None
+
+    def replace_nodes(self, nodes: bytes) -> None:
+        self._nodes = nodes
+        self.count = len(nodes) // NODE_BYTES
+        self.merged_count = self.count
+        self.merged_total = self.total
+
+    def nodes(self) -> bytes:
+        if self._pending:
+            self._pending.sort()
+            out = BytesWriter()
+            for value in self._pending:
+                _write_node(out, value, 1.0)
+            self._nodes = _interleaved(self._nodes, out.getvalue())
+            self._pending = []
+        return self._nodes
+
+    def centroids(self) -> bytes:
+        found = self._centroids
+        if found is None:
+            found = _compressed(self.nodes(), self.total, self.compression)
+            self._centroids = found
+        return found
+
+    def _compress(self) -> None:
+        self.replace_nodes(self.centroids())
+        self.compressions += 1
+
+    def add(self, values: list[float]) -> None:
+        for value in values:
+            if self.count >= self.capacity - 1:
+                self._compress()
+            self._pending.append(value)
+            self._centroids = None
+            self.count += 1
+            self.total += 1.0
+            self.minimum = min(self.minimum, value)
+            self.maximum = max(self.maximum, value)
+
+    def absorb(self, other: "TDigest") -> None:
+        source = other.centroids()
+        start = 0
+        while start < len(source):
+            if self.count > 0:
+                self._compress()
+            end = start + max(1, self.capacity - 1 - self.count) * NODE_BYTES
+            batch = source[start:end]
+            self._nodes = _interleaved(self._nodes, batch)
+            self._centroids = None
+            for index in range(_size(batch)):
+                self.count += 1
+                self.total += _weight(batch, index)
+            start = end
+        self.minimum = min(self.minimum, other.minimum)
+        self.maximum = max(self.maximum, other.maximum)
+
+    # The estimates below need at least one observation. The first and last centroid are single observations.
+
+    def value_at(self, rank: float) -> float:
+        """The value that has so many observations before it."""
+        if rank < 1.0:
+            return self.minimum
+        nodes = self.centroids()
+        centre = _weight(nodes, 0) / 2.0
+        for index in range(_size(nodes) - 1):
+            left = _weight(nodes, index)
+            right = _weight(nodes, index + 1)
+            next_centre = centre + (left + right) / 2.0
+            if next_centre > rank:
+                low = _mean(nodes, index)
+                high = _mean(nodes, index + 1)
+                past = rank - centre - (left / 2.0 - _spread(left))
+                ahead = next_centre - rank - (right / 2.0 - _spread(right))
+                if past < 0.0:
+                    return low
+                if ahead <= 0.0:
+                    return high
+                span = past + ahead
+                return _bounded((low * ahead + high * past) / span, low, high, past / span)
+            centre = next_centre
+        return self.maximum
+
+    def weight_below(self, value: float) -> float:
+        """The number of smaller observations, plus half of the equal ones."""
+        nodes = self.centroids()
+        size = _size(nodes)
+        index: i64 = 0
+        below = 0.0
+        while index < size and _mean(nodes, index) < value:
+            below += _weight(nodes, index)
+            index += 1
+        if 0 < index < size and _mean(nodes, index) > value:
+            left = _spread(_weight(nodes, index - 1))
+            share = _fraction(value, _mean(nodes, index - 1), _mean(nodes, index))
+            return below - left + (left + _spread(_weight(nodes, index))) * share
+        while index < size and _mean(nodes, index) == value:
+            below += _weight(nodes, index) / 2.0
+            index += 1
+        return below
+
+    def trimmed_mean(self, low: float, high: float) -> float:
+        nodes = self.centroids()
+        first = float(math.floor(self.total * low))
+        last = float(math.ceil(self.total * high))
+        if first == last:
+            return self.value_at(first)
+        before = 0.0
+        total = 0.0
+        scaled = 0.0  # less exact, but cannot overflow
+        for index in range(_size(nodes)):
+            after = before + _weight(nodes, index)
+            inside = min(after, last) - max(before, first)
+            if inside > 0.0:
+                total += _mean(nodes, index) * inside
+                scaled += _mean(nodes, index) * (inside / (last - first))
+            before = after
+        return total / (last - first) if total - total == 0.0 else scaled

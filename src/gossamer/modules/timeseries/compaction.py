@@ -1,0 +1,140 @@
+"""Compaction rules.
+
+A rule is in force while its source and its destination name each other. Deleting, expiring or moving one of them
+therefore needs no clean-up, and restoring both, in either order, brings the rule back.
+"""
+
+from gossamer.modules.api import Database, ModuleValue, Session, save, stored
+from gossamer.modules.timeseries.aggregation import NO_TIME, TWA, Accumulator
+from gossamer.modules.timeseries.keys import as_series, peek
+from gossamer.modules.timeseries.samples import count_before, one_sample
+from gossamer.modules.timeseries.series import KEEP_LAST, Rule, Series
+
+
+def active_rules(db: Database, key: bytes, series: Series) -> list[Rule]:
+    rules = []
+    for rule in series.rules:
+        destination = peek(db, rule.destination)
+        if destination is not None and destination is not series and destination.source == key:
+            rules.append(rule)
+    return rules
+
+
+def feeding_rule(db: Database, key: bytes, series: Series) -> Rule | None:
+    source = None if series.source is None else peek(db, series.source)
+    return None if source is None or source is series else source.rule_for(key)
+
+
+def expire_partners(db: Database, series: Series) -> None:
+    """Before a write that depends on the rules: replicas must first learn which keys have expired."""
+    if series.source is not None:
+        db.find_write(series.source)
+    for rule in series.rules:
+        db.find_write(rule.destination)
+
+
+def open_bucket(db: Database, key: bytes, series: Series) -> bytes:
+    """The sample that a destination would get if its source's current bucket closed now (LATEST).
+
+    Redis reports it in database 0 only.
+    """
+    rule = feeding_rule(db, key, series) if db.index == 0 else None
+    if rule is None or rule.start == NO_TIME or rule.start < series.last_time():
+        return b""
+    return one_sample(rule.start, rule.accumulator.result())
+
+
+def follow_rename(db: Database, old: bytes, new: bytes, series: Series) -> None:
+    for rule in series.rules:
+        destination = as_series(stored(db, rule.destination))
+        if destination is not None and destination.source == old:
+            destination.source = new
+    source = None if series.source is None else as_series(stored(db, series.source))
+    feeding = None if source is None else source.rule_for(old)
+    if source is not None and feeding is not None:
+        source.rules = [rule for rule in source.rules if rule.destination != new]
+        feeding.destination = new
+
+
+def _destination(session: Session, key: bytes, rule: Rule) -> ModuleValue | None:
+    value = session.db.lookup_write(rule.destination)
+    series = as_series(value)
+    if series is None or series.source != key or rule.destination == key:
+        return None
+    assert isinstance(value, ModuleValue)
+    return value
+
+
+def _recomputed(series: Series, rule: Rule, start: int) -> Accumulator:
+    end = start + rule.buckets.duration
+    samples = series.read(start, end - 1)
+    accumulator = Accumulator(rule.kind)
+    if samples:
+        if rule.kind == TWA:
+            samples = series.sample_before(start) + samples + series.sample_after(end - 1)
+        accumulator.add_bucket(samples, count_before(samples, start), count_before(samples, end), start, end)
+    return accumulator
+
+
+def _reopen(series: Series, rule: Rule, start: int) -> None:
+    rule.accumulator = _recomputed(series, rule, start)
+    rule.start = max(start, 0) if rule.accumulator.count else NO_TIME
+
+
+def after_append(
+    session: Session, key: bytes, series: Series, previous: bytes, time: int, value: float
+) -> None:
+    """`previous` is the sample that was the last one."""
+    for rule in series.rules:
+        start = rule.buckets.start_of(time)
+        if max(start, 0) > rule.start:
+            target = _destination(session, key, rule)
+            line = previous + one_sample(time, value)
+            if target is not None:
+                destination: Series = target.content
+                if rule.start != NO_TIME:
+                    rule.accumulator.add_edge(
+                        rule.buckets.start_of(rule.start) + rule.buckets.duration, line, 1
+                    )
+                    destination.put(rule.start, rule.accumulator.result(), KEEP_LAST)
+                    save(session, rule.destination, target, b"ts.add:dest")
+                elif destination.last_time() == max(start, 0):  # TS.DEL removed all that followed this bucket
+                    _reopen(series, rule, start)
+                    continue
+            rule.accumulator = Accumulator(rule.kind)
+            if rule.start != NO_TIME:
+                rule.accumulator.add_edge(start, line, 1)
+            rule.start = max(start, 0) if value == value else NO_TIME  # NaN opens no bucket
+        rule.accumulator.add(time, value)
+
+
+def after_change(
+    session: Session, key: bytes, series: Series, since: int, until: int, last_time: int
+) -> None:
+    """Update the buckets of an inserted sample or a deleted span. `last_time` is that of the series before."""
+    for rule in series.rules:
+        buckets = rule.buckets
+        current = buckets.start_of(last_time)
+        first = buckets.start_of(since)
+        last = buckets.start_of(until)
+        starts = {first, last}
+        if rule.kind == TWA:
+            neighbours = series.sample_before(since) + series.sample_after(until)
+            starts.update(buckets.occupied(neighbours))
+        if current in starts:
+            _reopen(series, rule, current)
+        target = _destination(session, key, rule)
+        if target is None:
+            continue
+        destination: Series = target.content
+        if min(starts) == current and destination.last_time() < max(current, 0):
+            continue
+        destination.delete(max(first, 0), max(last, 0))
+        for start in sorted(starts):
+            # A neighbouring bucket that has lost samples to retention keeps its value.
+            if start < current and (start >= first or max(start, 0) >= series.horizon()):
+                accumulator = _recomputed(series, rule, start)
+                if accumulator.count:
+                    destination.put(max(start, 0), accumulator.result(), KEEP_LAST)
+        session.db.store(rule.destination, target)
+        session.changed(rule.destination, 0, b"")

@@ -1,0 +1,173 @@
+"""The index of labels, and the filters that query it."""
+
+from typing import Final, final
+
+from gossamer.base.errors import CommandError
+from gossamer.modules.api import (
+    Database,
+    Keyspace,
+    ModuleState,
+    Session,
+    Value,
+    may_read_key,
+    module_state,
+    require_all_slots,
+    stored,
+)
+from gossamer.modules.timeseries.compaction import follow_rename
+from gossamer.modules.timeseries.keys import as_series, failure, peek
+from gossamer.modules.timeseries.series import Series
+
+_KEY_BYTES: Final = 96
+_POSTING_BYTES: Final = 48
+_LIST_BYTES: Final = 272
+_SCAN_STEPS: Final = 64
+
+
+@final
+class DatabaseIndex:
+    def __init__(self) -> None:
+        self.labels: dict[bytes, list[tuple[bytes, bytes]]] = {}
+        self.keys: dict[tuple[bytes, bytes], set[bytes]] = {}
+        self.entry_bytes = 0
+        self.cursor: int | None = None  # of the scan that follows a load
+
+    def update(self, key: bytes, series: Series | None) -> None:
+        old = self.labels.get(key)
+        if series is not None:
+            series.name = key  # differs after RENAME, COPY and RESTORE
+            if old is series.labels:
+                return
+        if old is not None:
+            del self.labels[key]
+            self.entry_bytes -= _KEY_BYTES + len(key) + _POSTING_BYTES * len(old)
+            for label in set(old):
+                self.keys[label].remove(key)
+                if not self.keys[label]:
+                    del self.keys[label]
+        if series is not None and series.labels:
+            self.labels[key] = series.labels
+            self.entry_bytes += _KEY_BYTES + len(key) + _POSTING_BYTES * len(series.labels)
+            for label in series.labels:
+                self.keys.setdefault(label, set()).add(key)
+
+    def scan(self, db: Database) -> bool:
+        """Index some more of the loaded keys; False if there were none left."""
+        cursor = self.cursor
+        if cursor is None:
+            return False
+        keys: list[bytes] = []
+        for _ in range(_SCAN_STEPS):
+            cursor = db.scan(cursor, keys)
+            if cursor == 0:
+                break
+        self.cursor = cursor or None
+        for key in keys:
+            self.update(key, as_series(stored(db, key)))
+        return True
+
+
+@final
+class LabelIndex(ModuleState):
+    def __init__(self, keyspace: Keyspace) -> None:
+        super().__init__(keyspace)
+        self.watching = True
+        self.databases: dict[int, DatabaseIndex] = {}
+
+    def _of(self, db_index: int) -> DatabaseIndex:
+        if db_index not in self.databases:
+            self.databases[db_index] = DatabaseIndex()
+        return self.databases[db_index]
+
+    def complete(self, db: Database) -> DatabaseIndex:
+        index = self._of(db.index)
+        while index.scan(db):
+            pass
+        return index
+
+    def key_changed(self, db: Database, key: bytes, value: bytes | Value | None) -> None:
+        self._of(db.index).update(key, as_series(value))
+
+    def key_renamed(self, db: Database, old: bytes, new: bytes) -> None:
+        series = as_series(stored(db, new))
+        if series is not None and old != new:
+            follow_rename(db, old, new, series)
+
+    def flushed(self, db_index: int) -> None:
+        self.databases.pop(db_index, None)
+
+    def reloaded(self, db_index: int) -> None:
+        self.flushed(db_index)
+        if self.keyspace.databases[db_index].size() > 0:
+            self._of(db_index).cursor = 0
+
+    def is_building(self) -> bool:
+        return any([index.cursor is not None for index in self.databases.values()])
+
+    def step(self) -> bool:
+        return any([index.scan(self.keyspace.databases[at]) for at, index in self.databases.items()])
+
+    def memory_bytes(self) -> int:
+        return sum([index.entry_bytes + _LIST_BYTES * len(index.keys) for index in self.databases.values()])
+
+
+@final
+class Matcher:
+    """One filter expression. Without values, it tests whether the label exists."""
+
+    def __init__(self, expression: bytes) -> None:
+        negated = expression.find(b"!=") >= 0
+        name, operator, text = expression.partition(b"!=" if negated else b"=")
+        values = [text]
+        if text.startswith(b"("):
+            values = text[1:-1].split(b",") if len(text) > 2 else []
+            if not text.endswith(b")") or b"" in values:
+                raise failure(b"failed parsing labels")
+        if not operator:
+            raise failure(b"failed parsing labels")
+        self.name = name
+        self.values: set[bytes] | None = set(values) if text and name else None
+        self.wanted = negated == (self.values is None)
+
+    def accepts(self, labels: list[tuple[bytes, bytes]]) -> bool:
+        for name, value in labels:
+            if name == self.name and (self.values is None or value in self.values):
+                return self.wanted
+        return not self.wanted
+
+
+def _matching(index: DatabaseIndex, expressions: list[bytes]) -> list[bytes]:
+    matchers = [Matcher(expression) for expression in expressions]
+    narrowest: list[set[bytes]] | None = None
+    for matcher in matchers:
+        if matcher.wanted and matcher.values is not None:
+            postings = [index.keys.get((matcher.name, value), set()) for value in matcher.values]
+            if narrowest is None or sum(map(len, postings)) < sum(map(len, narrowest)):
+                narrowest = postings
+    if narrowest is None:
+        raise failure(b"please provide at least one matcher")
+    keys = list({key for posting in narrowest for key in posting})
+    for matcher in matchers:
+        keys = [key for key in keys if matcher.accepts(index.labels[key])]
+    return keys
+
+
+def select(
+    session: Session, command: bytes, expressions: list[bytes] | None, strict: bool
+) -> dict[bytes, Series]:
+    """The series that match (None: all with labels), in order of their keys.
+
+    One that the user may not read is left out, or is an error if `strict`.
+    """
+    require_all_slots(session, command)
+    index = module_state(session, LabelIndex).complete(session.db)
+    found: dict[bytes, Series] = {}
+    for key in sorted(list(index.labels) if expressions is None else _matching(index, expressions)):
+        series = peek(session.db, key)
+        if series is None:
+            continue
+        if may_read_key(session, key):
+            found[key] = series
+        elif strict:
+            raise CommandError(b"NOPERM TSDB: the filter matches a key that this user may not read")
+    return found

@@ -1,0 +1,1 @@
+from support.twins import seed, stack, twins  # noqa: F401

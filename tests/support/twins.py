@@ -1,0 +1,94 @@
+"""Sends the same commands to an engine and to Redis Stack, and compares the replies."""
+
+import math
+import os
+
+import pytest
+
+from support.engines import new_client
+from support.servers import wait_until
+from support.stack import StackProcess
+
+
+def is_close(ours, theirs):
+    """Whether two replies differ only in the rounding of doubles."""
+    if ours == theirs or ours.kind != theirs.kind:
+        return ours == theirs
+    if isinstance(ours.value, list):
+        return len(ours.items()) == len(theirs.items()) and all(map(is_close, ours.items(), theirs.items()))
+    try:
+        return ours.kind != b":" and math.isclose(float(ours.value), float(theirs.value), abs_tol=1e-9)
+    except (TypeError, ValueError):
+        return False
+
+
+class Twins:
+    def __init__(self, connection, protocol):
+        self.ours, self.theirs = new_client(), connection
+        self.history = []
+        for side in (self.ours, self.theirs):
+            side.call("HELLO", protocol)
+            side.call("FLUSHALL")
+
+    def both(self, *argv):
+        self.history.append(" ".join(map(str, argv))[:200])
+        return self.ours.call(*argv), self.theirs.call(*argv)
+
+    def same(self, line):
+        ours, theirs = self.both(*line.split())
+        if not is_close(ours, theirs):
+            raise AssertionError(f"{'; '.join(self.history[-5:])}\n{ours.plain()}\n{theirs.plain()}")
+        return ours
+
+    def exchange(self, key):
+        """Each side goes on with the other's value."""
+        ours, theirs = self.both("DUMP", key)
+        if not ours.is_null:
+            assert self.ours.answer("RESTORE", key, 0, theirs.value, "REPLACE") == b"OK"
+            assert self.theirs.call("RESTORE", key, 0, ours.value, "REPLACE").value == b"OK"
+
+
+def check_replication(primary, replica, writes, reads):
+    """Half of the writes reach the replica in a snapshot, the others as commands."""
+    with primary.client(3) as first, replica.client(3) as second:
+
+        def catch_up(mark):
+            first.call("SET", "mark", mark)
+            wait_until(lambda: second.call("GET", "mark").value == mark, 60, "the replica catches up")
+
+        first.call("FLUSHALL")
+        second.call("FLUSHALL")
+        first.call("CONFIG", "SET", "repl-diskless-sync-delay", 0, "repl-diskless-sync", "no")
+        first.pipeline(line.split() for line in writes[: len(writes) // 2])
+        second.call("REPLICAOF", "127.0.0.1", primary.port)
+        try:
+            catch_up(b"snapshot")
+            replies = first.pipeline(line.split() for line in writes[len(writes) // 2 :])
+            assert not [reply for reply in replies if reply.is_error and b"replica" in reply.raw]
+            catch_up(b"stream")
+            for line in reads:
+                expected, found = first.call(*line.split()), second.call(*line.split())
+                assert not expected.is_error and is_close(found, expected), (
+                    line,
+                    found.plain(),
+                    expected.plain(),
+                )
+        finally:
+            second.call("REPLICAOF", "NO", "ONE")
+
+
+@pytest.fixture(scope="module")
+def stack():
+    with StackProcess() as server:
+        yield server
+
+
+@pytest.fixture
+def twins(stack, seed):
+    with stack.client() as connection:
+        yield Twins(connection, 2 + seed % 2)
+
+
+@pytest.fixture(params=range(int(os.environ.get("GOSSAMER_SEEDS", 4))))
+def seed(request):
+    return request.param
