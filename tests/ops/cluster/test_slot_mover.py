@@ -2,6 +2,11 @@
 
 import pytest
 
+from gossamer.ops.cluster.epoch_guard import require_heard
+from gossamer.ops.cluster.session import Stop
+from gossamer.ops.cluster.view import address_at, view_cluster
+from gossamer.ops.common.targets import Access
+from support.bus_proxy import ProxiedCluster
 from support.cluster_load import tag_of
 from support.clusters import ClusterOfProcesses
 from support.manager import run
@@ -154,6 +159,23 @@ def test_a_killed_primary_is_replaced_in_both_directions(peer):
             wait_until(lambda r=replica: content(cluster, r) == data, 60, "the failover")
             cluster.nodes[primary].start()
             wait_until(cluster.agrees, 60, "the old primary as a replica")
+
+
+@pytest.mark.peers
+def test_a_cut_off_redis_primary_is_given_no_slot(monkeypatch):
+    with ProxiedCluster(["redis-server-8.8"], 2, 1, QUICK) as cluster:
+        for index in cluster.indices():
+            cluster.call(index, "CONFIG", "SET", "cluster-node-timeout", 600_000)
+        cluster.stall(0, 120)
+        monkeypatch.setattr("gossamer.ops.cluster.epoch_guard.CONTACT_TIMEOUT_S", 1.5)
+        status, output = reshard(cluster, 1, 0)
+        assert status == 1 and "is cut off" in output, output
+        assert b"cluster_my_epoch:1\r" in cluster.call(0, "CLUSTER", "INFO")
+        # The same cut, had it come just after that check:
+        with view_cluster([address_at(at(cluster))], Access()) as view:
+            cluster.call(0, "CLUSTER", "BUMPEPOCH")
+            with pytest.raises(Stop, match="not all primaries have heard"):
+                require_heard(view, view.members[0])
 
 
 @pytest.mark.peers

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from gossamer.ops.cluster.check import check, tell_keys
+from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import Move, refusal
@@ -187,6 +188,8 @@ class Fixer:
 
     def take(self, slot: int, owner: Member) -> None:
         """Make a node the owner of a slot with a new config epoch, against all other claims."""
+        if could_undo_failover(self.view, owner):
+            require_contact(self.view, owner)
         for member in self.view.primaries():
             ignoring(member, "already unassigned", "DELSLOTS", slot)
         owner.cluster("ADDSLOTS", slot)

@@ -17,6 +17,7 @@ from itertools import groupby
 from typing import Final
 
 from gossamer.ops.cluster.atomic_mover import has_migrateslots, move_atomically, uses_atomic, wait_until_idle
+from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact, require_heard
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_checks import Balance, check_memory, check_target, copy_functions
 from gossamer.ops.cluster.plan import Move
@@ -157,10 +158,15 @@ class Mover:
     def settle(self, slots: Sequence[int], source: Member, target: Member) -> None:
         """Make the target the owner. Tell it first: only it can claim the slots with a new config epoch."""
         told = [("SETSLOT", slot, "NODE", target.node_id) for slot in slots]
+        is_guarded = bool(slots) and could_undo_failover(self.view, target)
+        if is_guarded:
+            require_contact(self.view, target)
         demand(target, told)
         others = [member for member in self.view.primaries() if member is not source and member is not target]
         for member in [source, *others]:
             demand(member, told, but="only with")  # a node that loses its last slot becomes a replica at once
+        if is_guarded:
+            require_heard(self.view, target)
 
     # -- telling --------------------------------------------------------------------------------------------
 

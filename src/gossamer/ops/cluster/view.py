@@ -134,7 +134,11 @@ class Member:
 
     def fenced_slots(self) -> int:
         """How many slots wait for the end of a handover."""
-        return number_in(info_fields(text_of(self.cluster("INFO"))), "cluster_slots_fenced")
+        return self.figure("cluster_slots_fenced")
+
+    def figure(self, name: str) -> int:
+        """A number in CLUSTER INFO."""
+        return number_in(info_fields(text_of(self.cluster("INFO"))), name)
 
     def read(self) -> None:
         """Ask the node again how it sees the cluster, and keep the answer."""

@@ -1,0 +1,60 @@
+"""Checks around commands that make a primary take a new config epoch without a vote.
+
+A Redis or Valkey primary that does so while it is cut off can later outrank the replica that replaced it, and win
+all its slots back with old data. Gossamer nodes prevent that among themselves.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from gossamer.ops.cluster.move_checks import product_of
+from gossamer.ops.cluster.session import Stop
+from gossamer.ops.cluster.view import ClusterView, Member, wait_for
+from gossamer.ops.common.client import Unreachable, text_of
+from gossamer.ops.common.discovery import parse_nodes
+
+CONTACT_TIMEOUT_S: Final = 15.0
+PONGS: Final = "cluster_stats_messages_pong_received"
+
+
+def could_undo_failover(view: ClusterView, primary: Member) -> bool:
+    """Whether it would take a new epoch, and its shard has a replica and a Redis or Valkey node."""
+    replicas = view.replicas_of(primary.node_id)
+    if not replicas or 0 < primary.figure("cluster_my_epoch") == primary.figure("cluster_current_epoch"):
+        return False
+    with suppress(Unreachable):
+        return any(product_of(member)[0] != "gossamer" for member in [primary, *replicas])
+    return True
+
+
+def is_seen(view: ClusterView, primary: Member, epoch: int) -> bool:
+    """Whether every primary sees this one as a working primary with at least that config epoch."""
+    for member in view.primaries():
+        for node in parse_nodes(text_of(member.cluster("NODES")), member.address):
+            if node.node_id == primary.node_id:
+                if node.role != "primary" or node.flags & {"fail", "fail?"} or node.config_epoch < epoch:
+                    return False
+    return True
+
+
+def require_contact(view: ClusterView, primary: Member) -> None:
+    """Wait for a new PONG at the primary, which pings once a second. Raises Stop if it is cut off or suspected."""
+    before = primary.figure(PONGS)
+    if not wait_for(lambda: primary.figure(PONGS) > before and is_seen(view, primary, 0), CONTACT_TIMEOUT_S):
+        raise Stop(
+            f"\n[ERR] {primary} is cut off from other nodes on the cluster bus, so giving it a slot could undo "
+            "a failover. Restore the connection and run the same command again."
+        )
+
+
+def require_heard(view: ClusterView, primary: Member) -> None:
+    """Raise Stop unless the other primaries learn its new epoch: only then does every election outrank it."""
+    epoch = primary.figure("cluster_my_epoch")
+    if not wait_for(lambda: is_seen(view, primary, epoch), CONTACT_TIMEOUT_S):
+        raise Stop(
+            f"\n[ERR] {primary} took config epoch {epoch}, but not all primaries have heard of it. If a replica "
+            f"has replaced it, stop {primary} before the connection returns and add it again as a new node; "
+            "otherwise it can win its slots back with old data. Then run `gossamer cluster fix`."
+        )
