@@ -27,7 +27,6 @@ from gossamer.cluster.wire import (
     PING,
     SPEAKS_HANDOVER,
     TYPE_COUNT,
-    WAS_ELECTED,
     Message,
 )
 
@@ -86,6 +85,7 @@ class Core:
         self.started_ms: i64 = 0
         self.late_ms: i64 = 0  # by how much the next tick is late, after a short standstill
         self.in_minority_ms: i64 = 0  # when most primaries were last out of reach
+        self.refused_until_ms: i64 = 0  # others have seen this primary replaced (succession.py)
         self.election: Election = Election()
         self.manual: ManualFailover = ManualFailover()
         self.pace: Pace = Pace()
@@ -237,8 +237,7 @@ class Core:
             message.primary = myself.primary.node_id
         message.voters = state.settings.voters_mark
         message.features = SPEAKS_HANDOVER
-        if myself.elected_epoch == message.config_epoch:
-            message.features |= WAS_ELECTED
+        message.term = primary.term
         if state.handovers:
             message.features |= HAS_HANDOVERS
         message.message_flags = HAS_EXTENSIONS

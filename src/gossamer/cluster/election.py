@@ -15,7 +15,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_WARNING
-from gossamer.cluster import failure, gossip, left_keys, quorum, roles
+from gossamer.cluster import failure, gossip, left_keys, quorum, roles, succession
 from gossamer.cluster.core import Core, Election
 from gossamer.cluster.nodes import Node, ranges_in
 from gossamer.cluster.wire import AUTH_REQUEST, FORCE_ACK, NO_FAILOVER, PONG, Message
@@ -254,7 +254,7 @@ def win(core: Core) -> None:
     core.log(LOG_WARNING, b"Failover election won: I'm the new master.")
     myself = core.state.myself
     if myself.config_epoch < core.election.epoch:
-        myself.config_epoch = myself.elected_epoch = core.election.epoch
+        myself.config_epoch = core.election.epoch
         text = b"configEpoch set to %d after successful failover"
         core.log(LOG_WARNING, text % myself.config_epoch)
     replace_primary(core)
@@ -267,6 +267,8 @@ def replace_primary(core: Core) -> None:
     old = myself.primary
     if old is None or myself.is_primary():
         return
+    myself.term = myself.config_epoch
+    succession.note_replaced(old, myself.term)
     roles.promote(core)
     state.take_ranges(myself, ranges_in(old.slots), old.slots)
     core.election = Election()

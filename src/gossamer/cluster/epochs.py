@@ -15,6 +15,7 @@ from gossamer.base.event_log import LOG_VERBOSE, LOG_WARNING
 from gossamer.cluster import gossip
 from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node, without
+from gossamer.cluster.wire import NO_TERM
 
 
 def greatest(core: Core) -> i64:
@@ -45,7 +46,7 @@ def take_without_vote(core: Core) -> None:
 
     This node sends the epoch to all before a claim with it is saved. Else, after a crash, a replica would be elected in
     the same epoch, and this node could come back and win its slots with old data. If none of these packets
-    arrives, wins_collision() decides for the replica.
+    arrives, succession.py decides for the replica.
     """
     state = core.state
     state.current_epoch = greatest(core) + 1
@@ -67,8 +68,8 @@ def bump(core: Core) -> bool:
 
 def wins_collision(myself: Node, sender: Node, claimed: bytes) -> bool:
     """An elected successor beats the primary that it replaced, which has older data. Else the smaller id wins."""
-    is_elected: bool = myself.elected_epoch == myself.config_epoch
-    if sender.speaks_handover and is_elected != (sender.elected_epoch == sender.config_epoch):
+    is_elected: bool = myself.term == myself.config_epoch
+    if sender.term != NO_TERM and is_elected != (sender.term == sender.config_epoch):
         if without(claimed, myself.slots) != claimed:
             return is_elected
     return myself.node_id < sender.node_id

@@ -26,6 +26,7 @@ from gossamer.cluster import (
     replica_migration,
     roles,
     stepping_down,
+    succession,
     voting,
 )
 from gossamer.cluster.core import Core
@@ -382,6 +383,7 @@ class Cluster:
         if message.kind == PING:
             membership.read_address(core, link, message, sender)
         roles.read_role(core, message, sender)
+        succession.read_heartbeat(core, message, sender)
         ownership.read_claim(core, message, sender)
         epochs.resolve_collision(core, sender, message.slots)
         gossip.read_gossip(core, message, sender)

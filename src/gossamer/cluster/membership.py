@@ -31,7 +31,6 @@ from gossamer.cluster.wire import (
     PRIMARY,
     REPLICA,
     SPEAKS_HANDOVER,
-    WAS_ELECTED,
     GossipEntry,
     Message,
 )
@@ -254,7 +253,6 @@ def read_forgotten(core: Core, sender: Node, data: bytes) -> None:
 def note_sender(message: Message, sender: Node) -> None:
     """Note what every packet tells of its sender."""
     sender.speaks_handover = message.features & SPEAKS_HANDOVER != 0
-    sender.elected_epoch = message.config_epoch if message.features & WAS_ELECTED else i64(-1)
     if message.message_flags & HAS_EXTENSIONS:
         sender.speaks_extensions = True
 

@@ -137,7 +137,8 @@ class Node:
         self.voters_mark: bytes = b""  # which cluster-voters it has, as it last told
         self.speaks_extensions: bool = False
         self.speaks_handover: bool = False
-        self.elected_epoch: i64 = -1  # the last config epoch that it is known to have won in a failover
+        self.term: i64 = 0  # succession.py; NO_TERM once it is known to have none
+        self.replaced_epoch: i64 = 0  # of the failover that replaced it, while it may not know
         self.sent_extensions: i64 = 0  # a bit for each kind that it has sent
 
     def ip_for(self, over_ipv6: bool) -> bytes:
@@ -372,6 +373,14 @@ class State:
             if record.covers(slot):
                 return record
         return None
+
+    def has_unconfirmed_claim(self, but: bytes) -> bool:
+        """Whether a new epoch would also renew a claim to slots that their source may be taking back."""
+        slots = self.myself.slots
+        for record in self.handovers.values():
+            if record.name != but and not record.is_source and without(slots, record.bitmap) != slots:
+                return True
+        return False
 
     def is_stray(self, slot: i64) -> bool:
         """Whether this node neither owns a slot nor keeps its keys for a handover."""

@@ -5,10 +5,10 @@ read the file afterwards: Redis 7.2 and Valkey do not start if they find an unkn
 everything behind the first comma as the hostname.
 
     ID ip:port@bus[,hostname[,shard-id=...]...] flags primary|- ping pong epoch connected 0-99 200 [5->-ID] [7-<-ID]
-    vars currentEpoch 6 lastVoteEpoch 5 [unheardClaim FORMER-EPOCH,SLOTS-IN-HEX,SOURCE-ID...]
-         [handover RECORD]... [imported SOURCE-ID,SLOTS-IN-HEX]...
+    vars currentEpoch 6 lastVoteEpoch 5 [term 4] [replaced-ID EPOCH]...
+         [unheardClaim FORMER-EPOCH,SLOTS-IN-HEX,SOURCE-ID...] [handover RECORD]... [imported SOURCE-ID,SLOTS-IN-HEX]...
 
-Redis and Valkey skip a variable that they do not know.
+Redis and Valkey skip a variable that they do not know; earlier Gossamer releases do if its value is a number.
 
 Invariant: what `file_text` writes, `read_file` reads to the same state, at whatever moment the file was
 written. A file that cannot be understood is refused, and the error names the line: a node that guesses its
@@ -137,6 +137,11 @@ def file_text(state: State) -> bytes:
         if not node.is_in_handshake()
     ]
     lines.append(b"vars currentEpoch %d lastVoteEpoch %d" % (state.current_epoch, state.last_vote_epoch))
+    if state.myself.term:
+        lines[-1] += b" term %d" % state.myself.term
+    for node in state.order:
+        if node.replaced_epoch:
+            lines[-1] += b" replaced-%b %d" % (node.node_id, node.replaced_epoch)
     claim = state.unheard
     if claim is not None:
         words = [b"%d" % claim.former_epoch, claim.slots.hex().encode(), *sorted(claim.sources)]
@@ -273,7 +278,9 @@ def build_state(rows: list[list[bytes]], epochs: dict[bytes, i64], now_ms: i64) 
         read_relations(state, nodes[fields[0]], fields, number)
     state.current_epoch = epochs.get(b"currentepoch", 0)
     state.last_vote_epoch = epochs.get(b"lastvoteepoch", 0)
+    myself.term = epochs.get(b"term", 0)
     for node in state.order:
+        node.replaced_epoch = epochs.get(b"replaced-" + node.node_id, 0)
         state.current_epoch = max(state.current_epoch, node.config_epoch)
     return state
 

@@ -18,10 +18,10 @@ from librt.strings import read_i64_le
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_VERBOSE, LOG_WARNING
-from gossamer.cluster import epochs, gossip, imported, left_keys, roles
+from gossamer.cluster import epochs, gossip, imported, left_keys, roles, succession
 from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node, State, bitmap_of, without
-from gossamer.cluster.wire import NO_SLOTS, UPDATE, Message, slots_of
+from gossamer.cluster.wire import NO_SLOTS, REFUSES_CLAIM, UPDATE, Message, slots_of
 
 OCTETS: Final = 2048
 
@@ -41,6 +41,10 @@ def read_claim(core: Core, message: Message, sender: Node) -> None:
         return
     if sender.is_primary():
         take_claim(core, sender, message.config_epoch, message.slots)
+        succession.defend(core, sender, message.slots)
+        for owner in succession.outranked_owners(core.state, sender, message.slots):
+            if owner is not core.state.myself or not core.state.is_in_doubt():
+                send_update(core, sender, owner, REFUSES_CLAIM)
     if primary.slots != message.slots:
         answer_old_claim(core, message, sender)
 
@@ -81,7 +85,7 @@ def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> Non
     if state.is_in_doubt() and config_epoch <= myself.config_epoch:
         doubted = without(myself.slots, state.without_doubted(myself.slots))
         claimed = without(claimed, doubted)  # unheard.py decides on these
-    taken = slots_won(state, node, config_epoch, claimed)
+    taken = slots_won(state, node, succession.claim_epoch(node, config_epoch), claimed)
     if not taken:
         return
     my_primary = state.my_primary()
@@ -98,9 +102,8 @@ def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> Non
         if state.handover_of(slot) is not None:
             continue
         if owner is my_primary and node.slot_count == 0 and slot not in state.migrating:
-            for (
-                record
-            ) in state.handovers.values():  # a successor, even if it was last seen in the other shard
+            # A successor, even if it was last seen in the other shard.
+            for record in state.handovers.values():
                 record.peers.discard(node.node_id)
         if owner is my_primary and has_only_copy(core, node, slot):
             if owner is myself:
@@ -114,18 +117,28 @@ def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> Non
                 lost.append(slot)
         elif node is my_primary and owner is not None and owner.shard_id != myself.shard_id:
             imported.note(core, owner, slot)  # this replica may have to defend the keys after a failover
+    transfer(state, node, taken, claimed, losers)
+    if from_us and node.term > myself.term:
+        core.refused_until_ms = 0  # the successor has its slots; any that are left can be served
+    core.changed()
+    core.door.slots_changed(taken)
+    follow_the_slots(core, node, my_primary, i64(0) if reopened else from_us, lost)
+
+
+def transfer(state: State, node: Node, taken: list[int], claimed: bytes, losers: list[Node]) -> None:
+    """Record the slots' new owner. Open moves continue with it."""
+    had_no_slots: bool = node.slot_count == 0
     state.take_over(node, taken, claimed)
     for slot in taken:
-        if not (state.settings.compat.replicates_setslot and node.shard_id == myself.shard_id):
+        if not (state.settings.compat.replicates_setslot and node.shard_id == state.myself.shard_id):
             state.migrating.pop(slot, None)
         if slot in state.importing:
             state.importing[slot] = node
     for loser in losers:
         if loser.slot_count == 0:
             state.follow_successor(loser, node)
-    core.changed()
-    core.door.slots_changed(taken)
-    follow_the_slots(core, node, my_primary, i64(0) if reopened else from_us, lost)
+            if had_no_slots and node.term > loser.config_epoch:
+                succession.note_replaced(loser, node.term)
 
 
 def slots_won(state: State, node: Node, config_epoch: i64, claimed: bytes) -> list[int]:
@@ -206,10 +219,12 @@ def answer_old_claim(core: Core, message: Message, sender: Node) -> None:
             return
 
 
-def send_update(core: Core, receiver: Node, owner: Node) -> None:
+def send_update(core: Core, receiver: Node, owner: Node, features: i64 = 0) -> None:
     """Tell a node what another one claims."""
     if receiver.link is not None:
         update = core.new_message(UPDATE)
+        update.features |= features
+        update.term = owner.term
         update.about = owner.node_id
         update.about_epoch = owner.config_epoch
         update.about_slots = owner.slots
@@ -223,10 +238,16 @@ def send_update(core: Core, receiver: Node, owner: Node) -> None:
 def on_update(core: Core, message: Message) -> None:
     """Another node knows of a newer claim."""
     node = core.state.nodes.get(message.about)
-    if node is None or node is core.state.myself or node.config_epoch >= message.about_epoch:
+    myself = core.state.myself
+    if node is None or node is myself:
         return
-    if node.is_replica():
-        roles.note_primary(core, node)
-    node.config_epoch = message.about_epoch
-    core.changed()
-    take_claim(core, node, message.about_epoch, message.about_slots)
+    succession.hear_term(core, node, message.term)
+    if message.features & REFUSES_CLAIM and without(myself.slots, message.about_slots) != myself.slots:
+        succession.on_refusal(core)
+    if node.config_epoch < message.about_epoch:
+        if node.is_replica():
+            roles.note_primary(core, node)
+        node.config_epoch = message.about_epoch
+        core.changed()
+        take_claim(core, node, message.about_epoch, message.about_slots)
+    succession.defend(core, node, message.about_slots)

@@ -50,6 +50,7 @@ def reset(core: Core, hard: bool) -> None:
         core.log(LOG_WARNING, b"configEpoch set to 0 via CLUSTER RESET HARD")
         state.rename(myself, core.door.random_id())
         core.log(LOG_NOTICE, b"Node hard reset, now I'm %b" % myself.node_id)
+    myself.term = state.current_epoch
     core.changed()
     if lost:
         core.door.slots_changed(lost)

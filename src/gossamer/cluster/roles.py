@@ -72,6 +72,8 @@ def follow(core: Core, primary: Node) -> None:
         core.door.handovers_changed()
     for record in state.handovers.values():
         record.abort()  # until the new primary sends its records
+    myself.term = state.current_epoch
+    core.refused_until_ms = 0
     state.attach(myself, primary)
     if primary.shard_id:
         myself.shard_id = primary.shard_id

@@ -12,7 +12,6 @@ from gossamer.base.event_log import LOG_WARNING
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.cluster import epochs, gossip, imported, roles
 from gossamer.cluster.core import Core
-from gossamer.cluster.migration import handover
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.routing import Router
 from gossamer.cluster.wire import slots_of
@@ -245,7 +244,7 @@ def setslot(client: Caller, argv: list[bytes]) -> None:
 def check_no_job(client: Caller, slot: i64) -> None:
     """Check that no atomic migration moves the slot: it would delete what MIGRATE sent. Raises CommandError."""
     jobs = router_of(client).slot_jobs
-    if jobs.is_moving(int(slot), True) or handover.has_unconfirmed_claim(jobs.core, b""):
+    if jobs.is_moving(int(slot), True) or jobs.core.state.has_unconfirmed_claim(b""):
         raise CommandError(IMPORTING)
     if jobs.is_moving(int(slot), False):
         raise CommandError(b"ERR Slot export in progress.")

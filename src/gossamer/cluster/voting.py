@@ -10,7 +10,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_WARNING
-from gossamer.cluster import ownership, quorum
+from gossamer.cluster import ownership, quorum, succession
 from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.wire import AUTH_ACK, FORCE_ACK, Message, slots_of
@@ -70,20 +70,20 @@ def refusal_of(core: Core, message: Message, sender: Node) -> bytes:
     wait_ms: i64 = core.state.settings.node_timeout_ms * VOTE_TIMEOUTS - (core.now_ms - primary.voted_ms)
     if primary.voted_ms and wait_ms > 0 and primary.voted_for != sender.node_id:
         return b"can't vote about this master before %d milliseconds" % wait_ms
-    return claim_refusal(core, message)
+    return claim_refusal(core, message, succession.candidate_epoch(primary, message))
 
 
-def claim_refusal(core: Core, message: Message) -> bytes:
+def claim_refusal(core: Core, message: Message, config_epoch: i64) -> bytes:
     """Refuse if another node has a newer claim to a slot that the replica would take; empty if none has."""
     for slot in slots_of(core.state.without_doubted(message.slots)):
         owner = core.state.owners[slot]
         if (
             owner is not None
-            and core.state.epoch_of(owner) > message.config_epoch
+            and core.state.epoch_of(owner) > config_epoch
             and not core.state.is_unclaimed(slot)
         ):
             text = b"slot %d epoch (%d) > reqEpoch (%d)"
-            return text % (slot, owner.config_epoch, message.config_epoch)
+            return text % (slot, owner.config_epoch, config_epoch)
     return b""
 
 

@@ -9,7 +9,7 @@ header of 2,256 bytes and what belongs to its type; numbers are big-endian.
       10 port u16        24 config epoch u64   2168 ip[46]               2248 bus port u16       2256 payload
                          32 offset u64
 
-* The first eight bytes say which `cluster-voters` the sender has, the ninth its features;
+* The first eight bytes say which `cluster-voters` the sender has, the ninth its features, the next eight a term;
   other servers neither set nor read them.
 
 Slot s is bit s % 8, from the lowest, of byte s / 8. Gossip entries have 104 bytes each; behind them stand extensions:
@@ -102,7 +102,10 @@ FEATURES_AT: Final = 2224
 SPEAKS_HANDOVER: Final = 1
 LISTS_HANDOVERS: Final = 2  # this packet carries all handover records of its sender
 HAS_HANDOVERS: Final = 4
-WAS_ELECTED: Final = 8  # its config epoch is that of a failover election
+HAS_TERM: Final = 16  # only on the wire: a Message has NO_TERM instead
+REFUSES_CLAIM: Final = 32  # in an UPDATE: the receiver was replaced in a failover
+TERM_AT: Final = 2225
+NO_TERM: Final = -1
 
 # Extensions.
 EXT_HOSTNAME: Final = 0
@@ -193,6 +196,7 @@ class Message:
         self.primary: bytes = NO_ID  # which node the sender replicates
         self.voters: bytes = NO_VOTERS  # which list of voters the sender has
         self.features: i64 = 0
+        self.term: i64 = NO_TERM  # of the sender's primary; in an UPDATE, of the node that it is about
         self.gossip: bytes = b""  # entries as they travel, GOSSIP_BYTES each
         self.extensions: list[Extension] = []
         self.about: bytes = NO_ID  # FAIL, UPDATE: the node that it is about
@@ -281,6 +285,9 @@ def decode(data: bytes) -> Message:
     message.ip = text_at(data, 2168, IP_BYTES)
     message.voters = data[2216 : 2216 + VOTERS_BYTES]
     message.features = data[FEATURES_AT]
+    if message.features & HAS_TERM:
+        message.features -= HAS_TERM
+        message.term = epoch_at(data, TERM_AT)
     message.plain_port = u16(data, 2246)
     message.bus_port = u16(data, 2248)
     message.flags = u16(data, 2250)
@@ -453,8 +460,9 @@ def encode(message: Message) -> bytes:
     out.write(message.ip.ljust(IP_BYTES, b"\0"))
     put_u16(out, i64(len(message.extensions)))
     out.write(message.voters)
-    out.append(u8(message.features))
-    out.write(bytes(29 - VOTERS_BYTES))
+    out.append(u8(message.features if message.term == NO_TERM else message.features | HAS_TERM))
+    write_i64_be(out, max(message.term, 0))
+    out.write(bytes(13))
     put_u16(out, message.plain_port)
     put_u16(out, message.bus_port)
     put_u16(out, message.flags)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from gossamer.cluster.migration import handover
 from gossamer.cluster.slot_commands import set_slot
 from sim.cluster.data import Version, contains
 from sim.cluster.world import Process, World
@@ -29,7 +28,7 @@ class Moves:
         """CLUSTER SETSLOT at one node; whether it could be said."""
         if not process.alive or process.paused or process.state.myself.primary is not None:
             return False
-        if handover.has_unconfirmed_claim(process.machine.core, b""):
+        if process.state.has_unconfirmed_claim(b""):
             return False
         node = None if target is None else self.world.node_of(target, process)
         if target is not None and (node is None or node.is_replica()):

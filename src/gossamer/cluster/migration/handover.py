@@ -174,20 +174,11 @@ def may_claim(core: Core, record: Handover) -> bool:
     is_unopposed = all([state.myself.owns(slot) or state.is_unclaimed(slot) for slot in record.slots])
     if record.is_source:
         return is_unopposed or ABORTED in primary_stages(record)
-    if has_unconfirmed_claim(core, record.name):
+    if state.has_unconfirmed_claim(record.name):
         return False
     if record.fallback == PREPARED:
         return is_source_fenced(core, record) and have_replicas_caught_up(core, record)
     return is_unopposed and is_last_copy(core, record)
-
-
-def has_unconfirmed_claim(core: Core, but: bytes) -> bool:
-    """Whether a new epoch would also renew a claim to slots that their source may be taking back."""
-    slots = core.state.myself.slots
-    for record in core.state.handovers.values():
-        if record.name != but and not record.is_source and without(slots, record.bitmap) != slots:
-            return True
-    return False
 
 
 def is_source_fenced(core: Core, record: Handover) -> bool:
@@ -252,6 +243,7 @@ def claim(core: Core, record: Handover) -> None:
     if not core.save_now():  # the disk has failed since the vote
         return
     state.myself.config_epoch = record.epoch
+    state.myself.term = record.epoch
     state.take_over(state.myself, record.slots, b"")
     enter(core, record, CLAIMED)
     failure.update_state(core)
