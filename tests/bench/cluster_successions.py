@@ -265,7 +265,9 @@ def elections_of(voter: str, candidate: str, count: int) -> int:
         votes = [votes_of(cluster.nodes[index].log_tail(1 << 24), names) for index in (1, 2)]
         for index in (1, 2):
             file = Path(cluster.nodes[index].directory, "nodes.conf").read_text()
-            assert int(file.rpartition("lastVoteEpoch ")[2]) == max(won), "the last vote is not in the file"
+            assert int(file.rpartition("lastVoteEpoch ")[2].split()[0]) == max(won), (
+                "the last vote is not in the file"
+            )
     return len(won & votes[0] & votes[1])
 
 

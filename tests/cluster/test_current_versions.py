@@ -2,9 +2,13 @@
 
 import pytest
 
+from gossamer.base.compat import REDIS_70
+from gossamer.cluster.nodes_file import file_text
+from sim.cluster.scenes import Stage
+from sim.cluster.succession_scenes import replace_unheard
 from support.cluster_load import tag_of
 from support.clusters import ClusterOfProcesses
-from support.servers import ServerProcess, wait_until
+from support.servers import CURRENT_PEERS, ServerProcess, free_port, wait_until
 
 OK = b"+OK\r\n"
 LONG_S = 60
@@ -181,3 +185,21 @@ def test_a_torn_nodes_file_is_not_blamed_on_tls(tmp_path):
     with pytest.raises(RuntimeError, match="corrupted cluster config file") as refusal:
         ServerProcess("gossamer", ["--cluster-enabled", "yes"], directory=tmp_path)
     assert "TLS" not in str(refusal.value)
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize("peer", ["redis-server", *CURRENT_PEERS.values()])
+def test_a_peer_starts_from_the_nodes_file_of_a_successor(peer, tmp_path):
+    stage = Stage(Stage.begin, 0)
+    successor = replace_unheard(stage)
+    if peer == "redis-server":
+        successor.state.settings.compat = REDIS_70
+    for node in successor.state.order:
+        node.ip, node.bus_port = b"127.0.0.1", free_port()
+        node.port = node.bus_port
+    text = file_text(successor.state)
+    assert b" term " in text and b" replaced-" in text
+    (tmp_path / "nodes.conf").write_bytes(text)
+    options = ["--cluster-enabled", "yes", "--cluster-port", str(free_port())]
+    with ServerProcess(peer, options, directory=tmp_path) as server, server.client() as client:
+        assert b"cluster_my_epoch:%d\r" % successor.state.myself.term in client.call("CLUSTER", "INFO").raw

@@ -136,6 +136,9 @@ class Core:
             self.close_links_of(node)
         return False
 
+    def holds_any(self, slots: list[int]) -> bool:
+        return any(self.door.holds_keys(slot) for slot in slots)
+
     def log(self, level: i64, text: bytes) -> None:
         if level >= self.state.settings.log_level:
             self.event_log.write(level, text.decode("utf-8", "replace"))

@@ -17,8 +17,9 @@ from mypy_extensions import i64
 from gossamer.base.event_log import LOG_WARNING
 from gossamer.cluster import failure, gossip, left_keys, quorum, roles, succession
 from gossamer.cluster.core import Core, Election
-from gossamer.cluster.nodes import Node, ranges_in
-from gossamer.cluster.wire import AUTH_REQUEST, FORCE_ACK, NO_FAILOVER, PONG, Message
+from gossamer.cluster.migration.record import ABORTED, CLAIMED
+from gossamer.cluster.nodes import Node, ranges_in, without
+from gossamer.cluster.wire import AUTH_REQUEST, FORCE_ACK, NO_FAILOVER, NO_SLOTS, PONG, Message
 
 ATTEMPT_MIN_MS: Final = 2000
 FIXED_DELAY_MAX_MS: Final = 500
@@ -260,6 +261,23 @@ def win(core: Core) -> None:
     replace_primary(core)
 
 
+def inherit_claims(core: Core, old: Node) -> None:
+    """Continue the handovers in which the primary had claimed the slots.
+
+    It did so only after this replica had the keys. It may also have finished and taken writes since, which
+    replication delivered while the bus did not; to abort would lose them.
+    """
+    if core.door.offset() and has_recent_data(core):
+        for record in core.state.handovers.values():
+            if (
+                record.stage == ABORTED
+                and not record.is_source
+                and without(record.bitmap, old.slots) == NO_SLOTS
+                and core.holds_any(record.slots)
+            ):
+                record.stage = CLAIMED
+
+
 def replace_primary(core: Core) -> None:
     """Take the slots of the primary, and tell all nodes."""
     state = core.state
@@ -269,6 +287,7 @@ def replace_primary(core: Core) -> None:
         return
     myself.term = myself.config_epoch
     succession.note_replaced(old, myself.term)
+    inherit_claims(core, old)
     roles.promote(core)
     state.take_ranges(myself, ranges_in(old.slots), old.slots)
     core.election = Election()

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 import sys
 from collections.abc import Callable, Iterable
 from concurrent.futures import ProcessPoolExecutor
@@ -31,16 +32,19 @@ from gossamer.cluster import (
     quorum,
     replica_migration,
     roles,
+    succession,
     voting,
 )
 from gossamer.cluster.core import Core
 from gossamer.cluster.machine import Cluster
+from gossamer.cluster.migration import handover, rounds
 from gossamer.cluster.migration import jobs as slot_jobs
 from gossamer.cluster.migration.jobs import WAITING_FOR_PAUSED, SlotJobs
+from gossamer.cluster.migration.record import CLAIMED, FENCED, Handover
 from gossamer.cluster.nodes import Link, Node, State
 from gossamer.cluster.wire import FAILED, FORCE_ACK, MIGRATE_TO, PFAIL
 from sim import simulation
-from sim.cluster import scenes
+from sim.cluster import handover_scenes, scenes, succession_scenes
 from sim.cluster import world as cluster_world
 from sim.cluster.campaign import tell
 from sim.cluster.migrations import AtomicRun
@@ -317,6 +321,86 @@ def takes_early(original: Original) -> Original:
     return on_source_word
 
 
+# -- handovers and succession -------------------------------------------------------------------------------
+
+
+def omits(variable: bytes) -> Patch:
+    """nodes.conf lacks the variables that match."""
+    pattern = re.compile(b" " + variable + rb"\S*")
+    return cluster_world, "file_text", lambda original: lambda state: pattern.sub(b"", original(state))
+
+
+def fence_expires(original: Original) -> Original:
+    def advance(core: Core, is_tick: bool) -> None:
+        for record in list(core.state.handovers.values()):
+            if record.stage == FENCED and core.now_ms - record.since_ms > 1000:
+                handover.end(core, record)
+        original(core, is_tick)
+
+    return advance
+
+
+def serves_at_the_claim(original: Original) -> Original:
+    def claim(core: Core, record: Handover) -> None:
+        original(core, record)
+        handover.end(core, record)
+
+    return claim
+
+
+def releases_at_the_claim(original: Original) -> Original:
+    def decide(core: Core, record: Handover) -> None:
+        if record.is_source and handover.is_claimed_elsewhere(core, record, CLAIMED):
+            core.door.delete_keys(record.slots)
+        original(core, record)
+
+    return decide
+
+
+def plain_epoch(original: Original) -> Original:
+    return lambda primary, request: request.config_epoch
+
+
+BY_SCENE: Final[dict[Scene, dict[str, Patch]]] = {
+    handover_scenes.the_source_hears_late: {
+        "lifts the fence after a timeout": (handover, "advance", fence_expires),
+        "takes writes to fenced slots": (State, "handover_of", nothing),
+        "keeps no handover record as a replica": (rounds, "mirror", nothing),
+    },
+    handover_scenes.the_target_loses_its_data: {
+        "does not save the fence": omits(rb"handover \w+,source"),
+        "does not save an unconfirmed claim": omits(rb"handover \w+,target"),
+        "continues a handover after a restart": (Handover, "abort", nothing),
+        "serves slots before the claim is confirmed": (handover, "claim", serves_at_the_claim),
+        "deletes keys before the claim is confirmed": (handover, "decide", releases_at_the_claim),
+    },
+    handover_scenes.the_source_loses_its_data: {
+        "takes slots back without their keys": (handover, "has_nothing_to_restore", answers(False)),
+        "never serves the last copy": (handover, "is_last_copy", answers(False)),
+    },
+    handover_scenes.the_targets_replica_lags: {
+        "claims before its replicas have the keys": (handover, "have_replicas_caught_up", answers(True)),
+    },
+    handover_scenes.a_replica_misses_the_end: {
+        "aborts a claim that it inherits": (election, "inherit_claims", nothing),
+    },
+    handover_scenes.a_handover_in_a_minority: {
+        "claims slots without a majority": (rounds, "needs_quorum", answers(False)),
+    },
+    succession_scenes.the_successor_restarts: {
+        "does not save who was replaced": omits(rb"replaced-\w+ "),
+        "does not outrank a replaced primary": (succession, "defend", nothing),
+    },
+    succession_scenes.the_successor_is_down: {
+        "serves although it was replaced": (succession, "on_refusal", nothing),
+    },
+    succession_scenes.a_stale_replica_stands: {
+        "votes for a replica of a replaced primary": (succession, "candidate_epoch", plain_epoch),
+    },
+    succession_scenes.the_old_primary_is_elected_again: {
+        "never forgets that a node was replaced": (succession, "forget_replaced", nothing),
+    },
+}
 MOVING: Final[dict[str, list[Patch]]] = {  # judged by atomic migrations that are interrupted
     "keeps the keys of slots that it has lost": [(cluster_world.WorldDoor, "delete_keys", nothing)],
     "takes slots before its replicas have the keys": [(slot_jobs, "REPLICAS_MS", lambda original: 0)],
@@ -370,6 +454,7 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "does not save": [(cluster_world.WorldDoor, "save", nothing)],
     "takes writes as soon as it is back": [(failure, "must_wait", serves_at_once)],
     **MOVING,
+    **{name: [patch] for patches in BY_SCENE.values() for name, patch in patches.items()},
 }
 STAGED: Final[dict[str, Scene]] = {
     "votes for replicas of primaries that are well": scenes.few_miss_a_primary,
@@ -391,6 +476,7 @@ STAGED: Final[dict[str, Scene]] = {
     "lets the least complete replica go first": scenes.the_better_replica_is_slow,
     "does not pause writes for a manual failover": scenes.a_failover_under_load,
     "does not wait for the paused primary's data": scenes.a_failover_under_load,
+    **{name: scene for scene, patches in BY_SCENE.items() for name in patches},
 }
 
 

@@ -12,6 +12,8 @@ def replace_unheard(stage: Stage, *with_it: Process) -> Process:
     """n0 is cut off and takes a slot. By seed, its epoch ties with the failover's or exceeds it. The successor."""
     nodes = stage.world.processes
     stage.rules.by_hand = True
+    stage.write(10)
+    stage.wait(300)
     minority = [nodes[0], *with_it]
     for process in minority:
         stage.cut(process, *[other for other in nodes if other not in minority])
@@ -75,6 +77,8 @@ def the_successor_is_replaced(stage: Stage) -> None:
 def a_stale_replica_stands(stage: Stage) -> None:
     """A replica was cut off with the old primary, and asks for votes with that one's epoch."""
     nodes = stage.begin(replicas=2)
+    for process in nodes:
+        process.state.settings.migration_barrier = 2  # the successor gets no replica that could replace it
     successor = replace_unheard(stage, nodes[6])
     nodes[0].crash()
     successor.paused = True

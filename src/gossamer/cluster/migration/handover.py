@@ -5,7 +5,8 @@ Each arrow is one complete round (rounds.py), and each stage is in nodes.conf be
     target   prepared -> electing -> claimed -> confirmed -> serves the slots
     source   fenced ---------------------------------------> released -> deletes its keys
 
-A target that restarts, and a replica of either side that is promoted, abort unless the outcome is decided.
+A target that restarts, and a replica that is promoted, abort unless the outcome is decided or the replica
+inherits the target's claim (election.py).
 Then the roles are swapped: the source wins the slots with a newer epoch, and the target deletes its copy.
 
 Invariants: no timeout lifts a fence. A shard serves the slots again only under a claim that a quorum and both
@@ -119,8 +120,11 @@ def decide(core: Core, record: Handover) -> None:
             end(core, record)
         elif is_agreed and not is_contested(core, record):
             enter(core, record, CONFIRMED)
-    elif is_served_elsewhere(core, record):
+    elif is_claimed_elsewhere(core, record, NO_RECORD):
         enter(core, record, RELEASED)
+    elif has_nothing_to_restore(core, record):
+        if not failure.must_wait(core):  # after a start, a replica with the keys may still take over
+            enter(core, record, RELEASED)
     elif stage == ELECTING:
         if is_agreed and may_claim(core, record) and record.epoch > core.state.myself.config_epoch:
             claim(core, record)
@@ -154,16 +158,33 @@ def is_contested(core: Core, record: Handover) -> bool:
     return False
 
 
-def is_served_elsewhere(core: Core, record: Handover) -> bool:
-    """Whether the owner of each slot has answered that it claims the slot and has finished the handover."""
+def is_claimed_elsewhere(core: Core, record: Handover, stage: bytes) -> bool:
+    """Whether the owner of each slot has answered that it claims the slot, and is in that stage."""
     left = record.bitmap
     for owner in rounds.owners(core, record):
         if owner is None or owner.node_id not in record.answers:
             return False
         answer = record.answers[owner.node_id]
-        if answer.stage == NO_RECORD and answer.message.primary == NO_ID:
+        if answer.stage == stage and answer.message.primary == NO_ID:
             left = without(left, answer.message.slots)
     return left == NO_SLOTS
+
+
+def has_nothing_to_restore(core: Core, record: Handover) -> bool:
+    """Whether the target has aborted but owns the slots, and this source has lost or already deleted its keys."""
+    return (
+        record.is_source and is_claimed_elsewhere(core, record, ABORTED) and not core.holds_any(record.slots)
+    )
+
+
+def has_target_aborted(core: Core, record: Handover) -> bool:
+    """Only the word of the slots' owner or a later primary counts: one that was replaced has a stale record."""
+    others = [owner for owner in rounds.owners(core, record) if owner is not core.state.myself]
+    for answer in record.answers.values():
+        if answer.stage == ABORTED and answer.message.primary == NO_ID:
+            if all([owner is None or owner.config_epoch <= answer.message.config_epoch for owner in others]):
+                return True
+    return False
 
 
 def may_claim(core: Core, record: Handover) -> bool:
@@ -173,7 +194,7 @@ def may_claim(core: Core, record: Handover) -> bool:
         return False
     is_unopposed = all([state.myself.owns(slot) or state.is_unclaimed(slot) for slot in record.slots])
     if record.is_source:
-        return is_unopposed or ABORTED in primary_stages(record)
+        return is_unopposed or has_target_aborted(core, record)
     if state.has_unconfirmed_claim(record.name):
         return False
     if record.fallback == PREPARED:
