@@ -31,6 +31,11 @@ def test_no_world_breaks_a_rule() -> None:
     assert elections > SEEDS // 3  # worlds in which nothing is decided would prove nothing
 
 
+@pytest.mark.parametrize("seed", [3158, 4572, 6083], ids=["stale-records", "repeated-meet", "winner-votes"])
+def test_a_world_that_once_broke_a_rule(seed: int) -> None:
+    assert Run(seed).violations == []
+
+
 def test_a_seed_is_one_history() -> None:
     once, again = Run(7), Run(7)
     assert (once.story(), once.rules.trace) == (again.story(), again.rules.trace)

@@ -250,6 +250,8 @@ def on_vote(core: Core, message: Message, sender: Node) -> None:
 
 
 def win(core: Core) -> None:
+    # Its primary may have voted in this epoch. A vote of the successor would count their shard twice.
+    core.state.last_vote_epoch = max(core.state.last_vote_epoch, core.election.epoch)
     if not core.save_now():
         return  # after a crash this node would not know that it is the primary
     core.log(LOG_WARNING, b"Failover election won: I'm the new master.")

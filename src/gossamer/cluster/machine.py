@@ -159,6 +159,8 @@ class Cluster:
         core.suspects = suspects
         for node in expired:
             membership.drop(core, node)
+            if node.meets_again:
+                membership.meet(core, node.ip, node.port, node.bus_port)
         if core.new_suspects:
             gossip.tell_heirs(core)
         if without_link:

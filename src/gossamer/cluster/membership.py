@@ -53,10 +53,12 @@ def meet(core: Core, ip: bytes, port: i64, bus_port: i64) -> bool:
     """Begin a handshake with the node at this address; False if one is under way already.
 
     One that has no connection yet begins again: it may have been asked for behind a cut, and have no time left.
+    One that has a connection begins again if it times out.
     """
     for node in core.state.order:
         if node.is_in_handshake() and (node.ip, node.port, node.bus_port) == (ip, port, bus_port):
             if node.link is not None and node.link.is_open:
+                node.meets_again = True
                 return False
             drop(core, node)
             break
