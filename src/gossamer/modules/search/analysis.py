@@ -1,0 +1,81 @@
+"""Words to terms: stop words, stems, synonyms and phonetic codes, for documents and for queries."""
+
+from typing import Final
+
+from mypy_extensions import i64
+
+from gossamer.base.intrinsics import truncated
+from gossamer.modules.search.postings import MAX_FREQUENCY, DocumentWriter, Postings, field_bit
+from gossamer.modules.search.schema import Field, Schema, load_part
+from gossamer.modules.search.stemming import stem
+from gossamer.modules.search.tokenizer import split_ideographs, tokenize
+
+MIN_STEM_BYTES: Final = 4
+MIN_PHONETIC_BYTES: Final = 3
+VALUE_GAP: Final = 100  # positions between the elements of a JSON array, so that no phrase spans two
+
+
+def phonetic_term(word: bytes) -> bytes:
+    code: bytes = load_part("phonetics").phonetic_code(word)
+    return b"<" + code if code else b""
+
+
+def synonym_terms(schema: Schema, word: bytes) -> list[bytes]:
+    return [b"~" + group for group in schema.synonyms[word]] if word in schema.synonyms else []
+
+
+def add_text(
+    writer: DocumentWriter, schema: Schema, field: Field, values: list[bytes], language: bytes
+) -> None:
+    writer.field = field.text_number
+    writer.bit = field_bit(field.text_number)
+    writer.weight = truncated(max(1.0, min(field.weight, float(MAX_FREQUENCY))))
+    for number, value in enumerate(values):
+        if number:
+            writer.position += VALUE_GAP
+        words: list[bytes] = [value] if field.index_empty and not value else tokenize(value)
+        _add_words(
+            writer,
+            schema,
+            field,
+            split_ideographs(words) if value and language == b"chinese" else words,
+            language,
+        )
+
+
+def _add_words(
+    writer: DocumentWriter, schema: Schema, field: Field, words: list[bytes], language: bytes
+) -> None:
+    index = writer.index
+    has_synonyms = len(schema.synonyms) > 0
+    for word in words:
+        postings = index.terms.get(word)
+        if postings is None:
+            if word in schema.stopwords:
+                continue
+            postings = index.term(word, False)
+        writer.position += 1
+        writer.length += writer.weight
+        writer.add(postings)
+        size: i64 = len(word)
+        if size >= MIN_STEM_BYTES and not field.nostem:
+            _add_stem(writer, postings, language)
+        if has_synonyms:
+            for term in synonym_terms(schema, word):
+                writer.add(index.term(term, True))
+        if len(field.phonetic) and size >= MIN_PHONETIC_BYTES:
+            term = phonetic_term(word)
+            if term:
+                writer.add(index.term(term, True))
+
+
+def _add_stem(writer: DocumentWriter, postings: Postings, language: bytes) -> None:
+    """A term remembers its stem, so the stemmer runs once for each distinct word."""
+    known = postings.stem
+    if postings.stem_language is not language or (known is not None and known.live == 0):
+        root = stem(postings.word, language)
+        known = None if root == postings.word else writer.index.term(b"+" + root, True)
+        postings.stem = known
+        postings.stem_language = language
+    if known is not None:
+        writer.add(known)

@@ -1,0 +1,237 @@
+"""The indexes of one server."""
+
+from typing import Any, Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.errors import CommandError
+from gossamer.commands.session import Session
+from gossamer.datatypes.value import Value
+from gossamer.keyspace.database import Database
+from gossamer.keyspace.keyspace import Keyspace
+from gossamer.modules.api import ModuleState, may_access_prefix, module_state, require_all_slots
+from gossamer.modules.search.documents import LAST_SERIAL
+from gossamer.modules.search.index import Index
+from gossamer.modules.search.schema import Schema
+
+SLICE_WORK: Final = 60_000  # about a millisecond
+COMMAND_WORK: Final = 600_000  # what a command builds itself, so that a small index is ready at once
+_RELEASE_SLICE: Final = 4000
+
+
+@final
+class Catalog(ModuleState):
+    def __init__(self, keyspace: Keyspace) -> None:
+        super().__init__(keyspace)
+        self.indexes: dict[bytes, Index] = {}
+        self.aliases: dict[bytes, bytes] = {}
+        self.unsettled: dict[Index, None] = {}  # those that may have background work, in turn
+        self.checked_tick: i64 = 0  # TEMPORARY indexes are checked every 100 ms
+        self.discarded: list[Any] = []  # containers of dropped indexes, which are emptied in slices
+        self.discarded_bytes: i64 = 0
+        self.cursors: Any = None
+        self.profiled: list[object] | None = None  # receives the Result of a query within FT.PROFILE
+        self.default_scorer: bytes = b""  # empty: that of the emulated release
+        self.settings: dict[bytes, int] = {
+            b"DEFAULT_DIALECT": 1,
+            b"TIMEOUT": 500,
+            b"MINPREFIX": 2,
+            b"MAXEXPANSIONS": 100_000,
+            b"MAXSEARCHRESULTS": 1_000_000,
+            b"MAXAGGREGATERESULTS": -1,
+            b"CURSOR_MAX_IDLE": 300_000,
+        }
+
+    def find(self, name: bytes) -> Index | None:
+        index = self.indexes.get(name)
+        return self.indexes[self.aliases[name]] if index is None and name in self.aliases else index
+
+    def create(self, schema: Schema, scan: bool) -> Index:
+        index = Index(schema)
+        index.used_ms = self.keyspace.state.now_ms
+        self.indexes[schema.name] = index
+        for alias in schema.aliases:
+            self.aliases[alias] = schema.name
+        self.watching = True
+        self.revise(index, scan)
+        return index
+
+    def revise(self, index: Index, rescan: bool) -> None:
+        index.revise(rescan)
+        self.unsettled[index] = None
+
+    def drop(self, index: Index) -> None:
+        del self.indexes[index.schema.name]
+        for alias in index.schema.aliases:
+            del self.aliases[alias]
+        self.unsettled.pop(index, None)
+        self.watching = len(self.indexes) > 0
+        index.dropped = True
+        if index.documents.count + len(index.text.terms) > _RELEASE_SLICE:
+            self.discarded_bytes += index.memory_bytes()
+            self.discarded += [index.documents.ids, index.documents.keys]
+            for part in index.inverted_indexes():
+                self.discarded += [
+                    part.terms,
+                    part.derived,
+                    part.by_number,
+                    part.records,
+                    *part.vocabulary.chunks,
+                ]
+
+    def rebuild(self, index: Index) -> None:
+        self.drop(index)
+        self.create(index.schema, True)
+
+    def key_changed(self, db: Database, key: bytes, value: bytes | Value | None) -> None:
+        if db.index != 0:
+            return
+        deadline: i64 = db.found_expire() if db.expiring() and db.locate(key) else 0
+        for index in self.indexes.values():
+            if index.schema.covers(key):
+                index.update(key, value, deadline)
+                self.unsettled[index] = None
+                if value is not None:
+                    index.used_ms = db.state.now_ms
+
+    def flushed(self, db_index: int) -> None:
+        if db_index == 0:
+            for index in list(self.indexes.values()):
+                self.drop(index)
+
+    def reloaded(self, db_index: int) -> None:
+        if db_index == 0:
+            for index in list(self.indexes.values()):
+                self.rebuild(index)
+
+    def is_building(self) -> bool:
+        return any(index.building for index in self.unsettled)
+
+    def step(self) -> bool:
+        if self.keyspace.state.now_ms // 100 != self.checked_tick:
+            self.checked_tick = self.keyspace.state.now_ms // 100
+            self.expire_temporary()
+        if self.discarded:
+            self.release()
+        while self.unsettled:
+            index = next(iter(self.unsettled))
+            del self.unsettled[index]
+            if index.documents.serial > LAST_SERIAL // 2:
+                self.rebuild(index)
+            elif index.building or index.maintain():
+                self.unsettled[index] = None
+                index.build(self.keyspace.databases[0], SLICE_WORK)
+                return True
+        return len(self.discarded) > 0
+
+    def release(self) -> None:
+        left = _RELEASE_SLICE
+        while self.discarded and left > 0:
+            container = self.discarded[-1]
+            count = min(left, len(container))
+            left -= count
+            remove = container.popitem if isinstance(container, dict) else container.pop
+            for _ in range(count):
+                remove()
+            if not container:
+                self.discarded.pop()
+        if not self.discarded:
+            self.discarded_bytes = 0
+
+    def expire_temporary(self) -> None:
+        """Drop idle TEMPORARY indexes with their documents. A replica waits for its primary to do so."""
+        db = self.keyspace.databases[0]
+        state = db.state
+        for index in [each for each in self.indexes.values() if each.schema.temporary_s]:
+            if index.building or not state.removes_expired():
+                index.used_ms = state.now_ms
+            elif state.now_ms - index.used_ms >= index.schema.temporary_s * 1000:
+                self.drop(index)
+                state.dirty += 1
+                state.listener.add_effect(0, drop_command(index))
+                for key in index.documents.ids:
+                    if db.locate(key):
+                        db.expire_found(key)
+
+    def memory_bytes(self) -> int:
+        total: i64 = 0
+        for index in self.indexes.values():
+            total += index.memory_bytes()
+        return total
+
+    def info(self) -> list[tuple[str, int | str]]:
+        indexes = list(self.indexes.values())
+        return [
+            ("search_number_of_indexes", len(indexes)),
+            ("search_number_of_indexes_building", len([index for index in indexes if index.building])),
+            ("search_used_memory_indexes", self.memory_bytes()),
+            ("search_memory_pending_release", int(self.discarded_bytes)),
+            ("search_errors_indexing_failures", sum([int(index.failures.count) for index in indexes])),
+        ]
+
+    def aux(self, name: bytes) -> Any:
+        return [index.schema for index in self.indexes.values()] or None
+
+    def load_aux(self, name: bytes, content: Any) -> None:
+        self.flushed(0)
+        for schema in content or []:
+            self.create(schema, True)
+
+
+def drop_command(index: Index) -> list[bytes]:
+    """For replicas and the AOF. Documents that go with an index are deleted by name."""
+    return [b"FT._DROPINDEXIFX", index.schema.name, b"_FORCEKEEPDOCS"]
+
+
+def catalog_of(session: Session) -> Catalog:
+    return module_state(session, Catalog)
+
+
+def check_access(session: Session, schema: Schema, for_write: bool) -> None:
+    for prefix in schema.prefixes:
+        if not may_access_prefix(session, prefix, for_write):
+            raise CommandError(
+                b"NOPERM User does not have the required permissions for the keys of the index"
+            )
+
+
+def find_index(session: Session, name: bytes, unknown: bytes) -> Index:
+    """An index by its name or alias, even an incomplete one."""
+    index = catalog_of(session).find(name)
+    if index is None:
+        raise CommandError(unknown)
+    check_access(session, index.schema, False)
+    index.uses += 1
+    index.used_ms = session.state.now_ms
+    return index
+
+
+def waits_for_index(session: Session, name: bytes) -> bool:
+    """Block the client while an index is being built. If True, the command must return; it is run again."""
+    index = catalog_of(session).find(name)
+    if index is None or not index.building:
+        return False
+    if index.scanned == 0:
+        index.build(session.keyspace.databases[0], COMMAND_WORK)
+    if session.deny_blocking or not is_building(index):
+        return False
+    session.block([], 0)
+    session.block_polls = True
+    return True
+
+
+def is_building(index: Index) -> bool:
+    return index.building
+
+
+def open_index(session: Session, name: bytes) -> Index:
+    """An index to query: one that covers every key."""
+    require_all_slots(session, b"search")
+    index = find_index(session, name, name + b": no such index")
+    if session.db.index != 0:
+        raise CommandError(b"Cannot query an index on db != 0")
+    if index.building:
+        index.build(session.db, COMMAND_WORK)
+    if is_building(index):
+        raise CommandError(b"TRYAGAIN Index " + name + b" is still being built, and this command cannot wait")
+    return index

@@ -1,0 +1,59 @@
+"""FT.CONFIG. Settings belong to one server and last until it stops."""
+
+from gossamer.base.glob import match
+from gossamer.base.numbers import parse_int64
+from gossamer.modules.api import CommandError, Session
+from gossamer.modules.search.analysis import MIN_PHONETIC_BYTES, MIN_STEM_BYTES, VALUE_GAP
+from gossamer.modules.search.catalog import Catalog, catalog_of
+from gossamer.modules.search.options import QueryOptions
+from gossamer.modules.search.scoring import SCORERS
+
+_LOWEST = {b"TIMEOUT": 0, b"MAXSEARCHRESULTS": -1, b"MAXAGGREGATERESULTS": -1}
+_FIXED = {
+    b"ON_TIMEOUT": b"fail",
+    b"MINSTEMLEN": b"%d" % MIN_STEM_BYTES,
+    b"MIN_PHONETIC_TERM_LEN": b"%d" % MIN_PHONETIC_BYTES,
+    b"MULTI_TEXT_SLOP": b"%d" % VALUE_GAP,
+}
+
+
+def _values(catalog: Catalog) -> dict[bytes, bytes]:
+    values = {name: b"unlimited" if value < 0 else b"%d" % value for name, value in catalog.settings.items()}
+    values[b"MAXPREFIXEXPANSIONS"] = values[b"MAXEXPANSIONS"]
+    values[b"DEFAULT_SCORER"] = QueryOptions(catalog).scorer
+    return values | _FIXED
+
+
+def _set(catalog: Catalog, name: bytes, value: bytes) -> None:
+    if name in catalog.settings:
+        valid, number = parse_int64(value)
+        if not valid:
+            raise CommandError(b"Could not convert argument to expected type")
+        if number < _LOWEST.get(name, 1) or (name == b"DEFAULT_DIALECT" and number > 4):
+            raise CommandError(b"Value is outside acceptable bounds")
+        catalog.settings[name] = number
+    elif name == b"DEFAULT_SCORER":
+        if value not in SCORERS:
+            raise CommandError(b"No such scorer " + value)
+        catalog.default_scorer = value
+    elif _FIXED.get(name) != value.lower():
+        raise CommandError(b"Not modifiable at runtime" if name in _FIXED else b"Invalid option")
+
+
+def config(session: Session, argv: list[bytes]) -> None:
+    catalog = catalog_of(session)
+    reply = session.reply
+    action, name = argv[1].upper(), argv[2].upper()
+    if action == b"SET" and len(argv) == 4:
+        _set(catalog, b"MAXEXPANSIONS" if name == b"MAXPREFIXEXPANSIONS" else name, argv[3])
+        reply.ok()
+    elif action == b"GET" and len(argv) == 3:
+        found = [pair for pair in _values(catalog).items() if match(name, pair[0], False)]
+        (reply.array if reply.protocol == 2 else reply.map)(len(found))
+        for option, value in found:
+            if reply.protocol == 2:
+                reply.array(2)
+            reply.simple(option)
+            reply.bulk(value)
+    else:
+        raise CommandError(b"FT.CONFIG supports `GET option` and `SET option value`")

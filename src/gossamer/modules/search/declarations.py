@@ -1,0 +1,54 @@
+"""The commands and stored types of search."""
+
+from gossamer.modules.declaration import AuxType, Module, ModuleCommand, command
+
+INDEXES = AuxType(b"ft_index0", 23, "codec:IndexCodec", "catalog:Catalog", after_keys=False)
+
+_ADDS = "write denyoom"
+_CREATE = (
+    "index [ON HASH|JSON] [PREFIX count prefix ...] [option ...] SCHEMA field [AS name] type [option ...]"
+)
+_ALTER = "index [SKIPINITIALSCAN] SCHEMA ADD field type [option ...]"
+_QUERY = "index query [option ...]"
+
+
+def _keyless(name: str, handler: str, arity: int, flags: str, syntax: str, summary: str) -> ModuleCommand:
+    return command("ft." + name, handler, arity, flags, "search", (), syntax, summary)
+
+
+# fmt: off
+_INDEX_COMMANDS = (
+    _keyless("create", "management:create", -5, _ADDS, _CREATE, "Creates an index."),
+    _keyless("_createifnx", "management:create", -5, _ADDS, _CREATE, "Creates an index unless it exists."),
+    _keyless("alter", "management:alter", -5, _ADDS, _ALTER, "Adds fields to an index."),
+    _keyless("_alterifnx", "management:alter", -5, _ADDS, _ALTER, "Adds the fields that an index lacks."),
+    _keyless("dropindex", "management:drop", -2, "write", "index [DD]", "Drops an index; with DD, also its documents."),
+    _keyless("_dropindexifx", "management:drop", -2, "write", "index [DD]", "Drops an index if it exists."),
+    _keyless("drop", "management:drop", -2, "write", "index [KEEPDOCS]", "Drops an index and its documents."),
+    _keyless("_dropifx", "management:drop", -2, "write", "index [KEEPDOCS]", "FT.DROP if the index exists."),
+    _keyless("aliasadd", "management:alias_add", 3, _ADDS, "alias index", "Gives an index another name."),
+    _keyless("_aliasaddifnx", "management:alias_add", 3, _ADDS, "alias index", "Adds an alias unless it exists."),
+    _keyless("aliasupdate", "management:alias_update", 3, _ADDS, "alias index", "Adds or moves an alias."),
+    _keyless("aliasdel", "management:alias_delete", 2, "write", "alias", "Removes an alias."),
+    _keyless("_aliasdelifx", "management:alias_delete", 2, "write", "alias", "Removes an alias if it exists."),
+    _keyless("aliaslist", "inspection:list_aliases", 2, "readonly", "index", "Lists the aliases of an index."),
+    _keyless("synupdate", "management:synonym_update", -4, _ADDS, "index group [SKIPINITIALSCAN] word [word ...]",
+             "Adds words to a synonym group."),
+    _keyless("syndump", "inspection:synonym_dump", 2, "readonly", "index", "Lists words with their synonym groups."),
+    _keyless("search", "searching:search", -3, "readonly", _QUERY, "Returns the documents that match a query."),
+    _keyless("explain", "explain:explain", -3, "readonly", _QUERY, "Shows how a query is parsed."),
+    _keyless("explaincli", "explain:explain", -3, "readonly", _QUERY, "Shows how a query is parsed, line by line."),
+    _keyless("profile", "profiling:profile", -5, "readonly",
+             "index SEARCH|AGGREGATE [LIMITED] QUERY query [option ...]", "Runs a query and reports its work."),
+    _keyless("info", "inspection:info", 2, "readonly", "index", "Describes an index."),
+    _keyless("_list", "inspection:list_indexes", 1, "readonly", "", "Lists the indexes."),
+    _keyless("tagvals", "inspection:tag_values", 3, "readonly", "index field", "Lists the tags of a field."),
+    _keyless("get", "inspection:get_documents", 3, "readonly", "index document", "Returns an indexed document."),
+    _keyless("mget", "inspection:get_documents", -3, "readonly", "index document [document ...]",
+             "Returns indexed documents."),
+    _keyless("config", "configuration:config", -3, "admin", "GET|SET option [value]", "Reads or sets a search option."),
+    _keyless("debug", "inspection:debug", -2, "admin", "TTL index", "Returns the seconds left to a temporary index."),
+)
+# fmt: on
+
+MODULE = Module(b"search", 21005, __package__, extra="search", aux=(INDEXES,), commands=_INDEX_COMMANDS)

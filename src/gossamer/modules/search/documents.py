@@ -1,0 +1,172 @@
+"""The documents of an index, and sets of them.
+
+A document's id is a row of the table's columns, and is reused. Its stamp is a serial number above the id, and is not:
+postings hold stamps, so they stay sorted, and one whose stamp is no longer in the table is dead.
+"""
+
+from sys import getsizeof
+from typing import Final, final
+
+from librt.vecs import append, pop, vec
+from mypy_extensions import i64
+
+ID_BITS: Final = 26
+ID_MASK: Final = 0x3FFFFFF
+LAST_SERIAL: Final = 0x1FFFFFFFFF
+BYTES_OVERHEAD: Final = 41  # of a bytes object, with the allocator's average rounding
+_ROW_BYTES: Final = 80
+
+
+@final
+class Hits:
+    """Distinct documents in any order, with their scores."""
+
+    def __init__(self, capacity: i64) -> None:
+        self.docs: vec[i64] = vec[i64]([0] * capacity)
+        self.scores: vec[float] = vec[float]([0.0] * capacity)
+        self.count: i64 = 0
+        self.mark: i64 = -1
+
+    def add(self, doc: i64, score: float) -> None:
+        at: i64 = self.count
+        self.docs[at] = doc
+        self.scores[at] = score
+        self.count = at + 1
+
+    def without_scores(self) -> "Hits":
+        other = Hits(0)
+        other.docs = self.docs
+        other.scores = vec[float]([0.0] * self.count)
+        other.count = self.count
+        return other
+
+
+@final
+class Documents:
+    def __init__(self) -> None:
+        self.ids: dict[bytes, int] = {}
+        self.keys: list[bytes] = []
+        self.stamps: vec[i64] = vec[i64]()  # 0 in a free row
+        self.fingerprints: vec[i64] = vec[i64]()  # of the values that were indexed
+        self.deadlines: vec[i64] = vec[i64]()  # the key's expire time, or 0
+        self.lengths: vec[float] = vec[float]()  # words, weighted
+        self.peaks: vec[float] = vec[float]()  # the highest frequency of a term
+        self.scores: vec[float] = vec[float]()
+        self.places: vec[i64] = vec[i64]()  # see mark()
+        self.free: vec[i64] = vec[i64]()
+        self.count: i64 = 0
+        self.expiring: i64 = 0
+        self.serial: i64 = 0
+        self.last_mark: i64 = 0
+        self.total_length: float = 0.0
+        self.key_bytes: i64 = 0
+
+    def add(self, key: bytes, score: float, fingerprint: i64) -> i64:
+        doc: i64 = len(self.keys)
+        if len(self.free):
+            self.free, doc = pop(self.free)
+        else:
+            self.add_row()
+        self.serial += 1
+        self.count += 1
+        self.key_bytes += len(key) + BYTES_OVERHEAD + 32
+        self.ids[key] = doc
+        self.keys[doc] = key
+        self.stamps[doc] = (self.serial << ID_BITS) | doc
+        self.fingerprints[doc] = fingerprint
+        self.scores[doc] = score
+        return doc
+
+    def add_row(self) -> None:
+        self.keys.append(b"")
+        self.stamps = append(self.stamps, 0)
+        self.fingerprints = append(self.fingerprints, 0)
+        self.deadlines = append(self.deadlines, 0)
+        self.lengths = append(self.lengths, 0.0)
+        self.peaks = append(self.peaks, 0.0)
+        self.scores = append(self.scores, 0.0)
+        self.places = append(self.places, 0)
+
+    def remove(self, doc: i64) -> None:
+        key = self.keys[doc]
+        del self.ids[key]
+        self.count -= 1
+        self.key_bytes -= len(key) + BYTES_OVERHEAD + 32
+        self.keys[doc] = b""
+        self.stamps[doc] = 0
+        self.set_deadline(doc, 0)
+        self.set_length(doc, 0.0, 0.0)
+        self.free = append(self.free, doc)
+
+    def set_length(self, doc: i64, length: float, peak: float) -> None:
+        self.total_length += length - self.lengths[doc]
+        self.lengths[doc] = length
+        self.peaks[doc] = peak
+
+    def set_deadline(self, doc: i64, deadline: i64) -> None:
+        if self.deadlines[doc]:
+            self.expiring -= 1
+        if deadline:
+            self.expiring += 1
+        self.deadlines[doc] = deadline
+
+    def memory_bytes(self) -> i64:
+        return self.key_bytes + len(self.keys) * _ROW_BYTES + getsizeof(self.ids)
+
+    def everything(self) -> Hits:
+        hits = Hits(self.count)
+        stamps = self.stamps
+        for doc in range(len(stamps)):
+            if stamps[doc]:
+                hits.add(doc, 0.0)
+        return hits
+
+    def unexpired(self, hits: Hits, now_ms: i64) -> Hits:
+        """Leave out keys that have expired but are still stored."""
+        if not self.expiring:
+            return hits
+        kept = Hits(hits.count)
+        for at in range(hits.count):
+            deadline: i64 = self.deadlines[hits.docs[at]]
+            if deadline == 0 or deadline >= now_ms:
+                kept.add(hits.docs[at], hits.scores[at])
+        return kept
+
+    def mark(self, hits: Hits) -> None:
+        """Prepare place_in() for these hits. `places` is a sparse set, so it is never cleared."""
+        if hits.mark != self.last_mark:
+            self.last_mark += 1
+            hits.mark = self.last_mark
+            places = self.places
+            docs = hits.docs
+            for at in range(hits.count):
+                places[docs[at]] = at
+
+    def place_in(self, hits: Hits, doc: i64) -> i64:
+        """The position of a document in the hits that were marked last, or -1."""
+        at: i64 = self.places[doc]
+        return at if at < hits.count and hits.docs[at] == doc else -1
+
+    def merge(self, target: Hits, source: Hits, best_only: bool) -> None:
+        """Add hits to others. A document in both gets the sum of its scores, or the best."""
+        self.mark(target)
+        for at in range(source.count):
+            doc: i64 = source.docs[at]
+            score = source.scores[at]
+            place: i64 = self.place_in(target, doc)
+            if place < 0:
+                self.places[doc] = target.count
+                target.add(doc, score)
+            elif not best_only:
+                target.scores[place] = target.scores[place] + score
+            elif score > target.scores[place]:
+                target.scores[place] = score
+
+    def intersect(self, left: Hits, right: Hits) -> Hits:
+        both = Hits(min(left.count, right.count))
+        self.mark(left)
+        for at in range(right.count):
+            place: i64 = self.place_in(left, right.docs[at])
+            if place >= 0:
+                both.add(right.docs[at], left.scores[place] + right.scores[at])
+        return both

@@ -1,0 +1,139 @@
+"""What an index keeps for each field of its schema."""
+
+from sys import getsizeof
+from typing import Any, Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.errors import CommandError
+from gossamer.modules.search.documents import BYTES_OVERHEAD, Documents
+from gossamer.modules.search.numeric import NumericIndex
+from gossamer.modules.search.postings import MAX_OCCURRENCES, DocumentWriter, InvertedIndex
+from gossamer.modules.search.schema import GEO, GEOSHAPE, NUMERIC, TAG, VECTOR, Field, plugin_of
+from gossamer.modules.search.sources import geohash_of, json_reader, json_scalars, number_of, tags_of
+from gossamer.modules.search.tokenizer import fold
+
+_NO_VALUES: Final[list[bytes]] = []
+
+
+@final
+class Failures:
+    """Documents that could not be indexed."""
+
+    def __init__(self) -> None:
+        self.count: i64 = 0
+        self.reason: bytes = b"N/A"
+        self.key: bytes = b"N/A"
+
+    def note(self, key: bytes, reason: bytes) -> None:
+        self.count += 1
+        self.key = key
+        self.reason = reason
+
+
+@final
+class Prepared:
+    """A field's value after validation."""
+
+    def __init__(self, is_missing: bool) -> None:
+        self.is_missing: bool = is_missing
+        self.values: list[bytes] = _NO_VALUES
+        self.content: Any = None  # tags, numbers, or what a plugin made
+
+
+@final
+class FieldIndex:
+    """The words of a TEXT field are not here, but in the index that all TEXT fields share."""
+
+    def __init__(self, field: Field, documents: Documents) -> None:
+        self.field: Field = field
+        self.failures: Failures = Failures()
+        self.missing: set[int] = set()
+        self.sort_texts: list[bytes | None] = []
+        self.sort_bytes: i64 = 0
+        self.tags: InvertedIndex | None = InvertedIndex(documents) if field.kind == TAG else None
+        self.numbers: NumericIndex | None = NumericIndex() if field.kind in (NUMERIC, GEO) else None
+        self.plugin: Any = (
+            plugin_of(field.kind).new_index(field) if field.kind in (VECTOR, GEOSHAPE) else None
+        )
+
+    def prepare(self, matches: list[bytes], from_json: bool) -> Prepared:
+        """Raises CommandError for a value that keeps its document out of the index."""
+        field = self.field
+        prepared = Prepared(len(matches) == 0)
+        if not matches or (field.noindex and not field.sortable and field.kind != NUMERIC):
+            return prepared
+        if self.plugin is not None:
+            given: Any = matches
+            if from_json:
+                given = [json_reader().loads(text) for text in matches if text != b"null"]
+            prepared.content = self.plugin.prepare(given, from_json) if given else None
+            return prepared
+        values = json_scalars(field, matches) if from_json else matches
+        prepared.values = values
+        if self.tags is not None and not field.noindex:
+            prepared.content = tags_of(field, values)
+            if len(prepared.content) > MAX_OCCURRENCES:
+                raise CommandError(b"Document has too many tags")
+        elif self.numbers is not None and values:
+            prepared.content = [
+                geohash_of(value) if field.kind == GEO else number_of(value) for value in values
+            ]
+        return prepared
+
+    def add(self, doc: i64, prepared: Prepared) -> None:
+        field = self.field
+        if prepared.is_missing and field.index_missing:
+            self.missing.add(doc)
+        if field.sortable and prepared.values and field.kind != NUMERIC:
+            while len(self.sort_texts) <= doc:
+                self.sort_texts.append(None)
+            text = prepared.values[0] if field.unf else fold(prepared.values[0])
+            self.sort_texts[doc] = text
+            self.sort_bytes += len(text) + BYTES_OVERHEAD
+        if prepared.content is None:
+            return
+        if self.tags is not None:
+            writer = DocumentWriter(self.tags, doc)
+            tags: list[bytes] = prepared.content
+            for tag in tags:
+                writer.add(self.tags.term(tag, False))
+            writer.finish()
+        elif self.numbers is not None:
+            self.numbers.add(doc, prepared.content)
+        else:
+            self.plugin.add(doc, prepared.content)
+
+    def remove(self, doc: i64) -> None:
+        if self.field.index_missing:
+            self.missing.discard(doc)
+        text = self.sort_text(doc)
+        if text is not None:
+            self.sort_texts[doc] = None
+            self.sort_bytes -= len(text) + BYTES_OVERHEAD
+        if self.tags is not None:
+            self.tags.remove(doc)
+        elif self.numbers is not None:
+            self.numbers.remove(doc)
+        elif self.plugin is not None:
+            self.plugin.remove(doc)
+
+    def sort_text(self, doc: i64) -> bytes | None:
+        return self.sort_texts[doc] if doc < len(self.sort_texts) else None
+
+    def maintain(self) -> bool:
+        if self.tags is not None:
+            return self.tags.maintain()
+        return self.plugin is not None and bool(self.plugin.maintain())
+
+    def memory_bytes(self) -> i64:
+        total: i64 = 800 + self.sort_bytes + 8 * len(self.sort_texts)
+        if self.field.index_missing:
+            total += getsizeof(self.missing) + 32 * len(self.missing)
+        if self.tags is not None:
+            total += self.tags.memory_bytes()
+        elif self.numbers is not None:
+            total += self.numbers.memory_bytes()
+        elif self.plugin is not None:
+            total += int(self.plugin.memory_bytes())
+        return total

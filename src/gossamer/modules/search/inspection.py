@@ -1,0 +1,182 @@
+"""FT.INFO and the other commands that describe indexes."""
+
+import math
+from typing import Any
+
+from gossamer.modules.api import CommandError, Session, may_access_prefix
+from gossamer.modules.search.catalog import catalog_of, find_index, open_index, waits_for_index
+from gossamer.modules.search.definition import FIELD_FLAGS, INDEX_FLAGS, SPECIAL_FIELDS
+from gossamer.modules.search.fields import Failures
+from gossamer.modules.search.index import Index
+from gossamer.modules.search.loading import all_fields, load_document
+from gossamer.modules.search.management import UNKNOWN_INDEX, alias_target
+from gossamer.modules.search.replies import flattened, write_tree
+from gossamer.modules.search.schema import GEOSHAPE, TAG, TEXT, VECTOR, Field, Schema, plugin_of
+
+_MB = 1024 * 1024
+_FLAG_ORDER = (
+    b"CASESENSITIVE", b"SORTABLE", b"UNF", b"NOSTEM", b"NOINDEX", b"WITHSUFFIXTRIE", b"INDEXEMPTY", b"INDEXMISSING",
+)  # fmt: skip
+
+
+def _definition(schema: Schema) -> dict[str, Any]:
+    entries = {
+        "key_type": "JSON" if schema.on_json else "HASH",
+        "prefixes": schema.prefixes,
+        "filter": schema.filter,
+        "default_language": None if schema.language == b"english" else schema.language,
+        "default_score": schema.score,
+        **{name: getattr(schema, name) for name in SPECIAL_FIELDS},
+    }
+    return {name: value for name, value in entries.items() if value is not None}
+
+
+def _attribute(field: Field, protocol: int) -> Any:
+    entries: dict[Any, Any] = {"identifier": field.path, "attribute": field.name, "type": field.kind}
+    if field.kind == TEXT:
+        entries["WEIGHT"] = field.weight
+    elif field.kind == TAG:
+        entries["SEPARATOR"] = field.separator
+    elif field.kind in (VECTOR, GEOSHAPE):
+        items = plugin_of(field.kind).describe(field.options)
+        entries.update(zip(items[::2], items[1::2], strict=True))
+    flags = [flag for flag in _FLAG_ORDER if getattr(field, FIELD_FLAGS[flag][0])]
+    return flattened(entries) + flags if protocol == 2 else {**entries, "flags": flags}
+
+
+def _errors(failures: Failures) -> dict[str, Any]:
+    return {
+        "indexing failures": failures.count,
+        "last indexing error": failures.reason.decode(errors="replace").encode(),
+        "last indexing error key": failures.key,
+    }
+
+
+def _ratio(dividend: float | int, divisor: float | int) -> float:
+    return dividend / divisor if divisor else math.nan
+
+
+def _sizes(index: Index) -> dict[str, Any]:
+    def megabytes(kind: bytes) -> float:
+        return sum(part.memory_bytes() for part in index.fields if part.field.kind == kind) / _MB
+
+    documents, text, inverted = index.documents, index.text, index.inverted_indexes()
+    numeric = [part.numbers for part in index.fields if part.numbers is not None]
+    records = sum(each.posting_count for each in inverted) + sum(each.count for each in numeric)
+    size = sum(each.term_bytes for each in inverted) + sum(each.memory_bytes() for each in numeric)
+    return {
+        "num_docs": documents.count,
+        "max_doc_id": documents.serial,
+        "num_terms": len(text.terms) + len(text.derived),
+        "num_records": records,
+        "inverted_sz_mb": size / _MB,
+        "vector_index_sz_mb": megabytes(VECTOR),
+        "total_inverted_index_blocks": sum(len(each.terms) + len(each.derived) for each in inverted),
+        "offset_vectors_sz_mb": text.record_bytes / _MB,
+        "doc_table_size_mb": (documents.memory_bytes() - documents.key_bytes) / _MB,
+        "sortable_values_size_mb": sum(part.sort_bytes for part in index.fields) / _MB,
+        "key_table_size_mb": documents.key_bytes / _MB,
+        "tag_overhead_sz_mb": sum(each.memory_bytes() - each.term_bytes for each in inverted[1:]) / _MB,
+        "text_overhead_sz_mb": (text.memory_bytes() - text.term_bytes - text.record_bytes) / _MB,
+        "total_index_memory_sz_mb": index.memory_bytes() / _MB,
+        "geoshapes_sz_mb": megabytes(GEOSHAPE),
+        "records_per_doc_avg": _ratio(records, documents.count),
+        "bytes_per_record_avg": _ratio(size, records),
+        "offsets_per_term_avg": _ratio(documents.total_length, records),
+        "offset_bits_per_record_avg": _ratio(8 * text.record_bytes, documents.total_length),
+    }
+
+
+def info(session: Session, argv: list[bytes]) -> None:
+    index = find_index(session, argv[1], UNKNOWN_INDEX)
+    schema = index.schema
+    keys = session.keyspace.databases[0].shown_size()
+    entries = {
+        "index_name": schema.name,
+        "index_options": [flag for flag in INDEX_FLAGS if flag in schema.flags],
+        "index_definition": _definition(schema),
+        "attributes": [_attribute(field, session.reply.protocol) for field in schema.fields],
+        **_sizes(index),
+        "hash_indexing_failures": index.failures.count,
+        "total_indexing_time": 0.0,  # not measured, but clients require the field
+        "indexing": int(index.building),
+        "percent_indexed": min(0.99, _ratio(index.scanned, keys + 1)) if index.building else 1.0,
+        "number_of_uses": index.uses,
+        "cleaning": int(bool(catalog_of(session).discarded)),
+        "gc_stats": {
+            "bytes_collected": float(sum(each.collected_bytes for each in index.inverted_indexes()))
+        },
+        **({"stopwords_list": sorted(schema.stopwords)} if schema.custom_stopwords else {}),
+        "dialect_stats": {f"dialect_{number}": int(number in index.dialects) for number in range(1, 5)},
+        "Index Errors": _errors(index.failures),
+        "field statistics": [
+            {
+                "identifier": part.field.path,
+                "attribute": part.field.name,
+                "Index Errors": _errors(part.failures),
+            }
+            for part in index.fields
+        ],
+    }
+    write_tree(session.reply, entries)
+
+
+def list_indexes(session: Session, argv: list[bytes]) -> None:
+    names = [
+        name
+        for name, index in catalog_of(session).indexes.items()
+        if all(may_access_prefix(session, prefix, False) for prefix in index.schema.prefixes)
+    ]
+    session.reply.set(len(names))
+    for name in names:
+        write_tree(session.reply, name)
+
+
+def list_aliases(session: Session, argv: list[bytes]) -> None:
+    aliases = alias_target(session, argv[1]).schema.aliases
+    session.reply.set(len(aliases))
+    session.reply.bulks(aliases)
+
+
+def tag_values(session: Session, argv: list[bytes]) -> None:
+    field = find_index(session, argv[1], b"Unknown Index name").schema.by_name.get(argv[2])
+    if field is None:
+        raise CommandError(b"No such field")
+    if waits_for_index(session, argv[1]):
+        return
+    tags = open_index(session, argv[1]).fields[field.number].tags
+    if tags is None:
+        raise CommandError(b"Not a tag field")
+    session.reply.set(len(tags.terms))
+    session.reply.bulks(tags.vocabulary.with_prefix(b""))
+
+
+def synonym_dump(session: Session, argv: list[bytes]) -> None:
+    synonyms = find_index(session, argv[1], UNKNOWN_INDEX).schema.synonyms
+    session.reply.map(len(synonyms))
+    for word, groups in synonyms.items():
+        session.reply.bulk(word)
+        session.reply.bulk_array(groups)
+
+
+def get_documents(session: Session, argv: list[bytes]) -> None:
+    if waits_for_index(session, argv[1]):
+        return
+    index = open_index(session, argv[1])
+    if argv[0].upper() == b"FT.MGET":
+        session.reply.array(len(argv) - 2)
+    for key in argv[2:]:
+        document = load_document(session, index.schema, key) if key in index.documents.ids else None
+        if document is None:
+            session.reply.null()
+        else:
+            session.reply.bulk_array(all_fields(index.schema, document, 1))
+
+
+def debug(session: Session, argv: list[bytes]) -> None:
+    if argv[1].upper() != b"TTL" or len(argv) != 3:
+        raise CommandError(b"FT.DEBUG supports only `TTL index`")
+    index = catalog_of(session).find(argv[2])
+    if index is None or not index.schema.temporary_s:
+        raise CommandError(UNKNOWN_INDEX if index is None else b"Index is not temporary")
+    session.reply.integer(max(0, index.schema.temporary_s + (index.used_ms - session.state.now_ms) // 1000))

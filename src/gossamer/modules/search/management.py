@@ -1,0 +1,143 @@
+"""The commands that create, change and drop indexes, aliases and synonyms.
+
+The forms that start with `FT._` are what replicas and the AOF get: they succeed if their effect is already there.
+"""
+
+from gossamer.keyspace.events import NOTIFY_GENERIC
+from gossamer.modules.api import CommandError, Session, require_all_slots
+from gossamer.modules.search.arguments import Arguments
+from gossamer.modules.search.catalog import (
+    COMMAND_WORK,
+    catalog_of,
+    check_access,
+    drop_command,
+    find_index,
+    open_index,
+    waits_for_index,
+)
+from gossamer.modules.search.definition import parse_fields, parse_schema
+from gossamer.modules.search.index import Index
+from gossamer.modules.search.tokenizer import fold
+
+UNKNOWN_INDEX = b"Unknown index name"
+
+
+def _is_lenient(argv: list[bytes]) -> bool:
+    return argv[0][3:4] == b"_"
+
+
+def _done(session: Session, effect: list[bytes]) -> None:
+    session.changed_aside()
+    session.propagate(effect)
+    session.reply.ok()
+
+
+def _refuse(session: Session, argv: list[bytes], message: bytes) -> None:
+    if not _is_lenient(argv):
+        raise CommandError(message)
+    session.reply.ok()
+
+
+def _revise(session: Session, index: Index, rescan: bool) -> None:
+    catalog_of(session).revise(index, rescan)
+    if not session.state.is_replaying():
+        index.build(session.keyspace.databases[0], COMMAND_WORK)
+
+
+def create(session: Session, argv: list[bytes]) -> None:
+    require_all_slots(session, argv[0])
+    if session.db.index != 0:
+        raise CommandError(b"Cannot create index on db != 0")
+    catalog = catalog_of(session)
+    if argv[1] in catalog.indexes:
+        return _refuse(session, argv, b"Index already exists")
+    schema = parse_schema(argv)
+    check_access(session, schema, schema.temporary_s > 0)
+    _revise(session, catalog.create(schema, False), b"SKIPINITIALSCAN" not in schema.flags)
+    return _done(session, [b"FT._CREATEIFNX", *argv[1:]])
+
+
+def alter(session: Session, argv: list[bytes]) -> None:
+    index = find_index(session, argv[1], UNKNOWN_INDEX)
+    args = Arguments(argv, 2)
+    rescan = not args.accept(b"SKIPINITIALSCAN")
+    if not args.accept(b"SCHEMA"):
+        raise CommandError(b"ALTER must be followed by SCHEMA")
+    if not args.accept(b"ADD"):
+        raise CommandError(b"Unknown action passed to ALTER SCHEMA")
+    fields = parse_fields(args, index.schema.on_json)
+    index.add_fields(
+        [field for field in fields if not (_is_lenient(argv) and field.name in index.schema.by_name)]
+    )
+    _revise(session, index, rescan)
+    _done(session, [b"FT._ALTERIFNX", *argv[1:]])
+
+
+def drop(session: Session, argv: list[bytes]) -> None:
+    """FT.DROPINDEX keeps the documents unless told otherwise; the older FT.DROP deletes them."""
+    catalog = catalog_of(session)
+    if catalog.find(argv[1]) is None:
+        return _refuse(session, argv, b"Unknown Index name")
+    index = find_index(session, argv[1], UNKNOWN_INDEX)
+    option = b" ".join(argv[2:]).upper()
+    if option not in (b"", b"DD", b"KEEPDOCS", b"_FORCEKEEPDOCS"):
+        raise CommandError(b"Unknown argument `%b`" % option[:128])
+    deletes_by_default = b"INDEX" not in argv[0].upper() or index.schema.temporary_s > 0
+    if option == b"DD" or (deletes_by_default and not option):
+        check_access(session, index.schema, True)
+        if session.state.is_replaying():
+            index.build(session.db, 2**62)
+        elif waits_for_index(session, argv[1]):
+            return None
+        for key in list(open_index(session, argv[1]).documents.ids):
+            if session.db.delete(key):
+                session.changed(key, NOTIFY_GENERIC, b"del")
+                session.propagate([b"DEL", key])
+    catalog.drop(index)
+    return _done(session, drop_command(index))
+
+
+def alias_target(session: Session, name: bytes) -> Index:
+    if name not in catalog_of(session).indexes:
+        raise CommandError(b"Unknown index name (or name is an alias itself)")
+    return find_index(session, name, UNKNOWN_INDEX)
+
+
+def _set_alias(session: Session, alias: bytes, target: Index | None) -> None:
+    aliases = catalog_of(session).aliases
+    if alias in aliases:
+        alias_target(session, aliases[alias]).schema.aliases.remove(alias)
+        del aliases[alias]
+    if target is not None:
+        target.schema.aliases.append(alias)
+        aliases[alias] = target.schema.name
+
+
+def alias_add(session: Session, argv: list[bytes]) -> None:
+    target = alias_target(session, argv[2])
+    if argv[1] in catalog_of(session).aliases:
+        return _refuse(session, argv, b"Alias already exists")
+    _set_alias(session, argv[1], target)
+    return _done(session, [b"FT._ALIASADDIFNX", *argv[1:]])
+
+
+def alias_update(session: Session, argv: list[bytes]) -> None:
+    _set_alias(session, argv[1], alias_target(session, argv[2]))
+    _done(session, argv)
+
+
+def alias_delete(session: Session, argv: list[bytes]) -> None:
+    if argv[1] not in catalog_of(session).aliases:
+        return _refuse(session, argv, b"Alias does not exist")
+    _set_alias(session, argv[1], None)
+    return _done(session, [b"FT._ALIASDELIFX", argv[1]])
+
+
+def synonym_update(session: Session, argv: list[bytes]) -> None:
+    index = find_index(session, argv[1], UNKNOWN_INDEX)
+    args = Arguments(argv, 3)
+    rescan = not args.accept(b"SKIPINITIALSCAN")
+    for word in argv[args.at :]:
+        index.schema.add_synonym(fold(word), argv[2])
+    _revise(session, index, rescan)
+    _done(session, argv)

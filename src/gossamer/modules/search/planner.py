@@ -1,0 +1,285 @@
+"""From the tree of a query to operators: fields are resolved, and words and patterns expanded to terms."""
+
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.errors import CommandError
+from gossamer.base.glob import match
+from gossamer.datatypes.geo import Cover, Shape
+from gossamer.modules.search import schema, syntax
+from gossamer.modules.search.analysis import phonetic_term, synonym_terms
+from gossamer.modules.search.fields import FieldIndex
+from gossamer.modules.search.index import Index
+from gossamer.modules.search.operators import (
+    Everything,
+    Intersection,
+    Listed,
+    Modifier,
+    Operator,
+    Ranges,
+    Scope,
+    Term,
+    Union,
+)
+from gossamer.modules.search.options import QueryOptions
+from gossamer.modules.search.postings import InvertedIndex, Postings
+from gossamer.modules.search.scoring import Scorer
+from gossamer.modules.search.stemming import stem
+from gossamer.modules.search.syntax import Node
+from gossamer.modules.search.tokenizer import fold, split_ideographs
+from gossamer.modules.search.vocabulary import Budget
+
+PATTERN_NAMES: Final = {
+    syntax.PREFIX: b"PREFIX",
+    syntax.SUFFIX: b"SUFFIX",
+    syntax.INFIX: b"INFIX",
+    syntax.WILDCARD: b"WILDCARD",
+    syntax.FUZZY: b"FUZZY",
+}
+_TAG_SCOPE: Final = Scope([], False)
+_NEEDS_INDEXEMPTY: Final = b"Use `INDEXEMPTY` in field creation in order to index and query for empty strings"
+_TERM_STEPS: Final = 400  # high, because it also bounds the memory of a plan
+
+
+@final
+class Planner:
+    """The class is large because it has a method for each kind of node."""
+
+    def __init__(self, index: Index, options: QueryOptions, scorer_kind: i64) -> None:
+        self.index: Index = index
+        self.options: QueryOptions = options
+        self.scorer: Scorer = Scorer(scorer_kind, index.documents, 0.75 if options.redis_8 else 0.5)
+        self.budget: Budget = Budget(options.timeout_ms)
+        self.language: bytes = options.language or index.schema.language
+        self.distances: dict[bytes, dict[int, float]] = {}
+
+    def nothing(self) -> Operator:
+        return Operator(self.scorer, self.budget, b"EMPTY", 0)
+
+    def part(self, name: bytes, kind: bytes) -> FieldIndex | None:
+        """A searchable field of a kind, or of any if that is empty. Before Redis 8, others match nothing."""
+        field = self.index.schema.by_name.get(name)
+        if field is not None and (field.kind == kind or not kind):
+            return None if field.noindex else self.index.fields[field.number]
+        if self.options.redis_8 and self.options.dialect > 1:
+            raise CommandError(
+                b"Unknown field `" + name + b"`"
+                if field is None
+                else b"Expected a " + kind + b" field: " + name
+            )
+        return None
+
+    def whole_scope(self) -> Scope:
+        return self.narrowed(Scope(self.index.schema.text_fields, False), self.options.in_fields or None)
+
+    def narrowed(self, scope: Scope, names: list[bytes] | None) -> Scope:
+        if names is None:
+            return scope
+        if b"NOFIELDS" in self.index.schema.flags:
+            raise CommandError(b"An index with NOFIELDS cannot be searched by TEXT field")
+        searchable = {name for name in names if self.part(name, schema.TEXT) is not None}
+        return Scope([field for field in scope.fields if field.name in searchable], True)
+
+    def plan(self, node: Node, scope: Scope, weight: float) -> Operator:
+        kind: i64 = node.kind
+        scope = self.narrowed(scope, node.scope)
+        weight *= node.weight
+        if kind == syntax.TERM:
+            return self.word(node, scope, weight)
+        if syntax.PREFIX <= kind <= syntax.FUZZY:
+            return self.pattern(node, node.text, self.index.text, scope, weight)
+        if kind == syntax.PHRASE:
+            return self.phrase([child.text for child in node.children], scope, weight)
+        if syntax.AND <= kind <= syntax.OPTIONAL:
+            return self.combined(node, [self.plan(child, scope, weight) for child in node.children])
+        if kind == syntax.TAGS:
+            return self.tags(node, weight)
+        if kind == syntax.RANGE or kind == syntax.CIRCLE:
+            return self.ranges(node, weight)
+        if kind == syntax.ALL:
+            return Everything(self.scorer, self.budget, weight)
+        if kind == syntax.MISSING:
+            return self.missing(node)
+        if kind == syntax.SHAPE:
+            return self.shape(node)
+        return self.vector_range(node) if kind == syntax.VECTOR_RANGE else self.nothing()
+
+    def combined(self, node: Node, children: list[Operator]) -> Operator:
+        if node.kind == syntax.OR:
+            return self.union(children)
+        if node.kind != syntax.AND:
+            return Modifier(self.scorer, self.budget, children[0], node.kind == syntax.NOT)
+        slop: i64 = node.slop if node.slop >= 0 else self.options.slop
+        return self.intersection(
+            children, slop, self.options.in_order if node.in_order is None else node.in_order
+        )
+
+    def intersection(self, children: list[Operator], slop: i64, in_order: bool) -> Operator:
+        if len(children) < 2:
+            return children[0] if children else self.nothing()
+        return Intersection(self.scorer, self.budget, children, slop, in_order)
+
+    def union(self, children: list[Operator]) -> Operator:
+        children = [child for child in children if child.estimate]
+        if len(children) < 2:
+            return children[0] if children else self.nothing()
+        return Union(self.scorer, self.budget, children, b"")
+
+    def term(
+        self, inverted: InvertedIndex, postings: Postings | None, scope: Scope, weight: float
+    ) -> Operator:
+        if postings is None or scope.bits == 0:
+            return self.nothing()
+        self.budget.spend(_TERM_STEPS)
+        term = Term(self.scorer, self.budget, inverted, postings, scope, weight)
+        if inverted is self.index.text:
+            term.has_frequencies = b"NOFREQS" not in self.index.schema.flags
+            term.has_positions = True
+        return term
+
+    def expansions(self, node: Node, scope: Scope) -> list[tuple[bytes, bool]]:
+        """The other terms that a word is sought as, and whether each is a derived one."""
+        word = node.text
+        terms: list[tuple[bytes, bool]] = []
+        if self.options.expands(b"PHONETIC") and node.phonetic is not False:
+            if any(len(field.phonetic) > 0 for field in scope.fields):
+                terms.append((phonetic_term(word), True))
+            elif node.phonetic:
+                raise CommandError(b"field does not support phonetics")
+        if self.options.expands(b"SYNONYM"):
+            for group in synonym_terms(self.index.schema, word):
+                terms.append((group, True))
+        if word and self.options.expands(b"SBSTEM") and not all(field.nostem for field in scope.fields):
+            root = stem(word, self.language)
+            terms.append((b"+" + root, True))
+            if root != word:
+                terms.append((root, False))
+        return terms
+
+    def word(self, node: Node, scope: Scope, weight: float) -> Operator:
+        if not node.text and not any(field.index_empty for field in scope.fields):
+            raise CommandError(_NEEDS_INDEXEMPTY)
+        if self.language == b"chinese" and not node.text.isascii():
+            return self.phrase([node.text], scope, weight)
+        text = self.index.text
+        terms = [self.term(text, text.terms.get(node.text), scope, weight)]
+        for word, is_derived in self.expansions(node, scope):
+            terms.append(
+                self.term(text, (text.derived if is_derived else text.terms).get(word), scope, weight)
+            )
+        return self.union(terms)
+
+    def phrase(self, words: list[bytes], scope: Scope, weight: float) -> Operator:
+        if self.language == b"chinese":
+            words = split_ideographs(words)
+        text = self.index.text
+        return self.intersection(
+            [self.term(text, text.terms.get(word), scope, weight) for word in words], 0, True
+        )
+
+    def matching_words(self, node: Node, text: bytes, inverted: InvertedIndex) -> list[bytes]:
+        vocabulary = inverted.vocabulary
+        if node.kind == syntax.FUZZY:
+            return [word for word in vocabulary.similar(text, node.count, self.budget) if word]
+        if node.kind == syntax.WILDCARD:
+            pattern = b"\\\\".join([each.replace(b"\\[", b"[") for each in text.split(b"\\\\")]).replace(
+                b"[", b"\\["
+            )
+            words: list[bytes] = []
+            for word in vocabulary.with_prefix(
+                text.replace(b"?", b"*").replace(b"\\", b"*").partition(b"*")[0]
+            ):
+                self.budget.spend(8 + len(word) * len(pattern) // 8)
+                if match(pattern, word, False):
+                    words.append(word)
+            return words
+        if len(text) < self.options.settings[b"MINPREFIX"]:
+            return []
+        if node.kind == syntax.PREFIX:
+            return vocabulary.with_prefix(text)
+        self.budget.spend(8 * len(inverted.terms) + (inverted.term_bytes >> 8))
+        if node.kind == syntax.SUFFIX:
+            return [word for chunk in vocabulary.chunks for word in chunk if word.endswith(text)]
+        return [word for chunk in vocabulary.chunks for word in chunk if word.find(text) >= 0]
+
+    def pattern(
+        self, node: Node, text: bytes, inverted: InvertedIndex, scope: Scope, weight: float
+    ) -> Operator:
+        if scope.bits == 0:
+            return self.nothing()
+        words = self.matching_words(node, text, inverted)
+        limit = self.options.settings[b"MAXEXPANSIONS"]
+        if len(words) > limit:
+            raise CommandError(b"`%b` expands to more than %d terms (MAXEXPANSIONS)" % (text[:64], limit))
+        terms = [self.term(inverted, inverted.terms[word], scope, weight) for word in words]
+        return Union(self.scorer, self.budget, terms, PATTERN_NAMES[node.kind] + b" - " + text)
+
+    def tags(self, node: Node, weight: float) -> Operator:
+        part = self.part(node.text, schema.TAG)
+        if part is None or part.tags is None:
+            return self.nothing()
+        children: list[Operator] = []
+        for child in node.children:
+            text = child.text if part.field.case_sensitive else fold(child.text)
+            if child.kind != syntax.TERM:
+                children.append(self.pattern(child, text, part.tags, _TAG_SCOPE, weight))
+            elif text or part.field.index_empty:
+                children.append(self.term(part.tags, part.tags.terms.get(text), _TAG_SCOPE, weight))
+            else:
+                raise CommandError(_NEEDS_INDEXEMPTY)
+        return self.union(children)
+
+    def ranges(self, node: Node, weight: float) -> Operator:
+        part = self.part(node.text, schema.NUMERIC if node.kind == syntax.RANGE else schema.GEO)
+        if part is None or part.numbers is None:
+            return self.nothing()
+        if node.kind == syntax.RANGE:
+            return Ranges(
+                self.scorer, self.budget, part.numbers, [(node.numbers[0], node.numbers[1])], None, weight
+            )
+        circle = Shape()
+        circle.longitude = node.numbers[0]
+        circle.latitude = node.numbers[1]
+        circle.radius = min(node.numbers[2] * syntax.METRES[node.words[0]], 3e7)
+        circle.prepare()
+        cover = Cover(circle)
+        cells = list({(low, cover.highs[at] - 1.0) for at, low in enumerate(cover.lows)})
+        return Ranges(self.scorer, self.budget, part.numbers, cells, circle, weight)
+
+    def missing(self, node: Node) -> Operator:
+        part = self.part(node.text, b"")
+        if part is None:
+            return self.nothing()
+        if not part.field.index_missing:
+            raise CommandError(
+                b"'ismissing' requires field '" + node.text + b"' to be defined with 'INDEXMISSING'"
+            )
+        return Listed(self.scorer, self.budget, b"MISSING", part.missing)
+
+    def shape(self, node: Node) -> Operator:
+        part = self.part(node.text, schema.GEOSHAPE)
+        if part is None:
+            return self.nothing()
+        self.budget.spend(20_000 + 10 * self.index.documents.count)
+        return Listed(
+            self.scorer, self.budget, b"GEOSHAPE", set(part.plugin.matching(node.words[0], node.words[1]))
+        )
+
+    def vector_range(self, node: Node) -> Operator:
+        part = self.part(node.text, schema.VECTOR)
+        docs: list[int] = []
+        distances: list[float] = []
+        if part is not None:
+            self.budget.spend(10_000 + 10 * self.index.documents.count)
+            docs, distances = part.plugin.within(node.words[1], node.numbers[0], node.attributes)
+        self.yield_distances(node, docs, distances)
+        return Listed(self.scorer, self.budget, b"VECTOR", set(docs))
+
+    def yield_distances(self, node: Node, docs: list[int], distances: list[float]) -> None:
+        if node.alias in self.index.schema.by_name:
+            raise CommandError(b"Property `" + node.alias + b"` already exists in schema")
+        if node.alias in self.distances:
+            raise CommandError(b"Property `" + node.alias + b"` specified more than once")
+        if node.alias:
+            self.distances[node.alias] = {doc: distances[at] for at, doc in enumerate(docs)}

@@ -1,0 +1,238 @@
+"""Inverted indexes: one for all TEXT fields of a schema, and one for each TAG field.
+
+posting:     stamp, details
+details:     last occurrence (27 bits) | fields (16) | frequency (20)
+occurrence:  link (31 bits) | position (25) | field (7)
+
+A document has a record of occurrences. A link is twice the index of the term's previous occurrence; in the first, it is
+twice the term's number plus one. So one pass builds the record, and it gives both positions and the terms to remove.
+"""
+
+from sys import getsizeof
+from typing import Final, final
+
+from librt.strings import BytesWriter, read_i64_le, write_i64_le
+from librt.vecs import vec
+from mypy_extensions import i64
+
+from gossamer.modules.search.documents import BYTES_OVERHEAD, ID_MASK, Documents
+from gossamer.modules.search.vocabulary import Budget, Vocabulary
+
+MAX_FREQUENCY: Final = 0xFFFFF
+MAX_POSITION: Final = 0x1FFFFFF
+MAX_OCCURRENCES: Final = 0x7FFFFFF
+SHARED_FIELD: Final = 15  # later fields have this one's bit, and are told apart by their occurrences
+_OCCURRENCE_SHIFT: Final = 36
+_TERM_BYTES: Final = 210
+_INLINE_COMPACTION: Final = 1024
+_COMPACTION_SLICE: Final = 200_000
+_FIELD_BITS: Final[list[int]] = [2 ** (20 + number) for number in range(SHARED_FIELD + 1)]
+
+
+def field_bit(number: i64) -> i64:
+    return _FIELD_BITS[number if number < SHARED_FIELD else SHARED_FIELD]
+
+
+@final
+class Postings:
+    """The documents of one term."""
+
+    def __init__(self, word: bytes, number: i64, is_derived: bool) -> None:
+        self.entries: vec[i64] = vec[i64]([0, 0])
+        self.count: i64 = 0
+        self.live: i64 = 0
+        self.last_stamp: i64 = 0
+        self.number: i64 = number
+        self.stem_language: bytes | None = None  # for which `stem` is known
+        self.stem: Postings | None = None
+        self.word: bytes = word
+        self.is_derived: bool = is_derived
+
+    def seek(self, stamp: i64, hint: i64) -> i64:
+        """The last posting whose stamp is not above this one, or the first. Fast if that is shortly after `hint`."""
+        entries = self.entries
+        low: i64 = 0
+        high: i64 = hint
+        if entries[2 * hint] <= stamp:
+            low = hint
+            step: i64 = 1
+            while low + step < self.count and entries[2 * (low + step)] <= stamp:
+                low += step
+                step *= 4
+            high = min(low + step, self.count)
+        while high - low > 1:
+            middle: i64 = (low + high) >> 1
+            if entries[2 * middle] <= stamp:
+                low = middle
+            else:
+                high = middle
+        return low
+
+
+_UNUSED: Final = Postings(b"", 0, False)
+
+
+@final
+class InvertedIndex:
+    def __init__(self, documents: Documents) -> None:
+        self.documents: Documents = documents
+        self.terms: dict[bytes, Postings] = {}
+        self.derived: dict[bytes, Postings] = {}  # +stem, ~synonym group, <phonetic code
+        self.vocabulary: Vocabulary = Vocabulary()
+        self.by_number: list[Postings] = []
+        self.free_numbers: list[int] = []
+        self.records: list[bytes] = []
+        self.to_compact: set[int] = set()
+        self.posting_count: i64 = 0
+        self.term_bytes: i64 = 0
+        self.record_bytes: i64 = 0
+        self.collected_bytes: i64 = 0
+
+    def memory_bytes(self) -> i64:
+        tables: i64 = getsizeof(self.terms) + getsizeof(self.derived)
+        slots: i64 = len(self.records) + len(self.by_number) + 5 * len(self.free_numbers)
+        return self.term_bytes + self.record_bytes + tables + 8 * slots
+
+    def similar(self, word: bytes, distance: int) -> list[bytes]:
+        return self.vocabulary.similar(word, distance, Budget(0))
+
+    def term(self, word: bytes, is_derived: bool) -> Postings:
+        """Find or create a term; the caller adds an occurrence of it."""
+        table = self.derived if is_derived else self.terms
+        postings = table.get(word)
+        if postings is not None:
+            return postings
+        if not self.free_numbers:
+            self.free_numbers.append(len(self.by_number))
+            self.by_number.append(_UNUSED)
+        created = Postings(word, self.free_numbers.pop(), is_derived)
+        self.by_number[created.number] = created
+        table[word] = created
+        self.term_bytes += _TERM_BYTES + len(word) + 16
+        if not is_derived:
+            self.vocabulary.add(word)
+        return created
+
+    def remove(self, doc: i64) -> None:
+        """Forget a document that the table has removed."""
+        if doc >= len(self.records) or not self.records[doc]:
+            return
+        record = self.records[doc]
+        self.records[doc] = b""
+        size: i64 = len(record)
+        self.record_bytes -= size + BYTES_OVERHEAD
+        for at in range(size >> 3):
+            link: i64 = read_i64_le(record, at * 8) >> 32
+            if link & 1:
+                self.release(self.by_number[link >> 1])
+
+    def release(self, postings: Postings) -> None:
+        postings.live -= 1
+        self.posting_count -= 1
+        if postings.live == 0:
+            self.replace_entries(postings, vec[i64]())
+            self.term_bytes -= _TERM_BYTES + len(postings.word)
+            self.by_number[postings.number] = _UNUSED
+            self.free_numbers.append(postings.number)
+            self.to_compact.discard(postings.number)
+            if postings.is_derived:
+                del self.derived[postings.word]
+            else:
+                del self.terms[postings.word]
+                self.vocabulary.remove(postings.word)
+        elif postings.count > 2 * postings.live:
+            if postings.count <= _INLINE_COMPACTION or postings.count > 4 * postings.live:
+                self.compact(postings)
+            else:
+                self.to_compact.add(postings.number)
+
+    def replace_entries(self, postings: Postings, entries: vec[i64]) -> None:
+        self.term_bytes += 8 * (len(entries) - len(postings.entries))
+        self.collected_bytes += 16 * (postings.count - postings.live)
+        postings.entries = entries
+        postings.count = postings.live
+
+    def compact(self, postings: Postings) -> None:
+        """Copy the live postings to a list with room for more."""
+        old = postings.entries
+        new = vec[i64]([0] * (2 * (postings.live + (postings.live >> 1) + 1)))
+        stamps = self.documents.stamps
+        all_live = postings.live == postings.count
+        end: i64 = 0
+        for at in range(postings.count):
+            stamp: i64 = old[2 * at]
+            if all_live or stamps[stamp & ID_MASK] == stamp:
+                new[end] = stamp
+                new[end + 1] = old[2 * at + 1]
+                end += 2
+        self.replace_entries(postings, new)
+
+    def maintain(self) -> bool:
+        """Compact a few long lists; True if more are waiting."""
+        work: i64 = 0
+        while self.to_compact and work < _COMPACTION_SLICE:
+            postings = self.by_number[self.to_compact.pop()]
+            work += postings.count
+            self.compact(postings)
+        return len(self.to_compact) > 0
+
+    def positions(self, doc: i64, details: i64, fields: bytes, out: list[int]) -> None:
+        """Append the positions of a posting, last first. `fields` has a flag for each field, or is empty for all."""
+        record = self.records[doc]
+        link: i64 = (details >> _OCCURRENCE_SHIFT) * 2
+        while not link & 1:
+            occurrence: i64 = read_i64_le(record, link * 4)
+            if len(fields) == 0 or fields[occurrence & 127]:
+                out.append((occurrence >> 7) & MAX_POSITION)
+            link = occurrence >> 32
+
+
+@final
+class DocumentWriter:
+    """Adds the terms of one document."""
+
+    def __init__(self, index: InvertedIndex, doc: i64) -> None:
+        self.index: InvertedIndex = index
+        self.doc: i64 = doc
+        self.stamp: i64 = index.documents.stamps[doc]
+        self.record: BytesWriter = BytesWriter()
+        self.field: i64 = 0
+        self.bit: i64 = field_bit(0)
+        self.weight: i64 = 1
+        self.position: i64 = 0
+        self.length: i64 = 0
+        self.peak: i64 = 0
+
+    def add(self, postings: Postings) -> None:
+        """An occurrence at the current position."""
+        occurrence: i64 = len(self.record) >> 3
+        frequency: i64 = self.weight
+        bits: i64 = self.bit
+        link: i64 = postings.number * 2 + 1
+        if postings.last_stamp == self.stamp:
+            details: i64 = postings.entries[2 * postings.count - 1]
+            link = (details >> _OCCURRENCE_SHIFT) * 2
+            bits |= ((details >> 20) & 0xFFFF) << 20
+            frequency += details & MAX_FREQUENCY
+            if frequency > MAX_FREQUENCY:
+                frequency = MAX_FREQUENCY
+        else:
+            if 2 * postings.count == len(postings.entries):
+                self.index.compact(postings)
+            postings.entries[2 * postings.count] = self.stamp
+            postings.last_stamp = self.stamp
+            postings.count += 1
+            postings.live += 1
+            self.index.posting_count += 1
+        postings.entries[2 * postings.count - 1] = (occurrence << _OCCURRENCE_SHIFT) | bits | frequency
+        write_i64_le(self.record, (link << 32) | (self.position << 7) | self.field)
+        if frequency > self.peak:
+            self.peak = frequency
+
+    def finish(self) -> None:
+        if len(self.record):
+            records = self.index.records
+            while len(records) <= self.doc:
+                records.append(b"")
+            records[self.doc] = self.record.getvalue()
+            self.index.record_bytes += len(self.record) + BYTES_OVERHEAD

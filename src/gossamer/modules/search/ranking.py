@@ -1,0 +1,77 @@
+"""Selecting the first hits of an order, with a heap."""
+
+import math
+from typing import final
+
+from librt.vecs import vec
+from mypy_extensions import i64
+
+from gossamer.modules.search.documents import Documents, Hits
+from gossamer.modules.search.operators import Operator
+
+
+@final
+class Ranking:
+    """Orders hits by a number each, then by a text if there are any, then by age. NaN is a missing value: last."""
+
+    def __init__(self, documents: Documents, hits: Hits, numbers: vec[float], descending: bool) -> None:
+        self.stamps: vec[i64] = documents.stamps
+        self.hits: Hits = hits
+        self.numbers: vec[float] = numbers
+        self.texts: list[bytes] = []
+        self.descending: bool = descending
+        self.newest_first: bool = descending
+        self.heap: vec[i64] = vec[i64]()  # the last in the order is on top
+
+    def precedes(self, a: i64, b: i64) -> bool:
+        left = self.numbers[a]
+        right = self.numbers[b]
+        if left < right:
+            return not self.descending
+        if left > right:
+            return self.descending
+        if math.isnan(left) != math.isnan(right):
+            return math.isnan(right)
+        if self.texts and self.texts[a] != self.texts[b]:
+            return (self.texts[a] > self.texts[b]) == self.descending
+        return (self.stamps[self.hits.docs[a]] > self.stamps[self.hits.docs[b]]) == self.newest_first
+
+    def sink(self, item: i64, at: i64, size: i64) -> None:
+        heap = self.heap
+        while 2 * at + 1 < size:
+            child: i64 = 2 * at + 1
+            if child + 1 < size and self.precedes(heap[child], heap[child + 1]):
+                child += 1
+            if self.precedes(heap[child], item):
+                break
+            heap[at] = heap[child]
+            at = child
+        heap[at] = item
+
+    def divide(self, at: i64, divisor: Operator | None) -> None:
+        if divisor is not None:
+            self.numbers[at] = self.numbers[at] / float(divisor.distance(self.hits.docs[at]))
+
+    def first(self, count: i64, divisor: Operator | None) -> vec[i64]:
+        """Positions in the hits. A divisor's distance only lowers a score, so it is computed for contenders alone."""
+        size: i64 = min(count, self.hits.count)
+        heap = vec[i64]([0] * size)
+        self.heap = heap
+        if size == 0:
+            return heap
+        at: i64 = size
+        while at > 0:
+            at -= 1
+            self.divide(at, divisor)
+            self.sink(at, at, size)
+        for at in range(size, self.hits.count):
+            if self.precedes(at, heap[0]):
+                self.divide(at, divisor)
+                if self.precedes(at, heap[0]):
+                    self.sink(at, 0, size)
+        while size > 1:
+            size -= 1
+            last: i64 = heap[size]
+            heap[size] = heap[0]
+            self.sink(last, 0, size)
+        return heap

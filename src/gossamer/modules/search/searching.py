@@ -1,0 +1,197 @@
+"""FT.SEARCH: ordering the hits and writing the reply."""
+
+import math
+from typing import Final, final
+
+from librt.vecs import vec
+from mypy_extensions import i64
+
+from gossamer.base.errors import CommandError
+from gossamer.commands.session import Session
+from gossamer.modules.search.catalog import catalog_of, open_index, waits_for_index
+from gossamer.modules.search.index import Index
+from gossamer.modules.search.loading import all_fields, load_document, load_payload, one_field
+from gossamer.modules.search.query import Result, run_query
+from gossamer.modules.search.ranking import Ranking
+from gossamer.modules.search.request import Request
+from gossamer.modules.search.schema import NUMERIC, Field, load_part
+from gossamer.modules.search.sources import Source, json_scalars
+
+_LOAD_STEPS: Final = 50
+
+
+def search(session: Session, argv: list[bytes]) -> None:
+    if waits_for_index(session, argv[1]):
+        return
+    request = Request(catalog_of(session))
+    request.parse(argv)
+    index = open_index(session, argv[1])
+    scored = request.count > 0 and (request.with_scores or request.sort_by is None)
+    Page(session, index, request, run_query(session, index, argv[2], request.options, scored)).write()
+
+
+def _leading_number(text: bytes) -> float:
+    """A number in the order of the first six bytes, which decide most comparisons."""
+    number: i64 = 0
+    for at in range(i64(6)):
+        number <<= 8
+        if at < len(text):
+            number |= text[at]
+    return float(number)
+
+
+@final
+class Page:
+    """The part of a result that a request asks for."""
+
+    def __init__(self, session: Session, index: Index, request: Request, result: Result) -> None:
+        self.session: Session = session
+        self.index: Index = index
+        self.request: Request = request
+        self.result: Result = result
+        self.ranking: Ranking = Ranking(index.documents, result.hits, result.hits.scores, True)
+
+    def order(self) -> vec[i64]:
+        request = self.request
+        hits = self.result.hits
+        end: i64 = request.offset + request.count if request.count else 0
+        name = request.sort_by
+        if name is None:
+            self.ranking.newest_first = False
+            return self.ranking.first(end, self.result.divisor)
+        numbers = vec[float]([math.nan] * hits.count)
+        self.ranking = Ranking(self.index.documents, hits, numbers, request.descending)
+        field = self.index.schema.by_name.get(name)
+        if field is None:
+            distances = self.result.distances.get(name)
+            if distances is None:
+                raise CommandError(b"Property `" + name + b"` not loaded nor in schema")
+            for at in range(hits.count):
+                numbers[at] = distances.get(hits.docs[at], math.nan)
+            return self.ranking.first(end, None)
+        part = self.index.fields[field.number]
+        column = part.numbers
+        if field.kind == NUMERIC and column is not None:
+            for at in range(hits.count):
+                numbers[at] = column.first(hits.docs[at])
+        elif end:
+            for at in range(hits.count):
+                text = (
+                    part.sort_text(hits.docs[at])
+                    if field.sortable
+                    else self.stored_text(field, hits.docs[at])
+                )
+                self.ranking.texts.append(b"" if text is None else text)
+                if text is not None:
+                    numbers[at] = _leading_number(text)
+        return self.ranking.first(end, None)
+
+    def document(self, doc: i64) -> object:
+        return load_document(self.session, self.index.schema, self.index.documents.keys[doc])
+
+    def stored_text(self, field: Field, doc: i64) -> bytes | None:
+        self.result.planner.budget.spend(_LOAD_STEPS)
+        document = self.document(doc)
+        values = [] if document is None else Source(document).matches(field.path)
+        if self.index.schema.on_json:
+            values = json_scalars(field, values)
+        return values[0] if values else None
+
+    def write(self) -> None:
+        request = self.request
+        reply = self.session.reply
+        order = self.order()
+        rows: i64 = len(order) - request.offset if len(order) > request.offset else 0
+        self.result.planner.budget.spend(rows * len(request.returned) * 10)
+        width: i64 = 1
+        for included in [request.with_scores, request.with_payloads, request.with_sort_keys, request.content]:
+            width += 1 if included else 0
+        if reply.protocol == 2:
+            reply.array(1 + rows * width)
+            reply.integer(self.result.count)
+        else:
+            reply.raw(b"%5\r\n+attributes\r\n*0\r\n+total_results\r\n")
+            reply.integer(self.result.count)
+            reply.raw(b"+format\r\n+STRING\r\n+results\r\n")
+            reply.array(rows)
+        for row in range(rows):
+            if reply.protocol != 2:
+                reply.map(width + 1)
+            self.write_row(order[request.offset + row])
+        self.in_resp3(b"+warning\r\n*0\r\n")
+
+    def in_resp3(self, data: bytes) -> None:
+        if self.session.reply.protocol != 2:
+            self.session.reply.raw(data)
+
+    def write_row(self, at: i64) -> None:
+        request = self.request
+        reply = self.session.reply
+        doc: i64 = self.result.hits.docs[at]
+        self.in_resp3(b"+id\r\n")
+        reply.bulk(self.index.documents.keys[doc])
+        if request.with_scores:
+            self.in_resp3(b"+score\r\n")
+            score = self.ranking.numbers[at] if request.sort_by is None else self.result.score(at)
+            if request.explain_scores:
+                load_part("explain").write_score(reply, self.result, doc, score)
+            else:
+                reply.double(score)
+        if request.with_payloads:
+            self.in_resp3(b"+payload\r\n")
+            reply.bulk_or_null(load_payload(self.session, self.index, doc))
+        if request.with_sort_keys:
+            self.in_resp3(b"+sortkey\r\n")
+            reply.bulk_or_null(self.sort_key(at))
+        if request.content:
+            self.in_resp3(b"+extra_attributes\r\n")
+            self.write_content(doc)
+        self.in_resp3(b"+values\r\n*0\r\n")
+
+    def sort_key(self, at: i64) -> bytes | None:
+        if self.request.sort_by is None or math.isnan(self.ranking.numbers[at]):
+            return None
+        return b"$" + self.ranking.texts[at] if self.ranking.texts else b"#%.17g" % self.ranking.numbers[at]
+
+    def write_content(self, doc: i64) -> None:
+        request = self.request
+        reply = self.session.reply
+        document = self.document(doc)
+        items: list[bytes] = []
+        if document is not None and not request.returned:
+            items = all_fields(self.index.schema, document, request.options.dialect)
+            if request.sort_by is None and request.highlighter is None and not self.result.distances:
+                reply.map(len(items) >> 1)
+                reply.bulks(items)
+                return
+        fields = {} if document is None else self.named_fields(doc, Source(document))
+        for at in range(0, len(items), 2):
+            if items[at] not in fields:
+                fields[items[at]] = items[at + 1]
+        if request.highlighter is not None:
+            load_part("matched_words").highlight(request.highlighter, self.result, doc, fields)
+        reply.map(len(fields))
+        for name, value in fields.items():
+            reply.bulk(name)
+            reply.bulk_or_null(value)
+
+    def named_fields(self, doc: i64, source: Source) -> dict[bytes, bytes | None]:
+        """Vector distances, then the sort field, then the rest of RETURN."""
+        returned = self.request.returned
+        names = list(self.result.distances)
+        if self.request.sort_by is not None:
+            names.append(self.request.sort_by)
+        names.extend(returned)
+        fields: dict[bytes, bytes | None] = {}
+        for name in names:
+            path = returned.get(name) if returned else name
+            if path is None or name in fields:
+                continue
+            distances = self.result.distances.get(path)
+            if distances is None:
+                present, value = one_field(self.index.schema, source, path, self.request.options.dialect)
+                if present:
+                    fields[name] = value
+            elif doc in distances:
+                fields[name] = b"%.12g" % distances[doc]
+        return fields

@@ -1,0 +1,115 @@
+"""Text to words. Space, tab and ASCII punctuation except `_` divide words; a backslash escapes them."""
+
+from typing import Final
+
+from librt.strings import BytesWriter
+from mypy_extensions import i64, u8
+
+from gossamer.base.intrinsics import cut
+
+LETTER: Final = 0
+SEPARATOR: Final = 1
+ESCAPE: Final = 2
+CONTROL: Final = 4
+_BACKSLASH: Final = 92
+
+
+def _class_of(code: int) -> int:
+    if code == _BACKSLASH:
+        return ESCAPE
+    if code > 127 or chr(code).isalnum() or chr(code) == "_":
+        return LETTER
+    return SEPARATOR if code == 9 or 32 <= code < 127 else CONTROL
+
+
+CLASSES: Final = bytes([_class_of(code) for code in range(256)])
+
+
+def characters(text: bytes) -> str:
+    return text.decode("utf-8", "surrogateescape")
+
+
+def encoded(text: str) -> bytes:
+    return text.encode("utf-8", "surrogateescape")
+
+
+def fold(text: bytes) -> bytes:
+    """Lower case, in every script. Bytes that are not UTF-8 stay."""
+    at: i64 = 0
+    size: i64 = len(text)
+    has_capitals = False
+    while at < size:
+        code: i64 = text[at]
+        if code > 127:
+            return encoded(characters(text).lower())
+        if 65 <= code <= 90:
+            has_capitals = True
+        at += 1
+    return text.lower() if has_capitals else text
+
+
+def unescape(text: bytes, in_document: bool) -> bytes:
+    """Remove the backslashes that escape punctuation; in a document also the others, and control characters."""
+    if not in_document and text.find(b"\\") < 0:
+        return text
+    out = BytesWriter()
+    at: i64 = 0
+    size: i64 = len(text)
+    while at < size:
+        code: i64 = text[at]
+        at += 1
+        if code == _BACKSLASH and at < size and CLASSES[text[at]] != LETTER:
+            out.append(u8(text[at]))
+            at += 1
+        elif not in_document or CLASSES[code] == LETTER:
+            out.append(u8(code))
+    return out.getvalue()
+
+
+def _scan(text: bytes, spans: list[tuple[bytes, int, int]] | None) -> list[bytes]:
+    words: list[bytes] = []
+    classes = CLASSES
+    at: i64 = 0
+    size: i64 = len(text)
+    while at < size:
+        start: i64 = at
+        seen: i64 = 0
+        while at < size:
+            code: i64 = text[at]
+            kind: i64 = classes[code]
+            if kind == SEPARATOR:
+                break
+            seen |= kind
+            at += 2 if kind == ESCAPE and at + 1 < size else 1
+        word = cut(text, start, at)
+        if seen:
+            word = unescape(word, True)
+        if len(word):
+            word = fold(word)
+            words.append(word)
+            if spans is not None:
+                spans.append((word, int(start), int(at)))
+        at += 1
+    return words
+
+
+def tokenize(text: bytes) -> list[bytes]:
+    return _scan(text, None)
+
+
+def token_spans(text: bytes) -> list[tuple[bytes, int, int]]:
+    """Each word with the range of the text that it came from."""
+    spans: list[tuple[bytes, int, int]] = []
+    _scan(text, spans)
+    return spans
+
+
+def split_ideographs(words: list[bytes]) -> list[bytes]:
+    """Chinese has no spaces, so each character is indexed as a word, and a word is sought as a phrase."""
+    pieces: list[str] = []
+    for letter in characters(b"\0".join(words)):
+        if ord(letter) < 0x2E80:
+            pieces.append(letter)
+        else:
+            pieces.append("\0" + letter + "\0" if letter.isalnum() else "\0")
+    return [word for word in encoded("".join(pieces)).split(b"\0") if word]
