@@ -1,0 +1,224 @@
+"""An HNSW graph whose links all go both ways. Redis loads no other, and it lets a row be removed at once.
+
+A link or a search result is one integer, a *hit*: its float32 distance above the row. Hits sort by distance.
+A search expands many rows at a time, because a call of numpy costs as much as ten distances.
+"""
+
+from array import array
+from typing import Final, TypeAlias
+
+import numpy as np
+
+from gossamer.modules.vectorsets.vectors import Array, Vectors
+
+ROW: Final = 0xFFFFFFFF
+MIN_M: Final = 4
+MAX_M: Final = 4096
+MAX_LEVEL: Final = 16
+
+Layer: TypeAlias = dict[int, "array[int]"]
+
+_SCAN_ROWS: Final = 512  # a layer of this size is scanned ...
+_SCAN_ROWS_PER_WIDTH: Final = 8  # ... as is one that a search would mostly visit
+_ENTRIES: Final = 8
+_PRUNE_ATTEMPTS: Final = 16
+_COMPARED_ROWS: Final = 64  # the most rows whose mutual distances are computed
+_NODE_BYTES: Final = 170
+_LINK_BYTES: Final = 19  # in both directions, with the arrays' spare room
+
+
+def as_hits(distances: Array, rows: Array) -> Array:
+    hits: Array = distances.view(np.int32).astype(np.int64) << 32 | rows
+    return hits
+
+
+def distances_of(hits: Array) -> Array:
+    return (hits >> 32).astype(np.int32).view(np.float32)
+
+
+class Graph:
+    def __init__(self, vectors: Vectors, m: int) -> None:
+        self.vectors = vectors
+        self.m = m
+        self.layers: list[Layer] = []
+        self.links = 0
+        self.marks: Array = np.zeros(0, np.int32)  # all zero between searches
+
+    def memory_bytes(self) -> int:
+        return sum(map(len, self.layers)) * _NODE_BYTES + self.links * _LINK_BYTES + self.marks.nbytes
+
+    def capacity(self, level: int) -> int:
+        return self.m if level else 2 * self.m
+
+    def links_of(self, row: int) -> list["array[int]"]:
+        """From the bottom layer up."""
+        return [layer[row] for layer in self.layers if row in layer]
+
+    def measure(self, probe: Array, rows: Array) -> Array:
+        return as_hits(self.vectors.distances(probe, rows), rows)
+
+    def probe_of(self, row: int) -> Array:
+        return self.vectors.probe(self.vectors.get(row))
+
+    # -- searching ----------------------------------------------------------------------------------------
+
+    def search(self, probe: Array, width: int, level: int = 0) -> Array:
+        """The nearest `width` hits of a layer, in order; all of them if it has fewer."""
+        layer = self.layers[level]
+        if len(layer) > max(_SCAN_ROWS, width * _SCAN_ROWS_PER_WIDTH):
+            above = min(level + 2, len(self.layers) - 1)  # two levels up lies every 16th row
+            if above > level:
+                best = self._walk(layer, probe, self.search(probe, _ENTRIES, above), width)
+                if len(best) == width:
+                    return best
+        rows = np.fromiter(layer, np.int64, len(layer)) if level else np.arange(len(layer))
+        return np.sort(self.measure(probe, rows))[:width]
+
+    def _walk(self, layer: Layer, probe: Array, best: Array, width: int) -> Array:
+        if not self.vectors.count <= len(self.marks) <= 2 * self.vectors.count:
+            self.marks = np.zeros(self.vectors.count * 9 // 8, np.int32)
+        marks = self.marks  # positive: measured; negative: expanded too
+        batch = best & ROW
+        touched = [batch]
+        try:
+            while len(batch):
+                marks[batch] = -1
+                rows = np.frombuffer(b"".join([layer[row] for row in batch.tolist()]), np.int64) & ROW
+                rows = rows[marks.take(rows) == 0]
+                touched.append(rows)
+                numbers = np.arange(1, len(rows) + 1, dtype=np.int32)
+                marks[rows] = numbers
+                rows = rows[marks.take(rows) == numbers]  # each once
+                best = np.concatenate((best, self.measure(probe, rows)))
+                best.sort()
+                best = best[:width]
+                batch = best & ROW
+                batch = batch[marks.take(batch) > 0][: max(_ENTRIES, width * len(touched) // 8)]
+        finally:
+            marks[np.concatenate(touched)] = 0
+        return best
+
+    # -- changing -----------------------------------------------------------------------------------------
+
+    def link(self, layer: Layer, row: int, hit: int) -> None:
+        layer[row].append(hit)
+        layer[hit & ROW].append(hit & ~ROW | row)
+        self.links += 1
+
+    def _unlink(self, layer: Layer, row: int, hit: int) -> None:
+        layer[row].remove(hit)
+        layer[hit & ROW].remove(hit & ~ROW | row)
+        self.links -= 1
+
+    def enter(self, row: int, level: int) -> None:
+        """Add a row to one layer, without links."""
+        if level == len(self.layers):
+            self.layers.append({})
+        self.layers[level][row] = array("q")
+
+    def add(self, row: int, top: int, width: int) -> None:
+        """Add the last row of the vectors to the layers up to `top`."""
+        probe = self.probe_of(row)
+        width = max(width, 2 * self.m)
+        for level in range(top + 1):
+            hits = self.search(probe, width, level) if level < len(self.layers) else None
+            self.enter(row, level)
+            if hits is not None:
+                self._connect(row, level, hits)
+
+    def _diverse_first(self, hits: Array) -> list[int]:
+        """First the hits that are nearer to the new row than to any such hit before them, then the others."""
+        near = hits[:_COMPARED_ROWS]
+        covers = np.zeros((len(near), _COMPARED_ROWS), bool)
+        covers[:, : len(near)] = self.vectors.between(near & ROW) < distances_of(near)
+        masks = np.packbits(covers, bitorder="little").view("<u8").tolist()
+        covered = 0
+        diverse, others = [], []
+        for number, hit in enumerate(near.tolist()):
+            if covered >> number & 1:
+                others.append(hit)
+            else:
+                diverse.append(hit)
+                covered |= masks[number]
+        return [*diverse, *others, *hits[_COMPARED_ROWS:].tolist()]
+
+    def _connect(self, row: int, level: int, hits: Array) -> None:
+        """Link a row to some of the hits, which are not its neighbors yet."""
+        layer, capacity = self.layers[level], self.capacity(level)
+        own = layer[row]
+        wanted = min(self.m, capacity * 5 // 8)
+        for hit in self._diverse_first(hits):
+            if len(own) >= wanted:
+                return
+            if len(layer[hit & ROW]) < capacity or self._prune(layer, hit & ROW, capacity):
+                self.link(layer, row, hit)
+        for hit in hits[:capacity].tolist():
+            if len(own) >= capacity // 2:
+                return
+            self._interpose(layer, row, hit)
+
+    def _prune(self, layer: Layer, row: int, capacity: int) -> bool:
+        """Drop a long link that has a detour over two links no longer than itself, so that clusters stay connected."""
+        hits = sorted(layer[row])
+        nearer = {hit & ROW for hit in hits}
+        for hit in hits[: -_PRUNE_ATTEMPTS - 1 : -1]:
+            nearer.remove(hit & ROW)
+            theirs = layer[hit & ROW]
+            if len(theirs) > capacity // 2:
+                length = hit | ROW
+                for link in theirs:
+                    if link <= length and link & ROW in nearer:
+                        self._unlink(layer, row, hit)
+                        return True
+        return False
+
+    def _interpose(self, layer: Layer, row: int, hit: int) -> None:
+        """Put a row that found too few partners into the middle of a link of the hit."""
+        known = {row, *(link & ROW for link in layer[row])}
+        links = [link for link in layer[hit & ROW] if link & ROW not in known]
+        if links and hit & ROW not in known:
+            ends = self.measure(self.probe_of(row), np.array(links) & ROW)
+            self._unlink(layer, hit & ROW, links[ends.argmin()])
+            self.link(layer, row, hit)
+            self.link(layer, row, int(ends.min()))
+
+    def detach(self, row: int) -> None:
+        """Take a row out of every layer, and link its neighbors to each other."""
+        for level, links in enumerate(self.links_of(row)):
+            layer = self.layers[level]
+            hits = sorted(links)
+            for hit in hits:
+                self._unlink(layer, row, hit)
+            self._pair(layer, np.array(hits[:_COMPARED_ROWS], np.int64) & ROW)
+            for hit in hits:
+                if len(layer[hit & ROW]) < min(self.capacity(level) // 4 + 1, len(layer) - 2):
+                    self._reconnect(hit & ROW, level, row)
+        for layer in self.layers:
+            layer.pop(row, None)
+        self.layers = [layer for layer in self.layers if layer]
+
+    def _pair(self, layer: Layer, rows: Array) -> None:
+        """Give each row, which has lost a link, one to the nearest other that is not its neighbor yet."""
+        free = set(rows.tolist())
+        choices = np.sort(as_hits(self.vectors.between(rows), rows)).tolist()
+        for row, hits in zip(rows.tolist(), choices, strict=True):
+            if row in free:
+                free.remove(row)
+                partners = free.difference([link & ROW for link in layer[row]])
+                if partners:
+                    hit = next(hit for hit in hits if hit & ROW in partners)
+                    free.remove(hit & ROW)
+                    self.link(layer, row, hit)
+
+    def _reconnect(self, row: int, level: int, leaving: int) -> None:
+        hits = self.search(self.probe_of(row), 4 * self.m, level)
+        known = [row, leaving, *(link & ROW for link in self.layers[level][row])]
+        self._connect(row, level, hits[~np.isin(hits & ROW, known)])
+
+    def renumber(self, old: int, new: int) -> None:
+        for layer in self.layers:
+            if old in layer:
+                layer[new] = layer.pop(old)
+                for hit in layer[new]:
+                    theirs = layer[hit & ROW]
+                    theirs[theirs.index(hit & ~ROW | old)] = hit & ~ROW | new

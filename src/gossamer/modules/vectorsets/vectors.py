@@ -1,0 +1,140 @@
+"""The vectors of a set: normalized, quantized, and kept in the rows of one matrix.
+
+What is stored is computed in float32, in a fixed order, so that every replica holds the same bytes. A distance
+is 1 - cosine, from 0 to 2.
+"""
+
+from typing import Any, Final, NamedTuple, TypeAlias
+
+import numpy as np
+
+Array: TypeAlias = np.ndarray[Any, Any]
+
+# Quantizations, numbered as in RDB files.
+FLOAT32: Final = 0
+INT8: Final = 1
+BINARY: Final = 2
+QUANTIZATION_NAMES: Final = (b"f32", b"int8", b"bin")
+MAX_DIMENSIONS: Final = 65536
+MAX_PROJECTION_CELLS: Final = 1 << 24
+
+_BLOCK_CELLS: Final = 1 << 16  # converted to float32 at a time, so that they stay in the cache
+_STEPS: Final = np.float32(127)
+_ONES_IN_BYTE: Final = np.array([byte.bit_count() for byte in range(256)], np.uint8)
+_count_ones: Final = getattr(
+    np, "bitwise_count", lambda words: _ONES_IN_BYTE[words.view(np.uint8)]
+)  # numpy 1
+
+
+class Encoded(NamedTuple):
+    code: Array
+    norm: float  # the length before normalization
+    peak: float  # with INT8, the component that 127 stands for; otherwise 0
+
+
+def projection_matrix(inputs: int, outputs: int) -> Array:
+    """The top left corner of a Hadamard matrix, scaled: the matrix found in the dumps of Redis 8.8."""
+    shared = np.arange(outputs, dtype=np.uint16)[:, None] & np.arange(inputs, dtype=np.uint16)
+    odd = _ONES_IN_BYTE[(shared ^ (shared >> 8)).astype(np.uint8)] & 1
+    scale = np.float32(1 / np.sqrt(inputs))
+    matrix: Array = np.where(odd, -scale, scale)
+    return matrix
+
+
+def project(matrix: Array, vector: Array) -> Array:
+    return np.cumsum(matrix * vector, axis=1)[:, -1]
+
+
+def _norm(vector: Array) -> float:
+    """Adding the squares in groups of four gives the same rounding as Redis on x86-64."""
+    squares = vector * vector
+    whole = len(squares) & -4
+    groups = squares[0:whole:4] + squares[1:whole:4] + squares[2:whole:4] + squares[3:whole:4]
+    return float(np.sqrt(np.concatenate((groups, squares[whole:])).cumsum()[-1]))
+
+
+class Vectors:
+    """The arrays are resized in place, so no view of them may be kept."""
+
+    def __init__(self, dimensions: int, quantization: int) -> None:
+        self.dimensions = dimensions
+        self.quantization = quantization
+        self.count = 0
+        width = (dimensions + 63) // 64 if quantization == BINARY else dimensions
+        self.codes: Array = np.zeros((0, width), ("<f4", "i1", "<u8")[quantization])
+        self.norms: Array = np.zeros(0, np.float32)
+        self.peaks: Array = np.zeros(0, np.float32)
+
+    def memory_bytes(self) -> int:
+        return self.codes.nbytes + self.norms.nbytes + self.peaks.nbytes
+
+    def encode(self, vector: Array) -> Encoded:
+        norm = _norm(vector) or 1.0
+        unit = vector / norm
+        if self.quantization == BINARY:
+            packed = np.packbits(unit > 0, bitorder="little").tobytes()
+            return Encoded(np.frombuffer(packed + bytes(-len(packed) % 8), "<u8"), norm, 0.0)
+        if self.quantization == FLOAT32:
+            return Encoded(unit, norm, 0.0)
+        peak = np.abs(unit).max()
+        scaled = (unit * (_STEPS / peak) if peak else unit).astype(np.float64)
+        return Encoded((scaled + np.copysign(0.5, scaled)).astype(np.int8), norm, peak)
+
+    def get(self, row: int) -> Encoded:
+        return Encoded(self.codes[row].copy(), self.norms[row], self.peaks[row])
+
+    def decode(self, row: int) -> Array:
+        code, norm, peak = self.get(row)
+        if self.quantization == BINARY:
+            return self._signs(code)
+        return (code.astype(np.float32) * peak / _STEPS if self.quantization == INT8 else code) * norm
+
+    def _signs(self, codes: Array) -> Array:
+        bits = np.unpackbits(codes.view(np.uint8), axis=-1, count=self.dimensions, bitorder="little")
+        return bits.astype(np.float32) * 2 - 1
+
+    def put(self, row: int, encoded: Encoded) -> None:
+        self.codes[row], self.norms[row], self.peaks[row] = encoded
+
+    def resize(self, count: int) -> None:
+        self.count = count
+        if not count <= len(self.norms) <= count + count // 4 + 2:
+            for array in (self.codes, self.norms, self.peaks):
+                array.resize((count + count // 16, *array.shape[1:]), refcheck=False)
+
+    def probe(self, encoded: Encoded) -> Array:
+        """The form in which distances() takes a vector."""
+        if self.quantization == INT8:
+            return encoded.code.astype(np.float32) * np.float32(encoded.peak / (_STEPS * _STEPS))
+        return encoded.code
+
+    def distances(self, probe: Array, rows: Array) -> Array:
+        products = np.empty(len(rows), np.float32)
+        step = max(_BLOCK_CELLS // len(probe), 1)
+        for start in range(0, len(rows), step):
+            block = self.codes.take(rows[start : start + step], axis=0)
+            if self.quantization == BINARY:
+                products[start : start + step] = _count_ones(block ^ probe).sum(axis=1)
+            else:
+                np.dot(block.astype(np.float32, copy=False), probe, out=products[start : start + step])
+        if self.quantization == BINARY:
+            return products * 2 / np.float32(self.dimensions)
+        if self.quantization == INT8:
+            products *= self.peaks.take(rows)
+        return _as_distances(products)
+
+    def between(self, rows: Array) -> Array:
+        """The distance of each of these rows to each."""
+        block = self.codes.take(rows, axis=0)
+        if self.quantization == BINARY:
+            block = self._signs(block) * np.float32(self.dimensions**-0.5)
+        elif self.quantization == INT8:
+            block = block.astype(np.float32)
+            block *= (self.peaks.take(rows) / _STEPS)[:, None]
+        return _as_distances(block @ block.T)
+
+
+def _as_distances(products: Array) -> Array:
+    """Rounding can exceed the range, and Redis stores NaN, which counts as farthest here."""
+    distances: Array = np.maximum(np.fmin(1 - products, 2), 0)
+    return distances
