@@ -136,6 +136,18 @@ def test_a_long_array_behaves_like_a_list(client):
             model = model[1:-1]
             assert client.answer("JSON.ARRTRIM", "k", ".", 1, -2) == len(model)
     assert stored(client) == model
+    assert client.answer("JSON.DEL", "k", "$[::2]") == len(model[::2])
+    assert stored(client) == model[1::2]
+
+
+def test_scripts_and_key_permissions(client):
+    assert client.answer("EVAL", "return redis.call('JSON.ARRAPPEND', KEYS[1], '$.a', 4)", 1, "k") == [4]
+    client.call("ACL", "SETUSER", "reader", "on", "nopass", "~k", "+@json", "-@write")
+    client.call("AUTH", "reader", "")
+    assert client.answer("JSON.MGET", "k", "k", "a[3]") == [b"4", b"4"]
+    assert len(client.answer("JSON.DEBUG", "HELP")) == 2
+    for argv in (["JSON.MGET", "k", "q", "$"], ["JSON.DEBUG", "MEMORY", "q"], ["JSON.DEL", "k"]):
+        assert client.answer(*argv).startswith(b"-NOPERM")
 
 
 def test_dividing_a_document_is_counted_and_is_no_change(client):

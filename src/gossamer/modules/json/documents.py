@@ -109,6 +109,10 @@ class Edit:
         for index, match in enumerate(self.matches):
             if kind == ANY_KIND or kind_of(match.node) == kind:
                 self.targets.append(index)
+                self.selection.scan(match.node)
+                self.selection.spend(
+                    match.depth * match.depth >> 4
+                )  # a write scans the text of every ancestor
                 nested = nested or match.depth != self.matches[0].depth
         if nested:
             self.targets.sort(key=self._height)

@@ -439,3 +439,16 @@ def with_range(array: Node, start: i64, stop: i64, texts: list[bytes]) -> Node:
     if rest > 0:
         parts.append(cut(old, rest, close))
     return divided(b"[" + b",".join(parts) + b"]")
+
+
+def without_elements(array: Node, descending: list[int]) -> Node:
+    """Where many elements of a long array go, its pages are packed and numbered only once."""
+    if isinstance(array, ArrayBranch) and len(descending) > min(len(array.pages), 256):
+        gone = set(descending)
+        array.splice(
+            0, array.length(), [node for index, node in enumerate(elements(array)) if index not in gone]
+        )
+        return array
+    for position in descending:
+        array = with_range(array, position, position + 1, [])
+    return array

@@ -34,7 +34,7 @@ from gossamer.modules.json.nodes import (
     members,
     text_of,
     with_member,
-    with_range,
+    without_elements,
     without_member,
 )
 from gossamer.modules.json.parsing import unquoted
@@ -222,15 +222,20 @@ def json_del(session: Session, argv: list[bytes]) -> None:
         return
     edit = Edit(session, key, value, path, ANY_KIND)
     count: i64 = 0
-    for match in _outermost(edit):
+    matches = _outermost(edit)
+    indexes: list[int] = []  # a run of elements of one array
+    for match in matches:
         parent = match.parent
-        if parent is not None:
-            old = edit.current(parent)
-            if len(match.name):
-                edit.put(parent, without_member(old, match.name))
-            else:
-                edit.put(parent, with_range(old, match.index, match.index + 1, []))
-            count += 1
+        if parent is None:  # a filter has matched a scalar root
+            break
+        count += 1
+        if len(match.name):
+            edit.put(parent, without_member(edit.current(parent), match.name))
+            continue
+        indexes.append(match.index)
+        if count == len(matches) or matches[count].parent is not parent:
+            edit.put(parent, without_elements(edit.current(parent), indexes))
+            indexes = []
     edit.commit(b"json.del")
     session.reply.integer(count)
 
