@@ -6,13 +6,30 @@ import json
 import math
 
 STEMS = {"running": "run", "runs": "run", "dogs": "dog", "cats": "cat", "walked": "walk", "walking": "walk"}
-WORDS = [*STEMS, "run", "dog", "cat", "red", "green", "grey", "blue", "cot", "dot", "x1", "x2", "rust", "wall"]
-TAGS = ["new", "old", "news", "a b", "x-1"]
+WORDS = [
+    *STEMS,
+    "run",
+    "dog",
+    "cat",
+    "red",
+    "green",
+    "grey",
+    "blue",
+    "cot",
+    "dot",
+    "x1",
+    "x2",
+    "rust",
+    "wall",
+]
+TAGS = ["new", "old", "news", "b c", "x-1"]
 FIELDS = {"t": "TEXT WEIGHT 2 SORTABLE", "u": "TEXT", "g": "TAG INDEXMISSING", "n": "NUMERIC", "p": "GEO"}
 
 
 def create_command(name, on_json):
-    schema = " ".join(f"$.{field} AS {field} {kind}" if on_json else f"{field} {kind}" for field, kind in FIELDS.items())
+    schema = " ".join(
+        f"$.{field} AS {field} {kind}" if on_json else f"{field} {kind}" for field, kind in FIELDS.items()
+    )
     return f"FT.CREATE {name} ON {'JSON' if on_json else 'HASH'} PREFIX 1 doc: SCHEMA {schema}".split()
 
 
@@ -32,7 +49,11 @@ def document(rng):
 def write_command(key, fields, on_json):
     if on_json:
         return ["JSON.SET", key, "$", json.dumps(fields)]
-    return ["HSET", key, *(x for name, value in fields.items() for x in (name, ",".join(value) if name == "g" else value))]
+    return [
+        "HSET",
+        key,
+        *(x for name, value in fields.items() for x in (name, ",".join(value) if name == "g" else value)),
+    ]
 
 
 @functools.cache
@@ -44,10 +65,12 @@ def edits(a, b):
 
 def kilometres(place, longitude, latitude):
     x1, y1, x2, y2 = map(math.radians, [*map(float, place.split(",")), longitude, latitude])
-    return 6372.7976 * math.acos(min(1, math.sin(y1) * math.sin(y2) + math.cos(y1) * math.cos(y2) * math.cos(x1 - x2)))
+    return 6372.7976 * math.acos(
+        min(1, math.sin(y1) * math.sin(y2) + math.cos(y1) * math.cos(y2) * math.cos(x1 - x2))
+    )
 
 
-def text_query(rng, dialect):
+def text_query(rng, dialect, negated):
     word, other = rng.sample(WORDS, 2)
     kind = rng.randrange(7)
     scope = "tu" if kind == 0 else rng.choice(["tu", "t", "u"])
@@ -58,15 +81,20 @@ def text_query(rng, dialect):
     if kind == 0:
         return f'"{word} {other}"', lambda fields: f" {word} {other} " in f" {' '.join(words(fields))} "
     if kind == 1:
-        text = rng.choice([word[:2] + "*", "*" + word[-2:], f"*{word[-3:][:2]}*"])
+        text = rng.choice([word[:2] + "*", "*ing", "*ot", f"*{word[-3:][:2]}*"])
         wanted = fnmatch.filter(WORDS, text)
     elif kind == 2 and dialect > 1:
         text, wanted = f"w'{word[0]}?*{word[-1]}'", fnmatch.filter(WORDS, f"{word[0]}?*{word[-1]}")
-    elif kind == 3:
+    elif kind == 3 and word not in STEMS.values():  # Redis would match its internal term `+run` too
         text, wanted = f"%{word}%", [each for each in WORDS if edits(each, word) <= 1]
+    elif negated:
+        text, wanted = word, [word]
     else:
         text, wanted = word, [each for each in WORDS if STEMS.get(each, each) == STEMS.get(word, word)]
-    return text if scope == "tu" else f"@{scope}:{text}", lambda fields: not set(wanted).isdisjoint(words(fields))
+    return (
+        text if scope == "tu" else f"@{scope}:{text}",
+        lambda fields: not set(wanted).isdisjoint(words(fields)),
+    )
 
 
 def filter_query(rng, dialect):
@@ -75,25 +103,30 @@ def filter_query(rng, dialect):
         return "ismissing(@g)", lambda fields: "g" not in fields
     if kind == 1:
         x, y, radius = rng.randint(-9, 9), rng.randint(40, 55), rng.choice([50, 300, 700])
-        return f"@p:[{x} {y} {radius} km]", lambda fields: "p" in fields and kilometres(fields["p"], x, y) <= radius
+        return (
+            f"@p:[{x} {y} {radius} km]",
+            lambda fields: "p" in fields and kilometres(fields["p"], x, y) <= radius,
+        )
     if kind <= 3:
         low, high = sorted(rng.sample(range(-22, 22), 2))
         return f"@n:[({low} {high}]", lambda fields: low < fields.get("n", 99) <= high
     tags = rng.sample(TAGS, rng.randint(1, 2))
-    return "@g:{" + "|".join(tags).replace("-", "\\-") + "}", lambda fields: not set(tags).isdisjoint(fields.get("g", []))
+    return "@g:{" + "|".join(tags).replace(
+        "-", "\\-"
+    ) + "}", lambda fields: not set(tags).isdisjoint(fields.get("g", []))
 
 
-def query(rng, dialect=2, depth=3):
+def query(rng, dialect=2, depth=3, negated=False):
     """A query and its predicate."""
     if depth == 0 or rng.random() < 0.25:
-        return rng.choice([text_query, filter_query])(rng, dialect)
-    (left, first), (right, second) = query(rng, dialect, depth - 1), query(rng, dialect, depth - 1)
-    return rng.choice(
-        [
-            (f"({left}) ({right})", lambda fields: first(fields) and second(fields)),
-            (f"({left})|({right})", lambda fields: first(fields) or second(fields)),
-            (f"({left}) -({right})", lambda fields: first(fields) and not second(fields)),
-            (f"({left}) ~({right})", first),
-            (f"-({left})", lambda fields: not first(fields)),
-        ]
-    )
+        return text_query(rng, dialect, negated) if rng.random() < 0.6 else filter_query(rng, dialect)
+    operator = rng.choice([" ", "|", " -", " ~", "-"])
+    left, first = query(rng, dialect, depth - 1, negated)
+    right, second = query(rng, dialect, depth - 1, negated or "-" in operator)
+    return f"-({right})" if operator == "-" else f"({left}){operator}({right})", {
+        " ": lambda fields: first(fields) and second(fields),
+        "|": lambda fields: first(fields) or second(fields),
+        " -": lambda fields: first(fields) and not second(fields),
+        " ~": first,
+        "-": lambda fields: not second(fields),
+    }[operator]

@@ -10,7 +10,9 @@ SCHEMA = "title TEXT body TEXT category TAG price NUMERIC SORTABLE place GEO"
 def vocabulary(rng):
     syllables = [first + second for first in "bcdfghklmnprstvz" for second in "aeiou"]
     endings = ["", "", "n", "t", "s", "ing"]
-    words = ("".join(rng.choices(syllables, k=rng.randint(2, 4))) + rng.choice(endings) for _ in range(40_000))
+    words = (
+        "".join(rng.choices(syllables, k=rng.randint(2, 4))) + rng.choice(endings) for _ in range(40_000)
+    )
     return list(dict.fromkeys(words))[:30_000]
 
 
@@ -71,9 +73,15 @@ def run(bench):
             ratios = []
             for name, query in queries(rng, words).items():
                 row = f"{size:,}: {name}"
-                ours, theirs = pair.measure(row, [["FT.SEARCH", "docs", *query(), "DIALECT", 2] for _ in range(200)])
+                ours, theirs = pair.measure(
+                    row, [["FT.SEARCH", "docs", *query(), "DIALECT", 2] for _ in range(200)]
+                )
                 differing = sum(a.items[0] != b.items[0] for a, b in zip(ours, theirs, strict=True))
-                assert differing <= 2, f"{row}: {differing} counts differ"  # the stemmers differ in a few words
+                assert differing <= 2, (
+                    f"{row}: {differing} counts differ"
+                )  # the stemmers differ in a few words
                 ratios.append(bench.ratios[row])
-            print(f"| {size:,}: queries, geometric mean | | | {statistics.geometric_mean(ratios):.2f}x | 1x |")
+            print(
+                f"| {size:,}: queries, geometric mean | | | {statistics.geometric_mean(ratios):.2f}x | 1x |"
+            )
             pair.measure(f"{size:,}: HSET that replaces", documents(rng, words, range(0, size, 10)))

@@ -30,6 +30,7 @@ def add_text(
     writer.field = field.text_number
     writer.bit = field_bit(field.text_number)
     writer.weight = truncated(max(1.0, min(field.weight, float(MAX_FREQUENCY))))
+    writer.stem_weight = writer.weight // 5 if writer.weight > 5 else 1
     for number, value in enumerate(values):
         if number:
             writer.position += VALUE_GAP
@@ -56,17 +57,17 @@ def _add_words(
             postings = index.term(word, False)
         writer.position += 1
         writer.length += writer.weight
-        writer.add(postings)
+        writer.add(postings, writer.weight)
         size: i64 = len(word)
         if size >= MIN_STEM_BYTES and not field.nostem:
             _add_stem(writer, postings, language)
         if has_synonyms:
             for term in synonym_terms(schema, word):
-                writer.add(index.term(term, True))
+                writer.add(index.term(term, True), writer.weight)
         if len(field.phonetic) and size >= MIN_PHONETIC_BYTES:
             term = phonetic_term(word)
             if term:
-                writer.add(index.term(term, True))
+                writer.add(index.term(term, True), writer.weight)
 
 
 def _add_stem(writer: DocumentWriter, postings: Postings, language: bytes) -> None:
@@ -78,4 +79,4 @@ def _add_stem(writer: DocumentWriter, postings: Postings, language: bytes) -> No
         postings.stem = known
         postings.stem_language = language
     if known is not None:
-        writer.add(known)
+        writer.add(known, writer.stem_weight)

@@ -97,7 +97,7 @@ class FieldIndex:
             writer = DocumentWriter(self.tags, doc)
             tags: list[bytes] = prepared.content
             for tag in tags:
-                writer.add(self.tags.term(tag, False))
+                writer.add(self.tags.term(tag, False), 1)
             writer.finish()
         elif self.numbers is not None:
             self.numbers.add(doc, prepared.content)

@@ -34,7 +34,7 @@ class Parser:
         self.depth: i64 = 0
         self.terms: i64 = 0
         self.parameter_bytes: i64 = 0
-        self.predicates: i64 = 0  # expressions with a field name so far
+        self.negated: bool = False
         self.in_field: bool = False
         self.knn_follows: bool = False
 
@@ -105,13 +105,10 @@ class Parser:
                 return node
 
     def bound_operand(self) -> Node:
-        """What a sign or a field applies to in dialect 2: as in Redis, text includes the patterns that follow it."""
+        """What a sign or a field applies to in dialect 2: as in Redis, that includes patterns and numbers after it."""
         lexer = self.lexer
-        predicates: i64 = self.predicates
         node = self.operand()
-        while predicates == self.predicates and (
-            lexer.has_star() or lexer.kind == ord("%") or lexer.kind == NUMBER or lexer.kind == PATTERN
-        ):
+        while lexer.has_star() or lexer.kind == ord("%") or lexer.kind == NUMBER or lexer.kind == PATTERN:
             node = joined(syntax.AND, node, self.operand())
         return node
 
@@ -124,7 +121,10 @@ class Parser:
         kind: i64 = lexer.kind
         if self.at_sign():
             lexer.advance()
+            negated = self.negated
+            self.negated = negated or kind == ord("-")
             inner = self.intersection(kind) if self.legacy else self.bound_operand()
+            self.negated = negated
             node = wrapped(syntax.NOT if kind == ord("-") else syntax.OPTIONAL, inner)
         elif lexer.accept(ord("(")):
             node = self.expression()
@@ -195,6 +195,7 @@ class Parser:
     def word(self) -> Node:
         node = self.term()
         node.text = fold(node.text)
+        node.negated = self.negated
         if node.kind == syntax.TERM and node.text in self.stopwords:
             node.kind = syntax.EMPTY
         return node
@@ -226,7 +227,6 @@ class Parser:
     def missing(self) -> Node:
         lexer = self.lexer
         self.require_dialect_2(b"ismissing()")
-        self.predicates += 1
         lexer.advance()
         lexer.expect(ord("("))
         node = Node(syntax.MISSING, unescape(lexer.value, False))
@@ -238,7 +238,6 @@ class Parser:
         lexer = self.lexer
         if self.in_field and not self.legacy:
             raise lexer.error(b"a field cannot be named inside another")
-        self.predicates += 1
         names = [unescape(lexer.value, False)]
         if lexer.code(lexer.end) != ord(":"):
             operator = lexer.run_of(b"=!<>", False)

@@ -142,6 +142,8 @@ class Planner:
         """The other terms that a word is sought as, and whether each is a derived one."""
         word = node.text
         terms: list[tuple[bytes, bool]] = []
+        if node.negated:
+            return terms
         if self.options.expands(b"PHONETIC") and node.phonetic is not False:
             if any(len(field.phonetic) > 0 for field in scope.fields):
                 terms.append((phonetic_term(word), True))

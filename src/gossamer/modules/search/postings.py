@@ -199,14 +199,14 @@ class DocumentWriter:
         self.field: i64 = 0
         self.bit: i64 = field_bit(0)
         self.weight: i64 = 1
+        self.stem_weight: i64 = 1
         self.position: i64 = 0
         self.length: i64 = 0
         self.peak: i64 = 0
 
-    def add(self, postings: Postings) -> None:
+    def add(self, postings: Postings, frequency: i64) -> None:
         """An occurrence at the current position."""
         occurrence: i64 = len(self.record) >> 3
-        frequency: i64 = self.weight
         bits: i64 = self.bit
         link: i64 = postings.number * 2 + 1
         if postings.last_stamp == self.stamp:

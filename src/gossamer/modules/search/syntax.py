@@ -50,6 +50,7 @@ class Node:
         self.count: i64 = 0  # FUZZY: distance; KNN: neighbours
         self.attributes: dict[bytes, bytes] = {}  # for the vector index
         self.alias: bytes = b""  # of the vector distance
+        self.negated: bool = False  # a word under NOT is not expanded
         self.weight: float = 1.0
         self.slop: i64 = -1
         self.in_order: bool | None = None
