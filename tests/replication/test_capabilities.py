@@ -5,12 +5,18 @@ from contextlib import ExitStack
 
 import pytest
 
+from gossamer.commands.table import WRITE
+from gossamer.datatypes.module_values import stored_types
 from gossamer.replication.probe import Probe
+from gossamer.replication.requirements import MODULE_TYPES, is_module_command
 from gossamer.replication.stream import Stream
 from replication.test_packaged_peers import follow, info, start
+from support.engines import new_engine
 from support.servers import free_port, wait_until
+from support.stack import StackProcess
 
 EXPIRE = "HEXPIRE h 1000 FIELDS 1 a"
+MODULE_WRITES = ["JSON.SET m $ 1", "BF.ADD m x", "TS.ADD m 1 1", "FT.CREATE m SCHEMA a TEXT"]
 
 
 @pytest.fixture
@@ -119,13 +125,55 @@ def test_a_replica_that_cannot_be_asked_counts_as_the_emulated_release(stack, li
     assert do(replica, "HTTL h FIELDS 1 a").plain()[0] > 0
 
 
+@pytest.mark.peers
+def test_module_writes_are_refused_while_a_replica_lacks_the_module(stack):
+    primary, replica = start(stack, "gossamer"), start(stack, "redis-server-8.8")
+    payload = do(primary, "BF.ADD m x", "DUMP m").value
+    do(primary, "DEL m")
+    follow(replica, primary)
+    assert replicated(primary, "SET s 1")
+    for write in [*MODULE_WRITES, ["RESTORE", "m", 0, payload]]:
+        assert b"lacks the module command" in do(primary, write).raw
+    assert do(primary, "BF.EXISTS m x").value == 0
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize("write", ["JSON.SET m $ 1", "FT.CREATE m SCHEMA a TEXT"])
+def test_a_replica_without_the_module_is_not_emptied_by_a_full_sync(stack, write):
+    primary, replica = start(stack, "gossamer"), start(stack, "redis-server-7.4")
+    assert do(primary, write).value == b"OK"
+    do(replica, "SET own 1", f"REPLICAOF 127.0.0.1 {primary.port}")
+    turned_away(
+        replica, "lacks the module command FT." if "FT." in write else "lacks the module command JSON."
+    )
+    assert do(replica, "KEYS *").plain() == [b"own"]
+
+
+@pytest.mark.peers
+def test_redis_stack_with_a_password_receives_module_writes(stack):
+    replica, primary = stack.enter_context(StackProcess()), start(stack, "gossamer")
+    do(replica, "CONFIG SET requirepass secret", "AUTH secret", f"REPLICAOF 127.0.0.1 {primary.port}")
+    wait_until(lambda: b"state=online" in do(primary, "INFO").raw, 60)
+    for write in MODULE_WRITES:
+        assert replicated(primary, "DEL m", write)
+        assert do(replica, "AUTH secret", "FT._LIST" if "FT." in write else "KEYS *").plain() == [b"m"]
+
+
+def test_every_type_and_write_of_the_built_in_modules_has_a_requirement():
+    assert stored_types().keys() <= MODULE_TYPES.keys()
+    writes = [
+        each.name for each in new_engine().commands.by_name.values() if each.module and each.flags & WRITE
+    ]
+    assert writes and all(map(is_module_command, writes))
+
+
 @pytest.mark.parametrize(
     ("write", "required"),
     [
         ("SET ifeq ifeq", ""),
         ("Set k v IFNE 1", "delex"),
         ("XADD s MAXLEN ~ 5 1-1 acked idmp", ""),
-        ("XADD s MINID = 5-1 DELREF IDMP p 1 1-1 f v", "xdelex xcfgset"),
+        ("XADD s MINID = 5-1 DELREF IDMP p 1 1-1 f v", "delex xcfgset"),
         ("ZUNIONSTORE d 1 count", ""),
         ("ZUNIONSTORE d 1 z AGGREGATE COUNT", "arset"),
         ("BITOP AND one diff", ""),

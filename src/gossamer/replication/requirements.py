@@ -15,7 +15,7 @@ from gossamer.rdb.modules import module_type_name
 FIELD_EXPIRY: Final = b"hpexpireat"
 REDIS_7: Final = b"function"
 ARRAYS: Final = b"arset"
-STREAM_REFERENCES: Final = b"xdelex"
+REDIS_82: Final = b"xdelex"
 VALKEY_9: Final = b"delifeq"
 NONE: Final[list[bytes]] = []
 
@@ -42,11 +42,12 @@ MODULE_TYPES: Final = {
 }  # fmt: skip
 
 # Commands with newer options: where options begin, and what each word requires.
-_REFERENCES: Final = dict.fromkeys([b"keepref", b"delref", b"acked"], STREAM_REFERENCES)
+# An older Gossamer has XDELEX without the options that came with it, so those go by a later command.
+_REFERENCES: Final = dict.fromkeys([b"keepref", b"delref", b"acked"], b"delex")
 _OPTIONS: Final[dict[bytes, tuple[int, dict[bytes, bytes]]]] = {
     b"set": (3, dict.fromkeys([b"ifeq", b"ifne", b"ifdeq", b"ifdne"], b"delex")),
     b"pexpireat": (3, dict.fromkeys([b"nx", b"xx", b"gt", b"lt"], REDIS_7)),
-    b"bitop": (1, dict.fromkeys([b"diff", b"diff1", b"andor", b"one"], STREAM_REFERENCES)),
+    b"bitop": (1, dict.fromkeys([b"diff", b"diff1", b"andor", b"one"], REDIS_82)),
     b"xadd": (2, {**_REFERENCES, b"idmp": b"xcfgset", b"idmpauto": b"xcfgset"}),
     b"xtrim": (2, _REFERENCES),
     b"xgroup": (5, {b"entriesread": REDIS_7}),
@@ -151,7 +152,7 @@ def met_by(commands: set[bytes], says_valkey: bool) -> set[bytes]:
     """The requirements that a server with these commands meets."""
     met = commands | {rdb_version(version) for version, name in RDB_READERS.items() if name in commands}
     # Valkey does not read the versions of Redis 7.4. An older Gossamer, which also announces a version, does.
-    if says_valkey and STREAM_REFERENCES not in commands:
+    if says_valkey and REDIS_82 not in commands:
         met.discard(rdb_version(12))
     return met
 
