@@ -96,9 +96,10 @@ def test_dump_payloads_and_full_sync(route):
 def test_backup_and_restore(route, tmp_path):
     source, kind = route
     address = f"127.0.0.1:{source.port}"
-    assert tool("backup", address, tmp_path) == 0
+    assert tool("backup", address, tmp_path / "synced") == 0
+    assert tool("backup", address, tmp_path / "scanned", "--scan") == 0
     with ServerProcess(kind) as target, target.client() as client:
-        for origin in (tmp_path, address):
+        for origin in (tmp_path / "synced", tmp_path / "scanned", address):
             assert tool("restore", origin, f"127.0.0.1:{target.port}", "--ttl", "keep") == 0
             assert data_of(target) == data_of(source)
             client.pipeline([("FLUSHALL",), ("FUNCTION", "FLUSH")])

@@ -179,6 +179,8 @@ def test_every_type_and_write_of_the_built_in_modules_has_a_requirement():
         ("BITOP AND one diff", ""),
         ("BITOP ONE a b", "xdelex"),
         ("Json.Set k $ 1", "json.set"),
+        ("HSETEX h FIELDS 1 a 90000000000000", "hsetex"),
+        ("HPEXPIREAT h 90000000000000 FIELDS 1 a", "hpexpireat delifeq"),
         ("VREM k e", "vrem"),
         ("RESTORE k", ""),
     ],

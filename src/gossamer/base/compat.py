@@ -153,6 +153,7 @@ class Compat:
         self.multi_mem_counts_overhead: bool =  row("x   x   x   x   .   x   x", at)
         self.client_info_capa: bool =           row(".   .   .   .   .   .   x", at)
         self.client_filters: bool =             row(".   .   .   .   .   .   x", at)
+        self.unblock_ignores_extras: bool =     row(".   .   .   .   .   .   x", at)
         self.standalone_redirects: bool =       row(".   .   .   .   .   x   x", at)
         self.inline_quotes_concatenate: bool =  row(".   .   .   .   .   .   x", at)
         self.checks_request_crlf: bool =        row(".   .   .   .   .   .   x", at)

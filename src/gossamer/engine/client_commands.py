@@ -148,7 +148,7 @@ def client_unpause(client: Caller, argv: list[bytes]) -> None:
 
 def client_unblock(client: Caller, argv: list[bytes]) -> None:
     error: bytes | None = None
-    if len(argv) > 4:
+    if len(argv) > 4 and not client.limits.compat.unblock_ignores_extras:
         raise CommandError(wrong_shape(argv[1], b"CLIENT"))
     if len(argv) == 4:
         how = argv[3].lower()

@@ -8,6 +8,8 @@ from typing import Final
 
 from gossamer.base.compat import Compat
 from gossamer.base.errors import CorruptError
+from gossamer.base.numbers import is_int64, to_int64
+from gossamer.commands.field_requests import LAST_REDIS_EXPIRE_MS
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES, TYPE_ARRAY, TYPE_MODULE_2, VERSION_OLDEST_WRITTEN
 from gossamer.rdb.input import Input
 from gossamer.rdb.modules import module_type_name
@@ -86,6 +88,8 @@ def of_write(name: bytes, argv: list[bytes]) -> list[bytes]:
     """The requirements of a command in the stream for which `may_require` holds."""
     if name in _OPTIONS:
         return _of_options(name, argv)
+    if name == FIELD_EXPIRY or name == b"hsetex":
+        return [name, VALKEY_9] if _has_distant_time(argv) else [name]
     if name not in _RESTORES:
         return [name]
     if len(argv) < 4 or len(argv[3]) <= PAYLOAD_FOOTER_BYTES:
@@ -117,6 +121,14 @@ def of_request(name: bytes, argv: list[bytes], compat: Compat) -> list[bytes]:
                 return [FIELD_EXPIRY]
         return NONE
     return of_write(name, argv)
+
+
+def _has_distant_time(argv: list[bytes]) -> bool:
+    """Whether a field's expiry time is later than Redis allows."""
+    for word in argv[2:]:
+        if is_int64(word):  # the time, or else the number of fields
+            return to_int64(word) > LAST_REDIS_EXPIRE_MS
+    return False
 
 
 def _of_options(name: bytes, argv: list[bytes]) -> list[bytes]:
