@@ -10,7 +10,7 @@ from support.servers import CURRENT_PEERS, ServerProcess, start_gossamer, start_
 
 pytestmark = pytest.mark.peers
 
-VECTOR_SETS = {"VADD", "VREM", "VSETATTR"}  # not implemented: the replica reports divergence
+VECTOR_SETS = {"VADD", "VREM", "VSETATTR"}  # in tests/modules/vectorsets
 CLUSTER_ONLY = {"CLUSTER FLUSHSLOT", "TRIMSLOTS"}  # in test_failovers.py
 
 

@@ -151,3 +151,13 @@ def test_expiring_fields_reach_the_other_product_without_configuration(compat, p
         assert data_of(target) == data_of(source)
         attach(target, source)
         assert data_of(target) == data_of(source)
+
+
+@pytest.mark.parametrize("compat", ["redis:7.2", "valkey:9.1"])
+def test_a_scan_holds_values_whose_payloads_have_different_versions(compat, tmp_path):
+    with start_gossamer(compat, "--allow-newer-data", "yes") as source, source.client() as client:
+        lines = ["SET s 1", "SELECT 1", "ARSET a 0 x", "HSETEX h EX 9000 FIELDS 1 a 1"]
+        assert not any(reply.is_error for reply in client.pipeline([line.split() for line in lines]))
+        assert tool("backup", f"127.0.0.1:{source.port}", tmp_path / "store", "--scan") == 0
+        assert tool("restore", tmp_path / "store", tmp_path / "dump.rdb") == 0
+        assert loaded("redis-server-8.8", tmp_path) == data_of(source)

@@ -196,6 +196,8 @@ class EngineFacts:
         facts[b"instantaneous_output_kbps"] = ratio(statistics.output.rate(), 1024)
         facts[b"rejected_connections"] = statistics.connections_rejected
         facts[b"expired_keys"] = state.expired_keys
+        if state.may_need_newer_rdb:
+            facts[b"gossamer_newer_data"] = 1
         facts[b"slave_expires_tracked_keys"] = engine.own_expiring.count()
         if state.expired_fields > 0 or compat.expires_fields:
             facts[b"expired_fields"] = facts[b"expired_subkeys"] = state.expired_fields

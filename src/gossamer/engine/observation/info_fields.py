@@ -233,6 +233,7 @@ SECTIONS: Final = {
         tracking_total_keys 0
         tracking_total_items 0
         tracking_total_prefixes 0
+        gossamer_newer_data -
         unexpected_error_replies 0
         total_error_replies -
         dump_payload_sanitizations -

@@ -25,8 +25,11 @@ from gossamer.ops.data.server_facts import (
     libraries_of,
     search_data_of,
 )
+from gossamer.ops.data.writer import encoded_for
+from gossamer.rdb.entries import Entry
 from gossamer.rdb.format import (
     VERSION_DEFAULT,
+    VERSION_LAST,
     VERSION_OLDEST_WRITTEN,
     VERSION_VALKEY,
     VERSION_WITH_FIELD_EXPIRY,
@@ -90,12 +93,11 @@ class ScanSnapshot:
                 if entry is None:
                     continue
                 self.begin(reader.version, before)
-                if reader.version > self.version:
-                    raise DataError(f"{self.node.address}: key {key_text(key)} needs a newer RDB version")
+                held = self.in_file_version(entry) if "gossamer_version" in before else entry
                 if db_index != selected:
                     self.writer.select(db_index)
                     selected = db_index
-                self.writer.raw_key(key, entry.value_type, entry.value, entry.expire_at_ms, -1, -1)
+                self.writer.raw_key(key, held.value_type, held.value, entry.expire_at_ms, -1, -1)
                 count += 1
                 yield True
         after = info_of(self.link)
@@ -105,6 +107,13 @@ class ScanSnapshot:
             check_count(str(self.node.address), count, before, after)
         self.begin(VERSION_DEFAULT, before)
         self.writer.end()
+
+    def in_file_version(self, entry: Entry) -> Entry:
+        """Gossamer dumps each value in the oldest version that holds it, so the versions of its payloads differ."""
+        encoded = encoded_for(entry, self.version)
+        if encoded.entry is None or encoded.lost:
+            raise DataError(f"{self.node.address}: key {key_text(entry.key)} needs a newer RDB version")
+        return encoded.entry
 
     def names(self) -> Iterator[list[Name]]:
         """Each key once. Database 0 is always scanned: some services list no databases in INFO."""
@@ -118,7 +127,9 @@ class ScanSnapshot:
         """Write what precedes the keys, once. The version is the server's, even if it is unknown to us."""
         if self.version:
             return
-        if expiring_hashes(info):  # Gossamer dumps only these in a newer version
+        if "gossamer_newer_data" in info:
+            version = VERSION_LAST
+        elif expiring_hashes(info):
             version = max(version, VERSION_VALKEY if "valkey_version" in info else VERSION_WITH_FIELD_EXPIRY)
         self.version = max(version, VERSION_OLDEST_WRITTEN)
         writer = self.writer
