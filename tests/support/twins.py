@@ -1,10 +1,13 @@
-"""Sends the same commands to an engine and to Redis Stack, and compares the replies."""
+"""Compares an engine with Redis Stack: with a running one, or with its recorded replies."""
 
 import math
 import os
+import random
+from pathlib import Path
 
 import pytest
 
+from gossamer.rdb.crc64 import crc64
 from support.engines import new_client
 from support.servers import wait_until
 from support.stack import StackProcess
@@ -92,3 +95,45 @@ def twins(stack, seed):
 @pytest.fixture(params=range(int(os.environ.get("GOSSAMER_SEEDS", 4))))
 def seed(request):
     return request.param
+
+
+def spelled(reply):
+    return repr(reply.raw.replace(b"\r\n", b" ").strip())[2:-1]
+
+
+def check_recording(name, protocol):
+    """Each line is `command => RESP2 reply [=> RESP3 reply]`. At a DUMP, the engine goes on with Redis's value."""
+    client = new_client()
+    client.call("HELLO", protocol)
+    for line in (Path(__file__).parents[1] / f"data/modules/{name}-replies.txt").read_text().splitlines():
+        command, *replies = line.split(" => ")
+        if command.startswith("DUMP "):
+            assert client.answer("RESTORE", command[5:], 0, bytes.fromhex(replies[0]), "REPLACE") == b"OK"
+        else:
+            assert spelled(client.call(*command.split())) == replies[0 if protocol == 2 else -1], command
+
+
+def run(client, script):
+    """Run commands that semicolons separate, and return the last answer. Only that one may be an error."""
+    *setup, last = script.split(";")
+    for line in setup:
+        assert not client.call(*line.split()).is_error, line
+    return client.answer(*last.split())
+
+
+def check_damage(client, key, uses):
+    """A payload with a changed byte is refused, or gives a value that works and can be saved and loaded."""
+    rng = random.Random(1)
+    original = client.answer("DUMP", key)[:-8]
+    refused = 0
+    for position in range(10, len(original) - 2):
+        body = bytearray(original)
+        body[position] = rng.choice([0, 63, 255, body[position] ^ 1 << rng.randrange(8)])
+        payload = bytes(body) + crc64(bytes(body)).to_bytes(8, "little")
+        if client.call("RESTORE", key, 0, payload, "REPLACE").is_error:
+            refused += 1
+            continue
+        for line in uses.split(";"):
+            client.call(*line.split())  # raises on an internal error
+        assert client.answer("RESTORE", key, 0, client.answer("DUMP", key), "REPLACE") == b"OK", position
+    assert refused >= 5

@@ -81,7 +81,7 @@ def test_random_commands(twins, seed):
 
 def compaction_writes(rng, aggregators):
     """Late changes come only without `twa`, whose neighbouring buckets Redis Stack does not update."""
-    yield "TS.CREATE source CHUNK_SIZE 64 DUPLICATE_POLICY sum LABELS all 1"
+    yield f"TS.CREATE source RETENTION {rng.choice([0, 70])} CHUNK_SIZE 64 DUPLICATE_POLICY sum LABELS all 1"
     for name in aggregators:
         yield f"TS.CREATE to:{name} LABELS all 1"
         yield f"TS.CREATERULE source to:{name} AGGREGATION {name} {rng.choice([7, 30])} {rng.randrange(5)}"
@@ -113,3 +113,13 @@ def test_replication_both_ways(stack):
     with start_gossamer("redis:7.2") as ours:
         check_replication(stack, ours, writes, reads)
         check_replication(ours, stack, [*writes, "TS.INCRBY new 1 LABELS all 1"], reads)
+
+
+def test_redis_restores_series_with_rules(twins, seed):
+    for line in compaction_writes(random.Random(seed), ["avg"]):
+        twins.same(line)
+    twins.theirs.call("FLUSHALL")
+    for key in ("source", "to:avg"):
+        twins.theirs.call("RESTORE", key, 0, twins.ours.answer("DUMP", key))
+    twins.same("TS.ADD source 9000 1")
+    twins.same("TS.MRANGE - + FILTER all=1")

@@ -7,7 +7,7 @@ therefore needs no clean-up, and restoring both, in either order, brings the rul
 from gossamer.modules.api import Database, ModuleValue, Session, save, stored
 from gossamer.modules.timeseries.aggregation import NO_TIME, TWA, Accumulator
 from gossamer.modules.timeseries.keys import as_series, peek
-from gossamer.modules.timeseries.samples import count_before, one_sample
+from gossamer.modules.timeseries.samples import count_before, one_sample, time_at
 from gossamer.modules.timeseries.series import KEEP_LAST, Rule, Series
 
 
@@ -98,8 +98,12 @@ def after_append(
                     )
                     destination.put(rule.start, rule.accumulator.result(), KEEP_LAST)
                     save(session, rule.destination, target, b"ts.add:dest")
-                elif destination.last_time() == max(start, 0):  # TS.DEL removed all that followed this bucket
-                    _reopen(series, rule, start)
+                elif previous and destination.last_time() == max(
+                    rule.buckets.start_of(time_at(previous, 0)), 0
+                ):
+                    _refresh(
+                        session, key, series, rule, time, time, time
+                    )  # TS.DEL had emptied the open bucket
                     continue
             rule.accumulator = Accumulator(rule.kind)
             if rule.start != NO_TIME:
@@ -113,28 +117,34 @@ def after_change(
 ) -> None:
     """Update the buckets of an inserted sample or a deleted span. `last_time` is that of the series before."""
     for rule in series.rules:
-        buckets = rule.buckets
-        current = buckets.start_of(last_time)
-        first = buckets.start_of(since)
-        last = buckets.start_of(until)
-        starts = {first, last}
-        if rule.kind == TWA:
-            neighbours = series.sample_before(since) + series.sample_after(until)
-            starts.update(buckets.occupied(neighbours))
-        if current in starts:
-            _reopen(series, rule, current)
-        target = _destination(session, key, rule)
-        if target is None:
-            continue
-        destination: Series = target.content
-        if min(starts) == current and destination.last_time() < max(current, 0):
-            continue
-        destination.delete(max(first, 0), max(last, 0))
-        for start in sorted(starts):
-            # A neighbouring bucket that has lost samples to retention keeps its value.
-            if start < current and (start >= first or max(start, 0) >= series.horizon()):
-                accumulator = _recomputed(series, rule, start)
-                if accumulator.count:
-                    destination.put(max(start, 0), accumulator.result(), KEEP_LAST)
-        session.db.store(rule.destination, target)
-        session.changed(rule.destination, 0, b"")
+        _refresh(session, key, series, rule, since, until, last_time)
+
+
+def _refresh(
+    session: Session, key: bytes, series: Series, rule: Rule, since: int, until: int, last_time: int
+) -> None:
+    buckets = rule.buckets
+    current = buckets.start_of(last_time)
+    first = buckets.start_of(since)
+    last = buckets.start_of(until)
+    starts = {first, last}
+    if rule.kind == TWA:
+        neighbours = series.sample_before(since) + series.sample_after(until)
+        starts.update(buckets.occupied(neighbours))
+    if current in starts:
+        _reopen(series, rule, current)
+    target = _destination(session, key, rule)
+    if target is None:
+        return
+    destination: Series = target.content
+    if min(starts) == current and destination.last_time() < max(current, 0):
+        return
+    destination.delete(max(first, 0), max(last, 0))
+    for start in sorted(starts):
+        # A neighbouring bucket that has lost samples to retention keeps its value.
+        if start < current and (start >= first or max(start, 0) >= series.horizon()):
+            accumulator = _recomputed(series, rule, start)
+            if accumulator.count:
+                destination.put(max(start, 0), accumulator.result(), KEEP_LAST)
+    session.db.store(rule.destination, target)
+    session.changed(rule.destination, 0, b"")
