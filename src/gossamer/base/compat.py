@@ -95,6 +95,7 @@ class Compat:
         # Keys, strings and collections.
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
         self.holds_rdb_14_data: bool =          row(".   .   .   .   x   .   .", at)
+        self.names_default_ts_policy: bool =    row(".   .   .   x   x   .   .", at)
         self.lists_arrays: bool =               row(".   .   .   .   x   .   .", at)
         self.expires_fields: bool =             row(".   .   x   x   x   .   x", at)
         self.propagates_hsetex: bool =          row(".   .   .   x   x   .   x", at)

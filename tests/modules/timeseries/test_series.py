@@ -131,6 +131,12 @@ def test_a_refused_write_changes_nothing(client):
     assert (run(client, "DUMP a"), run(client, "DBSIZE")) == (before, 1)
 
 
+def test_redis_8_names_the_default_policy(client):
+    for each, policy in ((client, None), (new_client(REDIS_88), b"block")):
+        run(each, "TS.CREATE a")
+        assert info(each, "a")[b"duplicatePolicy"] == policy
+
+
 def test_nan_and_several_aggregators(client):
     assert b"compat redis:8.8" in run(client, "TS.ADD a 1 nan")
     client = new_client(REDIS_88)

@@ -124,8 +124,8 @@ def info(session: Session, argv: list[bytes]) -> None:
     _field(reply, b"chunkCount").integer(len(series.reported_chunks()))
     _field(reply, b"chunkSize").integer(series.chunk_size)
     _field(reply, b"chunkType").simple(b"compressed" if series.compressed else b"uncompressed")
-    if series.policy:
-        _field(reply, b"duplicatePolicy").simple(POLICIES[series.policy])
+    if series.policy or session.limits.compat.names_default_ts_policy:
+        _field(reply, b"duplicatePolicy").simple(POLICIES[series.policy] or b"block")
     else:
         _field(reply, b"duplicatePolicy").null()
     reply_labels(_field(reply, b"labels"), series.labels)
