@@ -12,7 +12,7 @@ from gossamer.keyspace.keyspace import Keyspace
 from gossamer.modules.api import ModuleState, may_access_prefix, module_state, require_all_slots
 from gossamer.modules.search.documents import LAST_SERIAL
 from gossamer.modules.search.index import Index
-from gossamer.modules.search.schema import Schema
+from gossamer.modules.search.schema import VECTOR, Schema
 
 SLICE_WORK: Final = 60_000  # about a millisecond
 COMMAND_WORK: Final = 600_000  # what a command builds itself, so that a small index is ready at once
@@ -161,11 +161,16 @@ class Catalog(ModuleState):
 
     def info(self) -> list[tuple[str, int | str]]:
         indexes = list(self.indexes.values())
+        parts = [part for index in indexes for part in index.fields]
         return [
             ("search_number_of_indexes", len(indexes)),
             ("search_number_of_indexes_building", len([index for index in indexes if index.building])),
             ("search_used_memory_indexes", self.memory_bytes()),
             ("search_memory_pending_release", int(self.discarded_bytes)),
+            (
+                "search_vectors_backlog",
+                sum([part.plugin.backlog() for part in parts if part.field.kind == VECTOR]),
+            ),
             ("search_errors_indexing_failures", sum([int(index.failures.count) for index in indexes])),
         ]
 

@@ -1,8 +1,20 @@
 """The commands and stored types of search."""
 
-from gossamer.modules.declaration import AuxType, Module, ModuleCommand, command
+from gossamer.modules.declaration import (
+    READ_KEY,
+    WRITE_KEY,
+    AuxType,
+    DataType,
+    Module,
+    ModuleCommand,
+    command,
+)
 
 INDEXES = AuxType(b"ft_index0", 23, "codec:IndexCodec", "catalog:Catalog", after_keys=False)
+DICTIONARIES = AuxType(
+    b"scdtype00", 1, "dictionaries:DictionariesCodec", "dictionaries:Dictionaries", after_keys=True
+)
+SUGGESTIONS = DataType(b"trietype0", 1, "suggestions:SuggestionsCodec")
 
 _ADDS = "write denyoom"
 _CREATE = (
@@ -48,7 +60,33 @@ _INDEX_COMMANDS = (
              "Returns indexed documents."),
     _keyless("config", "configuration:config", -3, "admin", "GET|SET option [value]", "Reads or sets a search option."),
     _keyless("debug", "inspection:debug", -2, "admin", "TTL index", "Returns the seconds left to a temporary index."),
+    _keyless("aggregate", "aggregate.command:aggregate", -3, "readonly", "index query [step ...] [option ...]",
+             "Groups, transforms and sorts the documents that match a query."),
+    _keyless("cursor", "aggregate.command:cursor", -4, "readonly", "READ|DEL index cursor [COUNT count]",
+             "Reads or closes the cursor of an aggregation."),
+)
+_WORD_COMMANDS = (
+    _keyless("spellcheck", "spellcheck:spellcheck", -3, "readonly",
+             "index query [DISTANCE distance] [TERMS INCLUDE|EXCLUDE dictionary]", "Suggests spellings for a query."),
+    _keyless("dictadd", "dictionaries:dictadd", -3, _ADDS, "dictionary word [word ...]", "Adds words to a dictionary."),
+    _keyless("dictdel", "dictionaries:dictdel", -3, "write", "dictionary word [word ...]",
+             "Removes words from a dictionary."),
+    _keyless("dictdump", "dictionaries:dictdump", 2, "readonly", "dictionary", "Lists the words of a dictionary."),
+    command("ft.sugadd", "suggestions:sugadd", -4, _ADDS, "search", WRITE_KEY,
+            "key text weight [INCR] [PAYLOAD payload]", "Adds a suggestion for autocompletion."),
+    command("ft.sugget", "suggestions:sugget", -3, "readonly", "search", READ_KEY,
+            "key prefix [FUZZY] [MAX count] [TRIM] [WITHSCORES] [WITHPAYLOADS]", "Completes a prefix."),
+    command("ft.sugdel", "suggestions:sugdel", 3, "write", "search", WRITE_KEY, "key text", "Removes a suggestion."),
+    command("ft.suglen", "suggestions:suglen", 2, "readonly", "search", READ_KEY, "key", "Counts suggestions."),
 )
 # fmt: on
 
-MODULE = Module(b"search", 21005, __package__, extra="search", aux=(INDEXES,), commands=_INDEX_COMMANDS)
+MODULE = Module(
+    b"search",
+    21005,
+    __package__,
+    extra="search",
+    types=(SUGGESTIONS,),
+    aux=(INDEXES, DICTIONARIES),
+    commands=_INDEX_COMMANDS + _WORD_COMMANDS,
+)

@@ -9,19 +9,19 @@ from gossamer.modules.search.stemming import stem
 from gossamer.modules.search.tokenizer import tokenize
 
 
-def _terms(operator: Operator, doc: int) -> set[bytes]:
+def matched_terms(operator: Operator, doc: int) -> set[bytes]:
     if operator.kind in (b"NOT", b"TAG") or not operator.probe(doc, True, []):
         return set()
     if isinstance(operator, Term):
         return {operator.label}
     operator.budget.spend(100 * len(operator.children))
-    return {term for child in operator.children for term in _terms(child, doc)}
+    return {term for child in operator.children for term in matched_terms(child, doc)}
 
 
 def highlight(highlighter: Any, result: Result, doc: int, fields: dict[bytes, bytes | None]) -> None:
     index = result.planner.index
     texts = {name: value for name, value in fields.items() if value is not None}
-    terms = _terms(result.root, doc)
+    terms = matched_terms(result.root, doc)
     marks = {term[:1] for term in terms}
     if marks & {b"+", b"~", b"<"}:
         for word in {word for text in texts.values() for word in tokenize(text)}:

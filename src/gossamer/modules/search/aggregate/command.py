@@ -1,0 +1,108 @@
+"""FT.AGGREGATE and FT.CURSOR."""
+
+from gossamer.base.numbers import parse_int64
+from gossamer.modules.api import CommandError, Session, module_state
+from gossamer.modules.search.aggregate.cursors import Cursor, Cursors, Row
+from gossamer.modules.search.aggregate.expressions import MATCHED_TERMS
+from gossamer.modules.search.aggregate.plan import Plan, positive
+from gossamer.modules.search.aggregate.table import Table
+from gossamer.modules.search.aggregate.values import MISSING, Budget, to_text
+from gossamer.modules.search.arguments import Arguments
+from gossamer.modules.search.catalog import catalog_of, open_index, waits_for_index
+from gossamer.modules.search.matched_words import matched_terms
+from gossamer.modules.search.query import QueryOptions, run_query
+from gossamer.resp.writer import ReplyWriter
+
+
+def aggregate(session: Session, argv: list[bytes]) -> None:
+    if waits_for_index(session, argv[1]):
+        return
+    index = open_index(session, argv[1])
+    options = QueryOptions(catalog_of(session))
+    plan = Plan(argv, options, session.rng.below)
+    result = run_query(session, index, argv[2], options, plan.adds_scores)
+    docs, scores = result.in_order()
+    table = Table(index, len(docs), Budget(len(docs)))
+    table.docs = docs
+    for name, distances in result.distances.items():
+        table.put(name, [distances.get(doc, MISSING) for doc in docs])
+    if plan.adds_scores:
+        table.put(b"__score", scores)
+    if any(MATCHED_TERMS in step.expression.names for step in plan.evaluations):
+        table.columns[MATCHED_TERMS] = [tuple(sorted(matched_terms(result.root, doc))) for doc in docs]
+    for step in plan.steps:
+        table = step.run(session, table)
+    cursor = Cursor(table, options.dialect, plan.page_rows or table.count, plan.idle_ms)
+    rows = cursor.next_page(session)
+    if plan.page_rows:
+        number = 0 if cursor.is_finished() else module_state(session, Cursors).add(session, cursor)
+        _write_page(session.reply, table.total, rows, number)
+    else:
+        _write_rows(session.reply, table.total, rows)
+
+
+def cursor(session: Session, argv: list[bytes]) -> None:
+    action = argv[1].upper()
+    if action not in (b"READ", b"DEL", b"GC"):
+        raise CommandError(b"Unknown subcommand")
+    valid, number = parse_int64(argv[3])
+    if not valid:
+        raise CommandError(b"Bad cursor ID")
+    args = Arguments(argv, 4)
+    page_rows = positive(args, b"COUNT") if action == b"READ" and args.accept(b"COUNT") else 0
+    if args.more():
+        raise CommandError(b"Unknown argument `%b`" % argv[args.at][:64])
+    if waits_for_index(session, argv[2]):
+        return
+    index = open_index(session, argv[2])
+    cursors = module_state(session, Cursors)
+    collected = cursors.collect()
+    found = cursors.open.get(number)
+    if action == b"GC":
+        session.reply.integer(collected)
+    elif found is None or found.table.index is not index:
+        raise CommandError(b"Cursor not found" if action == b"READ" else b"Cursor does not exist")
+    elif action == b"DEL":
+        del cursors.open[number]
+        session.reply.ok()
+    else:
+        found.page_rows = page_rows or found.page_rows
+        found.expires_ms = session.state.now_ms + found.idle_ms
+        rows = found.next_page(session)
+        if found.is_finished():
+            del cursors.open[number]
+        _write_page(session.reply, found.table.total, rows, 0 if found.is_finished() else number)
+
+
+def _write_page(reply: ReplyWriter, total: int, rows: list[Row], number: int) -> None:
+    reply.array(2)
+    _write_rows(reply, total, rows)
+    reply.integer(number)
+
+
+def _write_rows(reply: ReplyWriter, total: int, rows: list[Row]) -> None:
+    if reply.protocol == 2:
+        reply.array(len(rows) + 1)
+        reply.integer(total)
+        for row in rows:
+            _write_row(reply, row)
+        return
+    reply.raw(
+        b"%%5\r\n+attributes\r\n*0\r\n+total_results\r\n:%d\r\n+format\r\n+STRING\r\n+results\r\n" % total
+    )
+    reply.array(len(rows))
+    for row in rows:
+        reply.raw(b"%2\r\n+extra_attributes\r\n")
+        _write_row(reply, row)
+        reply.raw(b"+values\r\n*0\r\n")
+    reply.raw(b"+warning\r\n*0\r\n")
+
+
+def _write_row(reply: ReplyWriter, row: Row) -> None:
+    reply.map(len(row))
+    for name, value in row.items():
+        reply.bulk(name)
+        if type(value) is tuple:
+            reply.bulk_array(list(map(to_text, value)))
+        else:
+            reply.bulk_or_null(None if value is None else to_text(value))

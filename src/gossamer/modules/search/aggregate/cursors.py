@@ -1,0 +1,104 @@
+"""The result of an aggregation, read page by page, and the cursors that a server keeps open."""
+
+from typing import Final
+
+from gossamer.modules.api import CommandError, Keyspace, ModuleState, Session
+from gossamer.modules.search.aggregate.table import Table, load_values
+from gossamer.modules.search.aggregate.values import BYTES_PER_WORK, MISSING, Value, weight
+from gossamer.modules.search.loading import load_fields
+
+CURSORS_PER_INDEX: Final = 128
+REPLY_LIMIT: Final = 512 << 20
+
+Row = dict[bytes, Value]
+
+
+class Cursor:
+    """Rows and computed values are fixed. Other fields are read with their page, which skips keys that are gone."""
+
+    def __init__(self, table: Table, dialect: int, page_rows: int, idle_ms: int) -> None:
+        self.table = table
+        self.keys = table.keys()
+        self.dialect = dialect
+        self.page_rows = page_rows
+        self.idle_ms = idle_ms
+        self.position = 0
+        self.expires_ms = 0
+        self.size = 0
+
+    def is_finished(self) -> bool:
+        return self.position == self.table.count
+
+    def next_page(self, session: Session) -> list[Row]:
+        table, index = self.table, self.table.index
+        as_arrays = self.dialect >= 3 and index.schema.on_json
+        late = {
+            name: source for name, source in table.sources.items() if as_arrays or name not in table.columns
+        }
+        sources = list(late.values())
+        rows: list[Row] = []
+        units = 0
+        at = self.position
+        while at < table.count and len(rows) < self.page_rows:
+            loaded: Row | None = {}
+            if late and as_arrays:
+                loaded = load_fields(session, index, self.keys[at], sources, self.dialect)
+            elif late:
+                loaded = load_values(session, index, self.keys[at], sources)
+            others = load_fields(session, index, self.keys[at], None, self.dialect) if table.loads_all else {}
+            if loaded is not None and others is not None:
+                row: Row = {}
+                for name in table.names:
+                    value = loaded.get(late[name], MISSING) if name in late else table.columns[name][at]
+                    if value is not MISSING:
+                        row[name] = value
+                for name, value in others.items():
+                    row.setdefault(name, value)
+                rows.append(row)
+                units += len(late) + sum(map(weight, row.values())) + sum(map(len, row)) // BYTES_PER_WORK
+                if units * BYTES_PER_WORK > REPLY_LIMIT:
+                    raise CommandError(b"The reply would exceed 512 MiB: use LIMIT or WITHCURSOR COUNT")
+            at += 1
+        self.position = at
+        return rows
+
+
+class Cursors(ModuleState):
+    def __init__(self, keyspace: Keyspace) -> None:
+        super().__init__(keyspace)
+        self.open: dict[int, Cursor] = {}
+
+    def count(self, index: object) -> int:
+        return sum(cursor.table.index is index for cursor in self.open.values())
+
+    def add(self, session: Session, cursor: Cursor) -> int:
+        self.collect()
+        if self.count(cursor.table.index) >= CURSORS_PER_INDEX:
+            raise CommandError(b"Too many cursors allocated for index")
+        number = 0
+        while not number or number in self.open:
+            number = session.rng.below(2**31)
+        cursor.size = cursor.table.memory_bytes()
+        cursor.expires_ms = session.state.now_ms + cursor.idle_ms
+        self.open[number] = cursor
+        return number
+
+    def collect(self) -> int:
+        """Close the cursors that were idle for too long or lost their index, and count them."""
+        now_ms = self.keyspace.state.now_ms
+        stale = [
+            number
+            for number, each in self.open.items()
+            if each.expires_ms < now_ms or each.table.index.dropped
+        ]
+        for number in stale:
+            del self.open[number]
+        return len(stale)
+
+    def step(self) -> bool:
+        if self.open:
+            self.collect()
+        return False
+
+    def memory_bytes(self) -> int:
+        return sum(cursor.size for cursor in self.open.values())

@@ -1,0 +1,140 @@
+"""HIGHLIGHT and SUMMARIZE of FT.SEARCH. The returned text is tokenized again, so the index stores no byte offsets."""
+
+from typing import Final
+
+from gossamer.base.errors import CommandError
+from gossamer.modules.search.arguments import Arguments
+from gossamer.modules.search.index import Index
+from gossamer.modules.search.tokenizer import CLASSES, SEPARATOR, token_spans
+
+WORD_BYTES: Final = 6  # LEN counts words of this average size
+GAP_WORDS: Final = 8  # matches that are further apart are in different fragments
+MARK_LIMIT: Final = 256
+
+Match = tuple[bytes, int, int]  # a word and its range in the text
+
+
+class Highlighter:
+    def __init__(self) -> None:
+        self.highlighted: list[bytes] | None = None  # names of fields; empty for all
+        self.summarized: list[bytes] | None = None
+        self.tags = b"<b>", b"</b>"
+        self.fragments = 3
+        self.length = 20
+        self.separator = b"... "
+
+    def parse_highlight(self, args: Arguments) -> None:
+        if self.highlighted is not None:
+            raise CommandError(b"HIGHLIGHT can be given only once")
+        self.highlighted = args.counted(b"HIGHLIGHT") if args.accept(b"FIELDS") else []
+        if args.accept(b"TAGS"):
+            self.tags = _mark(args, b"TAGS"), _mark(args, b"TAGS")
+
+    def parse_summarize(self, args: Arguments) -> None:
+        if self.summarized is not None:
+            raise CommandError(b"SUMMARIZE can be given only once")
+        self.summarized = args.counted(b"SUMMARIZE") if args.accept(b"FIELDS") else []
+        while True:
+            if args.accept(b"FRAGS"):
+                self.fragments = args.integer(b"FRAGS")
+            elif args.accept(b"LEN"):
+                self.length = args.integer(b"LEN")
+            elif args.accept(b"SEPARATOR"):
+                self.separator = _mark(args, b"SEPARATOR")
+            else:
+                return
+
+    def apply(self, index: Index, terms: set[bytes], fields: dict[bytes, bytes]) -> None:
+        """Rewrite the TEXT fields among those of one result."""
+        schema = index.schema
+        for name in (self.highlighted or []) + (self.summarized or []):
+            if name not in schema.by_name:
+                raise CommandError(b"No such property `%b`" % name[:64])
+        if schema.on_json and list(fields) == [b"$"]:
+            raise CommandError(b"HIGHLIGHT and SUMMARIZE on a JSON index need RETURN with the fields")
+        if schema.language == b"chinese":
+            raise CommandError(b"HIGHLIGHT and SUMMARIZE are not supported for Chinese")
+        for name, field in {
+            name: field for field in schema.text_fields for name in (field.path, field.name)
+        }.items():
+            highlights, summarizes = (
+                _covers(self.highlighted, field.name),
+                _covers(self.summarized, field.name),
+            )
+            text = fields.get(name)
+            if not text or not (highlights or summarizes):
+                continue
+            fragments = _fragments(text, terms, schema.stopwords)
+            tags = self.tags if highlights else (b"", b"")
+            if summarizes:
+                fields[name] = self.summary(text, fragments, tags)
+            else:
+                fields[name] = _marked(
+                    text, 0, len(text), [match for each in fragments for match in each], tags
+                )
+
+    def summary(self, text: bytes, fragments: list[list[Match]], tags: tuple[bytes, bytes]) -> bytes:
+        """The fragments with the most distinct matches, in the order of the text; without a match, its beginning."""
+        if not fragments:
+            size = (self.length + 1) * self.fragments * WORD_BYTES
+            return text if len(text) <= size else text[: _word_end(text, 0, size - 1)]
+        best = sorted(fragments, key=lambda matches: -len({word for word, _, _ in matches}))[: self.fragments]
+        best.sort(key=lambda matches: matches[0][1])
+        context = self.length // 2 * WORD_BYTES
+        parts = []
+        for at, matches in enumerate(best):
+            first, last = matches[0][1], matches[-1][2]
+            start = _word_start(text, max(first - context, best[at - 1][-1][2] if at else 0), first)
+            limit = best[at + 1][0][1] if at + 1 < len(best) else len(text) - 1
+            end = max(_word_end(text, last, min(last + context, limit)), last + 1)
+            parts += [_marked(text, start, end, matches, tags).replace(b"\n", b" "), self.separator]
+        return b"".join(parts)
+
+
+def _mark(args: Arguments, option: bytes) -> bytes:
+    mark = args.take(option)
+    if len(mark) > MARK_LIMIT:
+        raise CommandError(b"%b is limited to %d bytes" % (option, MARK_LIMIT))
+    return mark
+
+
+def _covers(names: list[bytes] | None, name: bytes) -> bool:
+    return names is not None and (not names or name in names)
+
+
+def _fragments(text: bytes, terms: set[bytes], stopwords: set[bytes]) -> list[list[Match]]:
+    fragments: list[list[Match]] = []
+    gap = GAP_WORDS
+    for match in token_spans(text):
+        if match[0] not in terms:
+            gap += match[0] not in stopwords
+            continue
+        if gap >= GAP_WORDS:
+            fragments.append([])
+        fragments[-1].append(match)
+        gap = 0
+    return fragments
+
+
+def _word_start(text: bytes, at: int, limit: int) -> int:
+    """Where the first word after the one at `at` starts."""
+    for in_separators in (False, True):
+        while at < limit and (CLASSES[text[at]] == SEPARATOR) == in_separators:
+            at += 1
+    return at
+
+
+def _word_end(text: bytes, limit: int, at: int) -> int:
+    """Where the last word before the one at `at` ends."""
+    for in_separators in (False, True):
+        while at >= limit and (CLASSES[text[at]] == SEPARATOR) == in_separators:
+            at -= 1
+    return at + 1
+
+
+def _marked(text: bytes, start: int, end: int, matches: list[Match], tags: tuple[bytes, bytes]) -> bytes:
+    parts = []
+    for _, first, last in matches:
+        parts += [text[start:first], tags[0], text[first:last], tags[1]]
+        start = last
+    return b"".join([*parts, text[start:end]])

@@ -1,0 +1,90 @@
+"""FT.SPELLCHECK: for each word of a query that an index lacks, the similar words that it has."""
+
+from typing import Final
+
+from gossamer.modules.api import CommandError, Session, module_state
+from gossamer.modules.search.arguments import Arguments
+from gossamer.modules.search.catalog import catalog_of, open_index, waits_for_index
+from gossamer.modules.search.dictionaries import Dictionaries
+from gossamer.modules.search.query import QueryOptions, query_words
+from gossamer.modules.search.tokenizer import fold
+from gossamer.modules.search.vocabulary import Budget, Vocabulary
+from gossamer.resp.writer import ReplyWriter
+
+STEPS_PER_WORD: Final = 200
+
+Corrections = list[tuple[bytes, list[tuple[bytes, float]]]]
+
+
+def _parse(session: Session, args: Arguments, options: QueryOptions) -> tuple[int, set[bytes], set[bytes]]:
+    """The distance, and the words of the dictionaries to include and to exclude."""
+    distance = 1
+    chosen: dict[bytes, dict[bytes, set[bytes]]] = {b"INCLUDE": {}, b"EXCLUDE": {}}
+    while args.more():
+        if args.accept(b"DISTANCE"):
+            distance = args.integer(b"DISTANCE")
+            if not 1 <= distance <= 4:
+                raise CommandError(b"bad distance given, distance must be a natural number between 1 to 4")
+        elif args.accept(b"TERMS"):
+            use, name = args.take(b"TERMS").upper(), args.take(b"TERMS")
+            words = module_state(session, Dictionaries).by_name.get(name)
+            if use not in chosen:
+                raise CommandError(b"Bad arguments for TERMS: expected INCLUDE or EXCLUDE")
+            if words is None:
+                raise CommandError(b"Dict does not exist: " + name[:64])
+            chosen[use][name] = words
+        elif not options.parse(args):
+            raise CommandError(b"Unknown argument `%b`" % args.argv[args.at][:64])
+    return distance, set().union(*chosen[b"INCLUDE"].values()), set().union(*chosen[b"EXCLUDE"].values())
+
+
+def spellcheck(session: Session, argv: list[bytes]) -> None:
+    if waits_for_index(session, argv[1]):
+        return
+    index = open_index(session, argv[1])
+    options = QueryOptions(catalog_of(session))
+    distance, included, excluded = _parse(session, Arguments(argv, 3), options)
+    budget = Budget(options.timeout_ms)
+    budget.spend((len(included) + len(excluded)) * STEPS_PER_WORD)
+    accepted = set(map(fold, excluded)) | index.schema.stopwords
+    spellings = {fold(word): word for word in sorted(included)}
+    extra = Vocabulary()
+    for word in spellings:
+        extra.add(word)
+    terms = index.text.terms
+    corrections: Corrections = []
+    for word in dict.fromkeys(query_words(index, argv[2], options)):
+        if word in terms or word in accepted:
+            continue
+        scores = {spellings[each]: 0.0 for each in extra.similar(word, distance, budget)}
+        for each in index.text.vocabulary.similar(word, distance, budget):
+            scores[each] = terms[each].live / index.documents.count
+        budget.spend(len(scores) * STEPS_PER_WORD)
+        corrections.append((word, sorted(scores.items(), key=lambda pair: (-pair[1], pair[0]))))
+    (_write_map if session.reply.protocol == 3 else _write_array)(session.reply, corrections)
+
+
+def _write_array(reply: ReplyWriter, corrections: Corrections) -> None:
+    reply.array(len(corrections))
+    for word, suggestions in corrections:
+        reply.array(3)
+        reply.simple(b"TERM")
+        reply.bulk(word)
+        reply.array(len(suggestions))
+        for suggestion, score in suggestions:
+            reply.array(2)
+            reply.double(score)
+            reply.bulk(suggestion)
+
+
+def _write_map(reply: ReplyWriter, corrections: Corrections) -> None:
+    reply.map(1)
+    reply.simple(b"results")
+    reply.map(len(corrections))
+    for word, suggestions in corrections:
+        reply.bulk(word)
+        reply.array(len(suggestions))
+        for suggestion, score in suggestions:
+            reply.map(1)
+            reply.bulk(suggestion)
+            reply.double(score)

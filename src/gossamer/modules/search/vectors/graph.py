@@ -1,0 +1,154 @@
+"""An HNSW graph on faiss. faiss cannot delete, so a removed row stays as a tombstone that searches pass through.
+
+A search takes the nearest rows whatever their documents, and widens until enough of them qualify or a scan is cheaper.
+Unlike a filter inside the graph, this keeps its recall when the documents that qualify are far from the query.
+
+OpenMP's thread count is per thread. It is 1 during each call, since a thread pool hangs after fork, and is then
+restored for a host process that uses faiss itself.
+"""
+
+import importlib
+from collections.abc import Callable
+from typing import Any, Final
+
+import numpy as np
+
+from gossamer.modules.search.vectors.options import Effort, VectorOptions
+from gossamer.modules.search.vectors.space import Array, Space
+from gossamer.modules.search.vectors.table import Hits, Table, ranked
+
+faiss: Final[Any] = importlib.import_module("faiss")
+
+ROWS_PER_WIDTH: Final = 24  # a scan covers this many rows in the time that one more unit of width costs
+RANGE_WIDTH: Final = 64
+BUFFER_ROWS: Final = 512
+POP_WINDOW: Final = 4096
+
+
+def single_threaded(function: Callable[..., object], *arguments: object) -> None:
+    threads = faiss.omp_get_max_threads()
+    if threads == 1:
+        function(*arguments)
+        return
+    faiss.omp_set_num_threads(1)
+    try:
+        function(*arguments)
+    finally:
+        faiss.omp_set_num_threads(threads)
+
+
+class Buffers:
+    """The arrays that one search reads and fills, with their addresses as faiss takes them."""
+
+    def __init__(self, dimensions: int, count: int) -> None:
+        self.query: Array = np.empty(dimensions, np.float32)
+        self.scores: Array = np.empty(count, np.float32)
+        self.rows: Array = np.empty(count, np.int64)
+        self.pointers = [faiss.swig_ptr(array) for array in (self.query, self.scores, self.rows)]
+
+
+class Graph(Table):
+    """`matrix` is a view of faiss's own float32 copy, except for FLOAT64."""
+
+    def __init__(self, space: Space, options: VectorOptions) -> None:
+        super().__init__(space)
+        links = options.tuning[b"M"]
+        metric = faiss.METRIC_L2 if space.euclidean else faiss.METRIC_INNER_PRODUCT
+        self.index = faiss.IndexHNSWFlat(space.dimensions, links, metric)
+        self.hnsw = self.index.hnsw
+        self.hnsw.efConstruction = max(links, options.tuning[b"EF_CONSTRUCTION"])
+        self.storage = faiss.downcast_index(self.index.storage)
+        self.shared = space.dtype == np.float32
+        self.node_bytes = 8 * links + 20 + (0 if self.shared else 4 * space.dimensions)
+        self.buffers = Buffers(space.dimensions, BUFFER_ROWS)
+        self.just_removed: list[int] = []
+        self.popped = 0
+
+    def memory_bytes(self) -> int:
+        return super().memory_bytes() + self.used * self.node_bytes
+
+    def store(self, vectors: Array) -> None:
+        try:
+            single_threaded(self.index.add, vectors)
+        finally:
+            if self.shared:  # faiss may have moved its storage
+                elements = faiss.rev_swig_ptr(
+                    self.storage.get_xb(), self.storage.ntotal * self.space.dimensions
+                )
+                self.matrix = elements.reshape(-1, self.space.dimensions)
+        if not self.shared:
+            super().store(vectors)
+
+    def remove(self, doc: int) -> None:
+        self.just_removed = self.rows_of(doc)
+        for row in self.just_removed:
+            self.release(row)
+
+    def revive(self, doc: int, vectors: Array) -> bool:
+        """Undo the last removal if it took these vectors: a write to another field then leaves no tombstone."""
+        rows, self.just_removed = self.just_removed, []
+        if len(rows) != len(vectors) or sorted(map(bytes, self.matrix[rows])) != sorted(map(bytes, vectors)):
+            return False
+        for row in rows:
+            self.assign(row, doc)
+        return True
+
+    def pop(self, count: int) -> tuple[list[int], Array]:
+        stop = min(self.used, self.popped + POP_WINDOW)
+        rows = (np.flatnonzero(self.owners[self.popped : stop] >= 0)[:count] + self.popped).tolist()
+        self.popped = rows[-1] + 1 if rows else stop
+        return [self.release(row) for row in rows], self.matrix[rows]
+
+    def walk(self, query: Array, count: int, width: int) -> tuple[Array, Array] | None:
+        """The `count` nearest rows and their distances, valid until the next call; None if fewer were reached."""
+        buffers = self.buffers if count <= BUFFER_ROWS else Buffers(self.space.dimensions, count)
+        buffers.query[:] = query
+        self.hnsw.efSearch = width
+        query_at, scores_at, rows_at = buffers.pointers
+        single_threaded(self.index.search_c, 1, query_at, count, scores_at, rows_at)
+        rows, scores = buffers.rows[:count], buffers.scores[:count]
+        if rows[-1] < 0:
+            return None
+        if not self.shared:
+            return rows, self.measure(self.space.distances, rows, query)
+        return rows, scores if self.space.euclidean else 1 - scores
+
+    def nearest(self, query: Array, k: int, candidates: Array | None, effort: Effort) -> Hits:
+        selected = None if candidates is None else self.select(candidates)
+        eligible = self.live if selected is None else len(selected)
+        if not eligible:
+            return [], []
+        width = max(k, effort.width)
+        if eligible == self.used and not self.more_rows and self.shared and not effort.policy:
+            if width * ROWS_PER_WIDTH < eligible and (found := self.walk(query, k, width)):
+                return self.owners.take(found[0]).tolist(), found[1].tolist()
+        elif effort.policy != b"ADHOC_BF":
+            width = max(width, effort.batch or max(width, k + k // 2) * self.used // eligible)
+            affordable = self.used if effort.policy else eligible
+            while width * ROWS_PER_WIDTH < affordable and (found := self.walk(query, width, width)):
+                rows, distances = found
+                docs = self.owners.take(rows)
+                wanted = docs >= 0 if selected is None else self.mask(selected).take(rows)
+                hits = ranked(docs[wanted], distances[wanted], bool(self.more_rows), k)
+                if len(hits[0]) == k:
+                    return hits
+                width *= 3
+        return self.scan(query, k, self.select(None) if selected is None else selected)
+
+    def mask(self, rows: Array) -> Array:
+        mask = np.zeros(self.used, bool)
+        mask[rows] = True
+        return mask
+
+    def within(self, query: Array, radius: float, effort: Effort) -> Hits:
+        width = max(RANGE_WIDTH, effort.width)
+        while width * ROWS_PER_WIDTH < self.live and (found := self.walk(query, width, width)):
+            rows, distances = found
+            if distances[width // 2] > radius * (
+                1 + effort.epsilon
+            ):  # the far half of a search has low recall
+                docs = self.owners.take(rows)
+                inside = (distances <= radius) & (docs >= 0)
+                return ranked(docs[inside], distances[inside], bool(self.more_rows))
+            width *= 4
+        return super().within(query, radius, effort)

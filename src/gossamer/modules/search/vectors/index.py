@@ -1,0 +1,144 @@
+"""The index of one VECTOR field.
+
+Every vector is in exactly one table, and a query merges the results of all. Writes go to `flat`, so they are cheap
+and visible at once. For HNSW, `maintain` moves them on into `graph`. A graph with too many tombstones becomes
+`retired` and is emptied into a new one in the same way.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+import numpy as np
+
+from gossamer.base.errors import CommandError
+from gossamer.modules.search.vectors.options import Effort, VectorOptions
+from gossamer.modules.search.vectors.space import Array, Space
+from gossamer.modules.search.vectors.table import Hits, Table, ranked
+
+if TYPE_CHECKING:
+    from gossamer.modules.search.vectors.graph import Graph
+
+GRAPH_MINIMUM: Final = 2000  # fewer vectors are scanned, without importing faiss
+SLICE_WORK: Final = 13_000_000  # vectors x (dimensions + 128) x EF_CONSTRUCTION x M: a few milliseconds
+LARGEST_IN_GRAPH: Final = 1e16  # larger elements can overflow a float32 distance
+
+
+class VectorIndex:
+    def __init__(self, options: VectorOptions) -> None:
+        self.options = options
+        self.blob_bytes = options.blob_bytes()
+        self.space = Space(options)
+        self.flat = Table(self.space)
+        self.oversized = Table(self.space)
+        self.graph: Graph | None = None
+        self.retired: Graph | None = None
+        self.builds_graph = options.algorithm == b"HNSW"
+        self.default_effort = Effort(options, {}, False, False)
+
+    def tables(self) -> list[Table]:
+        """Those that hold vectors."""
+        return [
+            table for table in (self.flat, self.oversized, self.graph, self.retired) if table and table.live
+        ]
+
+    def memory_bytes(self) -> int:
+        return sum(
+            table.memory_bytes() for table in (self.flat, self.oversized, self.graph, self.retired) if table
+        )
+
+    def prepare(self, values: list[Any], from_json: bool) -> Array | None:
+        """A document's vectors as a matrix. Raises CommandError if one does not fit the field."""
+        with np.errstate(all="ignore"):
+            blobs = [self.space.blob_of(value) for value in values] if from_json else values
+            for blob in blobs:
+                if len(blob) != self.blob_bytes:
+                    raise CommandError(
+                        b"Could not add vector with blob size %d (expected size %d)"
+                        % (len(blob), self.blob_bytes)
+                    )
+            return np.array([self.space.from_blob(blob) for blob in blobs]) if blobs else None
+
+    def add(self, doc: int, vectors: Array) -> None:
+        if self.graph and self.graph.revive(doc, vectors):
+            return
+        oversized = self.builds_graph and not self.space.cosine and np.abs(vectors).max() > LARGEST_IN_GRAPH
+        with np.errstate(all="ignore"):
+            (self.oversized if oversized else self.flat).append([doc] * len(vectors), vectors)
+
+    def remove(self, doc: int) -> None:
+        for table in self.tables():
+            table.remove(doc)
+
+    def backlog(self) -> int:
+        """How many vectors wait to be moved."""
+        waiting = self.retired.live if self.retired else 0
+        if self.builds_graph and (self.graph or self.flat.live + waiting >= GRAPH_MINIMUM):
+            waiting += self.flat.live
+        return waiting
+
+    def maintain(self) -> bool:
+        """Do one slice of graph construction. True if more is left."""
+        if self.retired and not self.retired.live:
+            self.retired = None
+        if self.graph and not self.retired and self.graph.live * 3 < self.graph.used * 2:
+            self.retired, self.graph = self.graph, None
+            return True
+        waiting = self.backlog()
+        if not waiting:
+            return False
+        if not self.graph and waiting >= GRAPH_MINIMUM:
+            self.start_graph()
+            return True
+        # New vectors go first, since every query scans them, but a steady trickle must not hold up a rebuild.
+        urgent = self.graph and self.flat.live > GRAPH_MINIMUM // 8
+        source = self.retired if self.retired and not urgent else self.flat
+        tuning = self.options.tuning
+        work = (self.space.dimensions + 128) * tuning[b"EF_CONSTRUCTION"] * tuning[b"M"]
+        docs, vectors = source.pop(min(32, SLICE_WORK // work + 1))
+        if docs:
+            with np.errstate(all="ignore"):
+                (self.graph or self.flat).append(docs, vectors)
+        return True
+
+    def start_graph(self) -> None:
+        try:
+            from gossamer.modules.search.vectors.graph import Graph
+        except ImportError:
+            self.builds_graph = False
+        else:
+            self.graph = Graph(self.space, self.options)
+
+    def query_vector(self, blob: bytes) -> Array:
+        if len(blob) != self.blob_bytes:
+            raise CommandError(
+                b"Error parsing vector similarity query: query vector blob size (%d) does not match index's "
+                b"expected size (%d)." % (len(blob), self.blob_bytes)
+            )
+        return self.space.from_blob(blob)
+
+    def knn(self, blob: bytes, k: int, candidates: Any, attributes: dict[bytes, bytes]) -> Hits:
+        """The k nearest documents among `candidates`, a buffer of int64 (None: all)."""
+        filtered = candidates is not None
+        effort = Effort(self.options, attributes, False, filtered) if attributes else self.default_effort
+        docs = np.frombuffer(candidates, np.int64) if filtered else None
+        with np.errstate(all="ignore"):
+            query = self.query_vector(blob)
+            return _merged([table.nearest(query, k, docs, effort) for table in self.tables() if k], k)
+
+    def within(self, blob: bytes, radius: float, attributes: dict[bytes, bytes]) -> Hits:
+        if not radius >= 0:
+            raise CommandError(
+                b"Error parsing vector similarity query: negative radius (%g) given in a range query" % radius
+            )
+        effort = Effort(self.options, attributes, True, False)
+        with np.errstate(all="ignore"):
+            query = self.query_vector(blob)
+            return _merged([table.within(query, radius, effort) for table in self.tables()], None)
+
+
+def _merged(parts: list[Hits], limit: int | None) -> Hits:
+    if len(parts) == 1:
+        return parts[0]
+    docs = np.array([doc for part in parts for doc in part[0]], np.int64)
+    return ranked(docs, np.array([distance for part in parts for distance in part[1]]), True, limit)
