@@ -62,6 +62,7 @@ def cases(text):
     i blue ADDSCORES SCORER DOCSCORE APPLY @__score+$p AS r PARAMS 2 p 4 DIALECT 2 -> [1 [__score 1 r 5]]
     j * LOAD 4 t $.p AS p SORTBY 1 @p -> [2 [t z p 9] [t x p 10]]
     j @t:{x} LOAD 1 t APPLY upper(@t) AS u DIALECT 3 -> [1 [t ["x","y"] u X]]
+    i * APPLY @m*2 AS y LIMIT 1 1 -> [4 [m 10 y 20]]
     i * APPLY @m -> -m: has no value, consider using EXISTS if applicable
     i * GROUPBY 1 @x -> -No such property `x`
     i * GROUPBY 1 @g SORTBY 1 @n -> -Property `n` not loaded nor in schema

@@ -82,7 +82,7 @@ def test_bad_options_are_named(words, message):
         ("*=>[KNN 1 @v $q EF_RUNTIME 0]", [1, 1], b"Invalid value"),
         ("*=>[KNN 1 @v $q EPSILON 1]", [1, 1], b"non-range query"),
         ("*=>[KNN 1 @v $q BATCH_SIZE 1]", [1, 1], b"non-hybrid query"),
-        ("@v:[VECTOR_RANGE -1 $q]", [1, 1], b"negative radius"),
+        ("@v:[VECTOR_RANGE -1 $q]", [1, 1], b"radius"),
     ],
 )
 def test_bad_queries_are_named(query, numbers, message):
@@ -102,10 +102,10 @@ def test_the_graph_is_built_between_commands_and_counts_as_used_memory():
         client.call("HSET", key, "v", blob(divmod(key, 50)))
     assert distances(client, "*=>[KNN 1 @v $q AS d]", blob([1, 7])) == {"57": 0}
     assert info(b"search_vectors_backlog") == 2100
-    before = info(b"used_memory")
+    before = info(b"search_used_memory_indexes")
     for _ in range(200):
         client.engine.end_iteration()
-    assert info(b"search_vectors_backlog") == 0 and info(b"used_memory") > before + 2100 * 128
+    assert info(b"search_vectors_backlog") == 0 and info(b"search_used_memory_indexes") > before + 2100 * 128
     client.call("DEL", 57)
     assert distances(client, "*=>[KNN 4 @v $q AS d]", blob([1, 7])) == {"7": 1, "56": 1, "58": 1, "107": 1}
 

@@ -54,13 +54,9 @@ class Highlighter:
             raise CommandError(b"HIGHLIGHT and SUMMARIZE on a JSON index need RETURN with the fields")
         if schema.language == b"chinese":
             raise CommandError(b"HIGHLIGHT and SUMMARIZE are not supported for Chinese")
-        for name, field in {
-            name: field for field in schema.text_fields for name in (field.path, field.name)
-        }.items():
-            highlights, summarizes = (
-                _covers(self.highlighted, field.name),
-                _covers(self.summarized, field.name),
-            )
+        attributes = {name: field.name for field in schema.text_fields for name in (field.path, field.name)}
+        for name, attribute in attributes.items():
+            highlights, summarizes = _covers(self.highlighted, attribute), _covers(self.summarized, attribute)
             text = fields.get(name)
             if not text or not (highlights or summarizes):
                 continue

@@ -3,7 +3,8 @@
 import math
 from typing import Any
 
-from gossamer.modules.api import CommandError, Session, may_access_prefix
+from gossamer.modules.api import CommandError, Session, may_access_prefix, module_state
+from gossamer.modules.search.aggregate.cursors import Cursors
 from gossamer.modules.search.catalog import catalog_of, find_index, open_index, waits_for_index
 from gossamer.modules.search.definition import FIELD_FLAGS, INDEX_FLAGS, SPECIAL_FIELDS
 from gossamer.modules.search.fields import Failures
@@ -106,6 +107,7 @@ def info(session: Session, argv: list[bytes]) -> None:
         "gc_stats": {
             "bytes_collected": float(sum(each.collected_bytes for each in index.inverted_indexes()))
         },
+        "cursor_stats": module_state(session, Cursors).statistics(index),
         **({"stopwords_list": sorted(schema.stopwords)} if schema.custom_stopwords else {}),
         "dialect_stats": {f"dialect_{number}": int(number in index.dialects) for number in range(1, 5)},
         "Index Errors": _errors(index.failures),

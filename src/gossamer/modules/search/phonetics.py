@@ -2,10 +2,11 @@
 
 from typing import Final
 
-from doublemetaphone import doublemetaphone
-
 from gossamer.base.errors import CommandError
+from gossamer.base.lazy import Lazy
 
+ENCODER: Final = Lazy("doublemetaphone:doublemetaphone", "doublemetaphone")
+ENCODER.extra = "phonetic"
 MATCHERS: Final = (b"dm:en", b"dm:fr", b"dm:pt", b"dm:es")
 CODE_LENGTH: Final = 4
 WORD_BYTES: Final = 64  # enough for any code
@@ -14,9 +15,10 @@ WORD_BYTES: Final = 64  # enough for any code
 def check_matcher(name: bytes) -> None:
     if name not in MATCHERS:
         raise CommandError(b"Matcher Format: PHONETIC takes one of " + b", ".join(MATCHERS))
+    ENCODER.get()
 
 
 def phonetic_code(word: bytes) -> bytes:
     """Empty for a word without Latin letters."""
-    primary: str = doublemetaphone(word[:WORD_BYTES].decode(errors="replace"))[0]
+    primary: str = ENCODER.get()(word[:WORD_BYTES].decode(errors="replace"))[0]
     return primary[:CODE_LENGTH].encode()

@@ -109,7 +109,7 @@ class ShapeIndex:
             return None
         if len(values) > 1 or not isinstance(values[0], bytes | str):
             raise _invalid("expected one string")
-        return parse_shape(values[0].encode() if from_json else values[0], self.spherical)
+        return parse_shape(values[0].encode() if isinstance(values[0], str) else values[0], self.spherical)
 
     def add(self, doc: int, shape: Any) -> None:
         if doc >= self.boxes.shape[1]:

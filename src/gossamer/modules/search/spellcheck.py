@@ -58,7 +58,7 @@ def spellcheck(session: Session, argv: list[bytes]) -> None:
             continue
         scores = {spellings[each]: 0.0 for each in extra.similar(word, distance, budget)}
         for each in index.text.vocabulary.similar(word, distance, budget):
-            scores[each] = terms[each].live / index.documents.count
+            scores[each] = int(terms[each].live) / int(index.documents.count)
         budget.spend(len(scores) * STEPS_PER_WORD)
         corrections.append((word, sorted(scores.items(), key=lambda pair: (-pair[1], pair[0]))))
     (_write_map if session.reply.protocol == 3 else _write_array)(session.reply, corrections)

@@ -71,6 +71,15 @@ class Cursors(ModuleState):
     def count(self, index: object) -> int:
         return sum(cursor.table.index is index for cursor in self.open.values())
 
+    def statistics(self, index: object) -> dict[str, int]:
+        self.collect()
+        return {
+            "global_idle": len(self.open),
+            "global_total": len(self.open),
+            "index_capacity": CURSORS_PER_INDEX,
+            "index_total": self.count(index),
+        }
+
     def add(self, session: Session, cursor: Cursor) -> int:
         self.collect()
         if self.count(cursor.table.index) >= CURSORS_PER_INDEX:

@@ -44,6 +44,18 @@ class Plan:
             raise CommandError(b"The expressions of a query can have at most %d bytes" % LENGTH_LIMIT)
         for step in self.evaluations:
             step.expression = Expression(step.text, options.params)
+        self.limit_early()
+
+    def limit_early(self) -> None:
+        """Move a LIMIT without SORTBY before the steps that keep every row, so that they have less to do."""
+        steps = self.steps
+        for at in range(len(steps) - 1, 0, -1):
+            before, step = steps[at - 1 : at + 1]
+            keeps_rows = isinstance(before, Load) or (
+                isinstance(before, Evaluate) and before.name is not None
+            )
+            if keeps_rows and isinstance(step, Arrange) and not step.keys:
+                steps[at - 1 : at + 1] = step, before
 
     def parse_step(self) -> bool:
         args = self.args

@@ -87,7 +87,7 @@ def _parse_value(name: bytes, word: bytes, label: bytes) -> bytes | float:
         elif number > high:
             reason += b" (at most %d)" % high
         elif number >= low:
-            return number
+            return int(number)
     elif word in (TYPES if name == b"TYPE" else METRICS):
         return word
     else:

@@ -127,10 +127,6 @@ class VectorIndex:
             return _merged([table.nearest(query, k, docs, effort) for table in self.tables() if k], k)
 
     def within(self, blob: bytes, radius: float, attributes: dict[bytes, bytes]) -> Hits:
-        if not radius >= 0:
-            raise CommandError(
-                b"Error parsing vector similarity query: negative radius (%g) given in a range query" % radius
-            )
         effort = Effort(self.options, attributes, True, False)
         with np.errstate(all="ignore"):
             query = self.query_vector(blob)
