@@ -32,6 +32,8 @@ nav:
       - JSON: json.md
       - Search: search.md
       - Aggregation: aggregation.md
+      - Suggestions and highlighting: search-aids.md
+      - Geoshapes: geoshapes.md
       - Vector search: vector-search.md
       - Vector sets: vector-sets.md
       - Probabilistic types: probabilistic.md

@@ -50,7 +50,7 @@ def test_fuzzy_suggestions_are_those_within_one_edit():
 
 
 def test_spelling_with_dictionaries(call):
-    call("FT.CREATE i SCHEMA t TEXT")
+    call("FT.CREATE i SCHEMA t TEXT u TEXT")
     call("HSET a t 'hello help'")
     call("HSET b t hello")
     assert [call("FT.DICTADD d halo zzz x x"), call("FT.DICTDEL d x y")] == [3, 1]
@@ -59,6 +59,8 @@ def test_spelling_with_dictionaries(call):
         [b"TERM", b"helo", [[b"1", b"hello"], [b"0.5", b"help"], [b"0", b"halo"]]]
     ]
     assert call("FT.SPELLCHECK i 'zzz qqq' TERMS EXCLUDE d") == [[b"TERM", b"qqq", []]]
+    call("HSET c u other")
+    assert call("FT.SPELLCHECK i @u:helo") == [[b"TERM", b"helo", []]]
     call("FLUSHALL")
     assert call("FT.DICTDUMP d") == b"could not open dict key"
 

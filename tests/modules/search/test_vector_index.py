@@ -19,7 +19,9 @@ class Checked:
 
     def __init__(self, algorithm, metric="L2", element="FLOAT32"):
         tuning = "EF_CONSTRUCTION 40" if algorithm == "HNSW" else ""
-        words = f"{algorithm} {6 + len(tuning.split())} {tuning} TYPE {element} DIM 8 DISTANCE_METRIC {metric}"
+        words = (
+            f"{algorithm} {6 + len(tuning.split())} {tuning} TYPE {element} DIM 8 DISTANCE_METRIC {metric}"
+        )
         self.index = VectorIndex(parse_options(Arguments(words.encode().split(), 0)))
         self.metric, self.dtype = metric, element.lower()
         self.random = np.random.default_rng(7)

@@ -1,19 +1,24 @@
 """FT.SPELLCHECK: for each word of a query that an index lacks, the similar words that it has."""
 
+from collections.abc import Iterator
 from typing import Final
 
 from gossamer.modules.api import CommandError, Session, module_state
 from gossamer.modules.search.arguments import Arguments
 from gossamer.modules.search.catalog import catalog_of, open_index, waits_for_index
 from gossamer.modules.search.dictionaries import Dictionaries
-from gossamer.modules.search.query import QueryOptions, query_words
+from gossamer.modules.search.operators import Scope
+from gossamer.modules.search.planner import Planner
+from gossamer.modules.search.query import QueryOptions, parse_query
+from gossamer.modules.search.scoring import UNSCORED
+from gossamer.modules.search.syntax import TAGS, TERM, Node
 from gossamer.modules.search.tokenizer import fold
-from gossamer.modules.search.vocabulary import Budget, Vocabulary
+from gossamer.modules.search.vocabulary import Vocabulary
 from gossamer.resp.writer import ReplyWriter
 
 STEPS_PER_WORD: Final = 200
 
-Corrections = list[tuple[bytes, list[tuple[bytes, float]]]]
+Corrections = dict[bytes, list[tuple[bytes, float]]]
 
 
 def _parse(session: Session, args: Arguments, options: QueryOptions) -> tuple[int, set[bytes], set[bytes]]:
@@ -38,35 +43,51 @@ def _parse(session: Session, args: Arguments, options: QueryOptions) -> tuple[in
     return distance, set().union(*chosen[b"INCLUDE"].values()), set().union(*chosen[b"EXCLUDE"].values())
 
 
+def _words(planner: Planner, node: Node, scope: Scope) -> Iterator[tuple[bytes, Scope]]:
+    """The plain words of a query, each with the fields that it is sought in."""
+    scope = planner.narrowed(scope, node.scope)
+    if node.kind == TERM:
+        yield node.text, scope
+    elif node.kind != TAGS:
+        for child in node.children:
+            yield from _words(planner, child, scope)
+
+
+def _frequency(planner: Planner, word: bytes, scope: Scope) -> int:
+    text = planner.index.text
+    return planner.term(text, text.terms.get(word), scope, 1.0).run(None).count
+
+
 def spellcheck(session: Session, argv: list[bytes]) -> None:
     if waits_for_index(session, argv[1]):
         return
     index = open_index(session, argv[1])
     options = QueryOptions(catalog_of(session))
     distance, included, excluded = _parse(session, Arguments(argv, 3), options)
-    budget = Budget(options.timeout_ms)
+    planner = Planner(index, options, UNSCORED)
+    budget = planner.budget
     budget.spend((len(included) + len(excluded)) * STEPS_PER_WORD)
     accepted = set(map(fold, excluded)) | index.schema.stopwords
     spellings = {fold(word): word for word in sorted(included)}
     extra = Vocabulary()
     for word in spellings:
         extra.add(word)
-    terms = index.text.terms
-    corrections: Corrections = []
-    for word in dict.fromkeys(query_words(index, argv[2], options)):
-        if word in terms or word in accepted:
+    corrections: Corrections = {}
+    for word, scope in _words(planner, parse_query(index, argv[2], options), planner.whole_scope()):
+        if word in accepted or word in corrections or _frequency(planner, word, scope):
             continue
         scores = {spellings[each]: 0.0 for each in extra.similar(word, distance, budget)}
         for each in index.text.vocabulary.similar(word, distance, budget):
-            scores[each] = int(terms[each].live) / int(index.documents.count)
+            if frequency := _frequency(planner, each, scope):
+                scores[each] = frequency / int(index.documents.count)
         budget.spend(len(scores) * STEPS_PER_WORD)
-        corrections.append((word, sorted(scores.items(), key=lambda pair: (-pair[1], pair[0]))))
+        corrections[word] = sorted(scores.items(), key=lambda pair: (-pair[1], pair[0]))
     (_write_map if session.reply.protocol == 3 else _write_array)(session.reply, corrections)
 
 
 def _write_array(reply: ReplyWriter, corrections: Corrections) -> None:
     reply.array(len(corrections))
-    for word, suggestions in corrections:
+    for word, suggestions in corrections.items():
         reply.array(3)
         reply.simple(b"TERM")
         reply.bulk(word)
@@ -81,7 +102,7 @@ def _write_map(reply: ReplyWriter, corrections: Corrections) -> None:
     reply.map(1)
     reply.simple(b"results")
     reply.map(len(corrections))
-    for word, suggestions in corrections:
+    for word, suggestions in corrections.items():
         reply.bulk(word)
         reply.array(len(suggestions))
         for suggestion, score in suggestions:
