@@ -36,7 +36,7 @@ def outcome(directory: Path, source: str, required: str) -> str:
     (directory / "tests" / "test_sample.py").write_text(source)
     path = os.pathsep.join([str(CONFTEST.parent), os.environ.get("PYTHONPATH", "")])
     environment = {**os.environ, "GOSSAMER_REQUIRE_PEERS": required, "PYTHONPATH": path}
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-p", "no:langsmith_plugin"]
     result = subprocess.run(
         command, cwd=directory, env=environment, text=True, stdout=subprocess.PIPE, check=False
     )

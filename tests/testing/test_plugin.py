@@ -26,7 +26,18 @@ def project(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> pytes
 
 
 # The plugin by its module's name: so it is there whether this is an installed copy or not.
-OTHERS = ("-p", "no:asyncio", "-p", "no:django", "-p", "no:celery", "-p", "no:anyio")
+OTHERS = (
+    "-p",
+    "no:asyncio",
+    "-p",
+    "no:django",
+    "-p",
+    "no:celery",
+    "-p",
+    "no:anyio",
+    "-p",
+    "no:langsmith_plugin",
+)
 LOADED = ("-p", "no:gossamer", "-p", "gossamer.testing.plugin", "-p", "no:cacheprovider", *OTHERS)
 
 

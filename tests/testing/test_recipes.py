@@ -56,6 +56,8 @@ def test_a_recipe_does_what_it_says(title: str, tmp_path: Path) -> None:
         "gossamer.testing.plugin",
         "-p",
         "no:cacheprovider",
+        "-p",
+        "no:langsmith_plugin",
     ]
     result = subprocess.run(
         command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False

@@ -9,7 +9,7 @@ from gossamer.base.errors import CommandError
 from gossamer.modules.search.documents import BYTES_OVERHEAD, Documents
 from gossamer.modules.search.numeric import NumericIndex
 from gossamer.modules.search.postings import MAX_OCCURRENCES, DocumentWriter, InvertedIndex
-from gossamer.modules.search.schema import GEO, GEOSHAPE, NUMERIC, TAG, VECTOR, Field, plugin_of
+from gossamer.modules.search.schema import GEO, GEOSHAPE, NUMERIC, TAG, VECTOR, Field, load_part, plugin_of
 from gossamer.modules.search.sources import geohash_of, json_reader, json_scalars, number_of, tags_of
 from gossamer.modules.search.tokenizer import fold
 
@@ -53,6 +53,8 @@ class FieldIndex:
         self.sort_bytes: i64 = 0
         self.tags: InvertedIndex | None = InvertedIndex(documents) if field.kind == TAG else None
         self.numbers: NumericIndex | None = NumericIndex() if field.kind in (NUMERIC, GEO) else None
+        if field.phonetic:  # a missing library must show before the first document
+            load_part("phonetics").check_matcher(field.phonetic)
         self.plugin: Any = (
             plugin_of(field.kind).new_index(field) if field.kind in (VECTOR, GEOSHAPE) else None
         )
