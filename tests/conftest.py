@@ -44,38 +44,7 @@ def peer_version(program: str) -> str:
     return words[-1] if words else "present"
 
 
-class SkippedTests:
-    """Remembers what a run skipped, so that a run without peers and one with --last-skipped cover the suite once."""
-
-    KEY = "gossamer/skipped"
-
-    def __init__(self) -> None:
-        self.found: list[str] = []
-
-    def pytest_runtest_logreport(self, report: pytest.TestReport | pytest.CollectReport) -> None:
-        if report.skipped:
-            self.found.append(report.nodeid)
-
-    pytest_collectreport = pytest_runtest_logreport
-
-    def pytest_collection_modifyitems(self, config: pytest.Config, items: list[pytest.Item]) -> None:
-        if config.getoption("last_skipped"):
-            wanted = set(config.cache.get(self.KEY, []))
-            items[:] = [item for item in items if wanted & {item.nodeid, item.nodeid.partition("::")[0]}]
-
-    def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        if hasattr(session.config, "cache") and not hasattr(session.config, "workerinput"):
-            session.config.cache.set(self.KEY, self.found)
-
-
-def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption(
-        "--last-skipped", action="store_true", help="run only the tests that the last run skipped"
-    )
-
-
 def pytest_configure(config: pytest.Config) -> None:
-    config.pluginmanager.register(SkippedTests())
     wanted = os.environ.get("GOSSAMER_TEST_MODE", "installed")
     if wanted not in ("installed", build.mode()):
         raise pytest.UsageError(

@@ -1,4 +1,4 @@
-# The checks and the whole suite in both build modes, with every peer installed: the same script as on any Debian 12.
+# The checks and the suite in both build modes: the same script as on any Debian 12.
 name: tests
 
 on:
