@@ -70,6 +70,9 @@ def test_a_primary_that_loads_for_longer_than_the_node_timeout_keeps_its_place()
                 assert client.call("SET", f"{{{tag_of(0)}}}{number}", bytes(3 << 20)).raw == b"+OK\r\n"
             client.call("CONFIG", "SET", "rdbcompression", "no")
             assert client.call("CONFIG", "SET", "key-load-delay", 400_000).raw == b"+OK\r\n"
-            assert client.call("DEBUG", "RELOAD").raw == b"+OK\r\n"
+            # In a child: a save in the server itself answers no heartbeat, and a slow disk would cause a failover.
+            wait_until(lambda: not client.call("BGSAVE").is_error, what="the start of a save")
+            wait_until(lambda: b"rdb_bgsave_in_progress:0" in client.call("INFO").raw, what="the save")
+            assert client.call("DEBUG", "RELOAD", "NOSAVE").raw == b"+OK\r\n"
         wait_until(cluster.agrees, 30.0, "a cluster that is whole")
         assert cluster.primary_of(0) == 0

@@ -101,7 +101,7 @@ def test_no_lie_of_a_server_breaks_a_tool_or_a_terminal(lie, tmp_path, capfd):
             assert status in (0, 1, 3) and (status == 0 or out + err), tool
 
 
-PLACES = ["x y", "5 1.1.1.1:port", f"5 {ESCAPE}:6379", "5", "9999999999 a:1", "5 a:99999999999"]
+PLACES = ["x y", "5 127.0.0.1:port", f"5 {ESCAPE}:6379", "5", "9999999999 a:1", "5 a:99999999999"]
 
 
 @pytest.mark.parametrize("place", PLACES)

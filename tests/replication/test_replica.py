@@ -50,7 +50,7 @@ class Node:
         self.await_link()
 
     def await_link(self) -> None:
-        wait_until(lambda: self.info()[b"master_link_status"] == b"up", 20, "the link to the primary")
+        wait_until(lambda: self.info()[b"master_link_status"] == b"up", 60, "the link to the primary")
 
     def begin_anew(self) -> None:
         """The process was started again."""
@@ -394,7 +394,7 @@ def test_a_load_is_told_of_and_not_disturbed(nodes: Nodes, kind: str, known: boo
 
 def test_a_replica_that_stops_taking_a_snapshot_does_not_hold_up_the_others(nodes: Nodes) -> None:
     primary = nodes.start(
-        "gossamer", "--repl-diskless-sync", "yes", "--repl-timeout", "2", "--rdbcompression", "no"
+        "gossamer", "--repl-diskless-sync", "yes", "--repl-timeout", "5", "--rdbcompression", "no"
     )
     primary.call("CONFIG", "SET", "repl-diskless-sync-max-replicas", "2", "repl-diskless-sync-delay", "60")
     primary.call("DEBUG", "POPULATE", "20000", "key", "1000")

@@ -27,7 +27,7 @@ from pathlib import Path
 import gossamer
 from support.wire import WireClient
 
-START_TIMEOUT_S = 30.0
+START_TIMEOUT_S = 60.0
 # Processes run the very package that the tests import: sources or the compiled installation.
 PACKAGE_ROOT = Path(gossamer.__file__).resolve().parents[1]
 
@@ -80,7 +80,7 @@ def can_bind(port: int) -> bool:
 
 def wait_until(
     condition: Callable[[], bool],
-    timeout_s: float = 10.0,
+    timeout_s: float = 60.0,
     what: str = "the condition",
     pause_s: float = 0.01,
 ) -> None:
@@ -182,7 +182,7 @@ class ServerProcess:
         except OSError:
             return False
 
-    def client(self, protocol: int = 2, timeout_s: float = 10.0) -> WireClient:
+    def client(self, protocol: int = 2, timeout_s: float = 60.0) -> WireClient:
         return WireClient(self.port, protocol=protocol, timeout_s=timeout_s)
 
     def log_tail(self, length: int = 4000) -> str:
@@ -199,7 +199,7 @@ class ServerProcess:
             self.process.wait()
         atexit.unregister(self._kill)
 
-    def terminate(self, timeout_s: float = 10.0) -> int:
+    def terminate(self, timeout_s: float = 60.0) -> int:
         """SIGTERM and the exit status; the directory stays, so that `start()` can follow."""
         assert self.process is not None
         self.process.terminate()

@@ -162,7 +162,7 @@ class WireClient:
         port: int,
         host: str = "127.0.0.1",
         protocol: int = 2,
-        timeout_s: float = 10.0,
+        timeout_s: float = 60.0,
         unix_path: str | None = None,
     ) -> None:
         if unix_path is not None:

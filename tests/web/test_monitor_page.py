@@ -3,6 +3,10 @@
 import base64
 import http.client
 import json
+import re
+import socket
+import time
+from contextlib import contextmanager
 from typing import Any
 
 import pytest
@@ -35,6 +39,25 @@ def test_without_a_password_only_the_local_address_may_ask_by_its_own_name() -> 
         assert page.ask("GET", "/", {"Host": "rebound.example"})[0] == 403
 
 
+@contextmanager
+def stranger():
+    """The address of a socket that is no member, and must see no connection."""
+    with socket.create_server(("127.0.0.1", 0)) as decoy:
+        yield f"127.0.0.1:{decoy.getsockname()[1]}"
+        decoy.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            decoy.accept()
+
+
+def metrics_when_up(page, nodes=1):
+    """A reading may be published before a slow node has answered."""
+    deadline = time.monotonic() + 60
+    while len(re.findall(r"^redis_up\{.* 1$", text := page.get("/metrics"), re.MULTILINE)) < nodes:
+        assert time.monotonic() < deadline, text
+        time.sleep(0.05)
+    return text
+
+
 def test_a_failover_needs_permission_and_our_own_page() -> None:
     with ServerProcess("gossamer") as primary, ServerProcess("gossamer") as replica:
         replica.client().call("REPLICAOF", "127.0.0.1", primary.port)
@@ -45,7 +68,7 @@ def test_a_failover_needs_permission_and_our_own_page() -> None:
         with served(primary) as page:
             assert page.ask("POST", "/failover", ASKED_BY_OUR_PAGE, body)[0] == 403
         with served(primary, allows_actions=True) as page:
-            page.get("/metrics")
+            metrics_when_up(page, 2)
             foreign = [
                 LOGIN,  # a form on a foreign page can send no header of its own
                 {**ASKED_BY_OUR_PAGE, "Origin": "http://evil.example"},
@@ -53,7 +76,8 @@ def test_a_failover_needs_permission_and_our_own_page() -> None:
             ]
             assert [page.ask("POST", "/failover", headers, body)[0] for headers in foreign] == [403] * 3
             assert b"role:master" in primary.client().call("INFO", "replication").raw
-            assert page.ask("POST", "/failover", ASKED_BY_OUR_PAGE, '{"node": "8.8.8.8:53"}')[0] == 409
+            with stranger() as node:
+                assert page.ask("POST", "/failover", ASKED_BY_OUR_PAGE, json.dumps({"node": node}))[0] == 409
             status, _, text = page.ask("POST", "/failover", ASKED_BY_OUR_PAGE, body)
             assert status == 200 and "takes over" in text
             wait_until(
@@ -81,7 +105,7 @@ def test_metrics_are_the_fields_of_info_by_the_names_of_the_exporter() -> None:
     with ServerProcess("gossamer") as server, served(server) as page:
         server.client().call("SET", "a", "1", "EX", 100)
         told = info_fields(server.client().call("INFO").raw.decode())
-        lines = page.get("/metrics").splitlines()
+        lines = metrics_when_up(page).splitlines()
         values = {line.split("{")[0]: line.rsplit(" ", 1)[1] for line in lines if not line.startswith("#")}
         for field in ("maxmemory", "repl_backlog_size", "process_id", "keyspace_hits", "expired_keys"):
             name = "redis_" + (GAUGES.get(field) or COUNTERS[field])
@@ -94,8 +118,9 @@ def test_the_slow_log_and_the_clients_of_a_member_are_shown_as_text() -> None:
     with ServerProcess("gossamer", ["--slowlog-log-slower-than", "0"]) as server, served(server) as page:
         server.client().call("SET", b"\x1b[2J<script>", "1")
         node = f"127.0.0.1:{server.port}"
-        page.get("/metrics")
+        metrics_when_up(page)
         commands = [entry["command"] for entry in json.loads(page.get(f"/slowlog?node={node}"))]
         assert "SET \\x1b[2J<script> 1" in commands
         assert json.loads(page.get(f"/clients?node={node}"))[0]["addr"].startswith("127.0.0.1:")
-        assert page.ask("GET", "/clients?node=8.8.8.8:53", LOGIN)[0] == 409
+        with stranger() as node:
+            assert page.ask("GET", f"/clients?node={node}", LOGIN)[0] == 409
