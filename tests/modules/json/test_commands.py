@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from fuzz import json_fuzz
+from gossamer.modules.json.parsing import canonical
 from support.engines import EngineClient, new_client
 from support.wire import take_replies
 
@@ -148,6 +149,17 @@ def test_scripts_and_key_permissions(client):
     assert len(client.answer("JSON.DEBUG", "HELP")) == 2
     for argv in (["JSON.MGET", "k", "q", "$"], ["JSON.DEBUG", "MEMORY", "q"], ["JSON.DEL", "k"]):
         assert client.answer(*argv).startswith(b"-NOPERM")
+
+
+def test_stored_text_has_no_uncounted_room():
+    text = json.dumps(LARGE, indent=8).encode()
+    tracemalloc.start()
+    try:
+        kept = canonical(text)
+        allocated = tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+    assert allocated < 1.1 * len(kept)
 
 
 def test_dividing_a_document_is_counted_and_is_no_change(client):

@@ -30,7 +30,7 @@ from gossamer.modules.json.scanning import (
 )
 
 LEAF_BYTES: Final = 2048
-_PAGE_BYTES: Final = 400
+_PAGE_BYTES: Final = 640  # above Python's small objects, so that pages reuse the memory of divided texts
 _PAGE_ELEMENTS: Final = 32
 
 # Resident bytes: of an empty branch, and of the list slots, dictionary entry and integer that each item needs.

@@ -38,9 +38,9 @@ def canonical(text: bytes, depth: i64 = 0) -> bytes:
     need = survey(text, depth)
     if find_byte(text, BACKSLASH) >= 0 and (text.find(b"\\u") >= 0 or text.find(b"\\/") >= 0):
         need |= _REWRITE
-    if need == _MINIFY:
-        return minify(text)
-    return rewrite(text, need == _ROUND_INTEGERS)
+    result = minify(text) if need == _MINIFY else rewrite(text, need == _ROUND_INTEGERS)
+    # msgspec's result keeps the spare room of its buffer, which used_memory would not count.
+    return memoryview(result).tobytes() if len(result) > 64 else result
 
 
 def survey(text: bytes, depth: i64) -> i64:
@@ -117,6 +117,8 @@ def _survey_number(text: bytes, start: i64) -> tuple[i64, i64]:
         if code < 48 or code > 57:
             if code == 46:
                 point = at
+                while at + 8 <= size and load(text, at + 1, 7) & 0xF0F0F0F0F0F0F0 == 0x30303030303030:
+                    at += 7  # digits, or else invalid
             elif code == 101 or code == 69:
                 exponent = True
             elif code != 45 and code != 43:

@@ -6,6 +6,7 @@ from typing import Final, final
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
+from gossamer.base.intrinsics import cut, find_byte
 from gossamer.base.numbers import parse_int64
 from gossamer.base.regex import InvalidPattern, compile_text_search
 from gossamer.modules.json import paths
@@ -204,15 +205,12 @@ class Selection:
                 found.append(match)
             return
         self.scan(node)
-        if following.kind == paths.NAMES and following.definite and isinstance(node, bytes):
-            name = following.texts[0]
-            first = node.find(name)
-            if first < 0:
-                return
-            if node.find(name, first + 1) < 0 and member(node, name) is not None:
-                found.append(match)
-                return
         found.append(match)
+        if following.kind == paths.NAMES and isinstance(node, bytes):
+            if find_byte(cut(node, 1, len(node)), OBJECT) < 0:
+                return
+            if following.definite and node.find(following.texts[0]) < 0:
+                return
         for child in self.children(match):
             self.descend(child, following, found)
 
@@ -301,9 +299,10 @@ class Selection:
         if term.kind == paths.LITERAL:
             return term.texts[0]
         start = match if term.kind == paths.CURRENT else self.root
-        if term.definite and isinstance(start.node, bytes):
-            self.spend(len(term.parts) * (size_of(start.node) >> 7))
-            return follow(start.node, term.parts)
+        node = start.node
+        if term.definite and isinstance(node, bytes):
+            self.spend(len(term.parts) * (len(node) >> 7))
+            return follow(node, term.parts)
         found = self.matches(start, term.parts)
         return found[0].node if len(found) == 1 else None
 
