@@ -1,17 +1,15 @@
 """The built-in modules."""
 
-from importlib import import_module
-from importlib.util import find_spec
 from typing import Final
 
 from gossamer.datatypes.module_values import DataType
-from gossamer.modules.declaration import Module
+from gossamer.modules.json.declarations import MODULE as JSON
+from gossamer.modules.probabilistic.declarations import MODULE as PROBABILISTIC
+from gossamer.modules.search.declarations import MODULE as SEARCH
+from gossamer.modules.timeseries.declarations import MODULE as TIMESERIES
+from gossamer.modules.vectorsets.declarations import MODULE as VECTORSETS
 
-MODULES: Final[list[Module]] = [
-    import_module(f"gossamer.modules.{name}.declarations").MODULE
-    for name in ("json", "search", "probabilistic", "timeseries", "vectorsets")
-    if find_spec(f"gossamer.modules.{name}") and find_spec(f"gossamer.modules.{name}.declarations")
-]
+MODULES: Final = (JSON, SEARCH, PROBABILISTIC, TIMESERIES, VECTORSETS)
 COMMANDS: Final = tuple(each.declared for module in MODULES for each in module.commands)
 VERSIONS: Final = {module.name: module.version for module in MODULES}
 STORED_TYPES: Final = {each.name: each for module in MODULES for each in module.stored_types}
