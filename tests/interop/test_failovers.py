@@ -9,10 +9,21 @@ from interop.writes import fill
 from support.clusters import ClusterOfProcesses
 from support.replicas import catch_up, data_of
 from support.sentinels import NAME, SentinelGroup
-from support.servers import CURRENT_PEERS, ServerProcess, wait_until
+from support.servers import CURRENT_PEERS, NO_MODULES, ServerProcess, wait_until
 
 pytestmark = pytest.mark.peers
 VECTOR = ("VADD", "vectors", "VALUES", 2, 1, 2, "a")
+
+
+@pytest.fixture
+def no_modules(monkeypatch):
+    """Gossamer then cannot apply VECTOR, and diverges."""
+    command_line = ServerProcess.command_line
+    monkeypatch.setattr(
+        ServerProcess,
+        "command_line",
+        lambda self: [*command_line(self), *NO_MODULES * (self.kind == "gossamer")],
+    )
 
 
 def call(server, *words):
@@ -38,7 +49,7 @@ def test_mixed_sentinels_fail_over_to_gossamer_and_back(compat):
             group.wait_following(new.port)
 
 
-def test_no_sentinel_promotes_a_diverged_replica():
+def test_no_sentinel_promotes_a_diverged_replica(no_modules):
     kinds = ["gossamer", "redis-server-8.8", "valkey-server-9"]
     with SentinelGroup(kinds, ["redis-server-8.8", "gossamer"], down_after_ms=5000) as group:
         primary, replica = group.servers
@@ -92,14 +103,14 @@ def test_the_writes_of_cluster_mode_replicate(kind, from_gossamer):
         assert "CRITICAL" not in replica.log_tail()
 
 
-def test_a_diverged_cluster_replica_does_not_stand_for_election():
+def test_a_diverged_cluster_replica_does_not_stand_for_election(no_modules):
     with shard("redis-server-8.8", "gossamer") as (primary, replica):
         call(primary, *VECTOR)
         wait_until(lambda: b"replica_diverged:1" in call(replica, "INFO").raw, 30)
         assert b"diverged" in call(replica, "CLUSTER", "FAILOVER", "FORCE").raw
 
 
-def test_an_election_passes_over_a_diverged_replica_that_has_restarted():
+def test_an_election_passes_over_a_diverged_replica_that_has_restarted(no_modules):
     kinds = ["redis-server-8.8"] * 3 + ["gossamer"] + ["redis-server-8.8"] * 2
     arguments = ["--cluster-replica-validity-factor", "0", "--repl-diskless-sync-delay", "0"]
     with ClusterOfProcesses(kinds, 3, 1, [*arguments, "--cluster-node-timeout", "5000"]) as cluster:

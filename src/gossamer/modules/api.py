@@ -67,6 +67,9 @@ class AuxCodec:
     def write(self, writer: FieldWriter, content: Any, when: int) -> None:
         raise NotImplementedError
 
+    def check_libraries(self, content: Any) -> None:
+        """Raise MissingExtra if a server could not use it. It asks before it gives up its old data."""
+
     def commands(self, content: Any) -> Iterable[list[bytes]]:
         """The public commands that recreate it: equal for equal data, whichever server wrote it."""
         raise NotImplementedError

@@ -116,8 +116,6 @@ class Loader(Visitor):
             if isinstance(declared, AuxType) and self.has_modules:
                 declared.state_class.get()
             aux_type, content = read_module(Input(data), True, self.has_modules)
-            if isinstance(aux_type, AuxType) and content is not None:
-                self.report.module_aux[aux_type] = content
         except MissingExtra as missing:
             self.report.opaque_aux.append(data)
             self.on_warning(
@@ -130,6 +128,18 @@ class Loader(Visitor):
                 "search index definitions): it is not loaded and will not be in files that this server writes; "
                 + error.reason.partition(": ")[2]
             )
+        else:
+            if isinstance(aux_type, AuxType) and content is not None:
+                self._keep_aux(aux_type, content)
+
+    def _keep_aux(self, aux_type: AuxType, content: object) -> None:
+        try:
+            aux_type.codec().check_libraries(content)
+        except MissingExtra as missing:
+            raise UnsupportedError(
+                f"A search index cannot be loaded: {missing.message[4:].decode()}"
+            ) from None
+        self.report.module_aux[aux_type] = content
 
     def on_warning(self, text: str) -> None:
         self.report.warnings.append(text)

@@ -1,6 +1,7 @@
 """Backups and archives hold every key, whatever is denied or being moved."""
 
 import io
+import shlex
 
 import pytest
 
@@ -23,7 +24,7 @@ from support.data_path import (
     open_slot,
     succeeds,
 )
-from support.servers import ServerProcess, packaged_program, wait_until
+from support.servers import NO_MODULES, ServerProcess, packaged_program, program_of, wait_until
 
 pytestmark = pytest.mark.peers
 REDIS = "redis-server-7.4"
@@ -141,9 +142,12 @@ def test_an_archive_with_module_data_needs_a_server_with_the_module(is_in_snapsh
             do(source, "VADD v VALUES 2 2 1 b")
             archived_until(tmp_path, now_ms())
         words = ["restore", tmp_path, target, "--to", "latest"]
-        assert "--replay-server" in fails(*words) and not do(target, "DBSIZE")
-        succeeds(*words, "--replay-server", packaged_program(kind))
-        assert do(target, "VCARD v") == do(source, "VCARD v")
+        bare = shlex.join([*program_of("gossamer"), *NO_MODULES])
+        assert "--replay-server" in fails(*words, "--replay-server", bare) and not do(target, "DBSIZE")
+        for options in ([], ["--replay-server", packaged_program(kind)]):
+            do(target, "FLUSHALL")
+            succeeds(*words, *options)
+            assert do(target, "VSIM v ELE b") == do(source, "VSIM v ELE b")
 
 
 @pytest.mark.parametrize("header", [b"REDIS0042", b"VALKEY099"])

@@ -224,10 +224,10 @@ def test_libraries_are_carried_without_keys_or_said_to_be_left_out(source, targe
 def test_a_search_index_is_carried_or_the_job_fails(target, tmp_path):
     indexed, made = MODULES / "stack74-hash-index.rdb", tmp_path / "made.rdb"
     convert = ["rdb", "convert", "--to", "redis-7.4", indexed, made]
-    for words in (convert, ["rdb", "-c", "protocol", indexed, "-f", made], ["restore", indexed, target]):
-        assert "search indexes): ft_index0" in fails(*words)
-        assert not list(tmp_path.iterdir())
-    assert "ft_index0" in fails("compare", indexed, target, status=3)
+    assert "search indexes): ft_index0" in fails(*convert) and not list(tmp_path.iterdir())
+    assert "FT.CREATE" in succeeds("rdb", "-c", "protocol", indexed)
+    assert "unknown command 'FT.CREATE'): index hidx" in fails("restore", indexed, target)
+    assert "index hidx" in fails("compare", indexed, target, status=3)
     succeeds("restore", MODULES / "stack74-plain.rdb", target, "--replace")
     for words in ([*convert, "--keep-modules"], ["rdb", "merge", indexed, made], ["restore", indexed, made]):
         succeeds(*words)
@@ -245,7 +245,7 @@ def test_module_values_and_arrays_reach_a_server_that_has_them(target, tmp_path)
             *(f"VADD vectors VALUES 2 {n} 3 e{n}" for n in range(40)),
         )
         succeeds("backup", source, tmp_path)
-        assert "1 values" in succeeds("backup", "verify", tmp_path)
+        assert "restored 3 keys" in succeeds("backup", "verify", tmp_path)
         succeeds("restore", tmp_path, same)
         assert do(same, "VCARD vectors") == 40 and do(same, "ARGET array 6") == b"b"
         succeeds("compare", source, same)

@@ -53,6 +53,10 @@ class IndexCodec(AuxCodec):
             raise reader.fail("Duplicate name of a search index or alias")
         return schemas or None
 
+    def check_libraries(self, content: Any) -> None:
+        for schema in content:
+            load_part("index").Index(schema).revise(False)
+
     def write(self, writer: FieldWriter, content: Any, when: int) -> None:
         writer.unsigned(len(content))
         for schema in content:
