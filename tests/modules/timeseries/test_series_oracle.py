@@ -27,6 +27,8 @@ def range_options(rng, now, aggregators, reverse=False):
         words.append(maybe(rng, f"ALIGN {rng.choice(['-', '+', 3])}"))
         words.append(f"AGGREGATION {aggregator} {rng.choice([3, 10, 45])}")
         words += [maybe(rng, f"BUCKETTIMESTAMP {rng.choice('-+~')}"), maybe(rng, "" if reverse else "EMPTY")]
+        if aggregator == "twa" and words[-1]:
+            del words[-2]  # with both options, Redis Stack can omit the last bucket
     return " ".join(map(str, words))
 
 
