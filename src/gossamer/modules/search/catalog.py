@@ -29,7 +29,6 @@ class Catalog(ModuleState):
         self.checked_tick: i64 = 0  # TEMPORARY indexes are checked every 100 ms
         self.discarded: list[Any] = []  # containers of dropped indexes, which are emptied in slices
         self.discarded_bytes: i64 = 0
-        self.cursors: Any = None
         self.profiled: list[object] | None = None  # receives the Result of a query within FT.PROFILE
         self.default_scorer: bytes = b""  # empty: that of the emulated release
         self.settings: dict[bytes, int] = {

@@ -15,6 +15,7 @@ from gossamer.modules.search.schema import MAX_TEXT_FIELDS, Field
 from gossamer.modules.search.scoring import DISMAX, Scorer
 from gossamer.modules.search.vocabulary import Budget
 
+_FEW_CHILDREN: Final = 8
 _SEEK_STEPS: Final = 8  # a search in a list of postings costs as much as reading this many
 
 
@@ -69,12 +70,16 @@ class Operator:
         """Whether one document matches. If so, append the positions of its terms, in all fields unless `scoped`."""
         return False
 
+    def children_for(self, doc: i64) -> list["Operator"]:
+        """The children that may match a document."""
+        return self.children
+
     def distance(self, doc: i64) -> i64:
         """How far apart the children are in a matching document; TFIDF and BM25 divide by it."""
         matched: i64 = 0
         squares = 0.0
         previous: list[int] = []
-        for child in self.children:
+        for child in self.children_for(doc):
             positions: list[int] = []
             if child.probe(doc, False, positions):
                 matched += 1
@@ -302,8 +307,35 @@ class Union(Operator):
         super().__init__(scorer, budget, b"UNION", 0)
         self.children = children
         self.label = label
+        # Made by children_for(): the positions of the children that are terms of one index, and of the others.
+        self.inverted: InvertedIndex | None = None
+        self.by_number: dict[int, int] = {}
+        self.others: list[int] = []
         for child in children:
             self.estimate += child.estimate
+
+    def group_children(self) -> None:
+        for at, child in enumerate(self.children):
+            if (
+                isinstance(child, Term)
+                and (self.inverted is None or self.inverted is child.index)
+                and child.postings.number not in self.by_number
+            ):
+                self.inverted = child.index
+                self.by_number[child.postings.number] = at
+            else:
+                self.others.append(at)
+
+    def children_for(self, doc: i64) -> list[Operator]:
+        """With many children, reading the document's own terms is cheaper than searching the postings of each."""
+        if len(self.children) > _FEW_CHILDREN and not (self.by_number or self.others):
+            self.group_children()
+        inverted = self.inverted
+        if inverted is None or inverted.occurrences(doc) > 2 * len(self.by_number):
+            return self.children
+        self.budget.spend(4 * inverted.occurrences(doc))
+        found = [self.by_number[number] for number in inverted.term_numbers(doc) if number in self.by_number]
+        return [self.children[at] for at in sorted(found + self.others)]
 
     def gather(self, among: Hits | None) -> Hits:
         hits = Hits(min(self.estimate, self.documents.count if among is None else among.count))
@@ -325,7 +357,7 @@ class Union(Operator):
 
     def probe(self, doc: i64, scoped: bool, positions: list[int]) -> bool:
         found = False
-        for child in self.children:
+        for child in self.children_for(doc):
             if child.probe(doc, scoped, positions):
                 found = True
         return found

@@ -16,7 +16,7 @@ from librt.vecs import vec
 from mypy_extensions import i64
 
 from gossamer.modules.search.documents import BYTES_OVERHEAD, ID_MASK, Documents
-from gossamer.modules.search.vocabulary import Budget, Vocabulary
+from gossamer.modules.search.vocabulary import Vocabulary
 
 MAX_FREQUENCY: Final = 0xFFFFF
 MAX_POSITION: Final = 0x1FFFFFF
@@ -93,9 +93,6 @@ class InvertedIndex:
         slots: i64 = len(self.records) + len(self.by_number) + 5 * len(self.free_numbers)
         return self.term_bytes + self.record_bytes + tables + 8 * slots
 
-    def similar(self, word: bytes, distance: int) -> list[bytes]:
-        return self.vocabulary.similar(word, distance, Budget(0))
-
     def term(self, word: bytes, is_derived: bool) -> Postings:
         """Find or create a term; the caller adds an occurrence of it."""
         table = self.derived if is_derived else self.terms
@@ -113,18 +110,24 @@ class InvertedIndex:
             self.vocabulary.add(word)
         return created
 
+    def occurrences(self, doc: i64) -> i64:
+        return len(self.records[doc]) >> 3 if doc < len(self.records) else 0
+
+    def term_numbers(self, doc: i64) -> list[int]:
+        numbers: list[int] = []
+        for at in range(self.occurrences(doc)):
+            link: i64 = read_i64_le(self.records[doc], at * 8) >> 32
+            if link & 1:
+                numbers.append(link >> 1)
+        return numbers
+
     def remove(self, doc: i64) -> None:
         """Forget a document that the table has removed."""
-        if doc >= len(self.records) or not self.records[doc]:
-            return
-        record = self.records[doc]
-        self.records[doc] = b""
-        size: i64 = len(record)
-        self.record_bytes -= size + BYTES_OVERHEAD
-        for at in range(size >> 3):
-            link: i64 = read_i64_le(record, at * 8) >> 32
-            if link & 1:
-                self.release(self.by_number[link >> 1])
+        if self.occurrences(doc):
+            for number in self.term_numbers(doc):
+                self.release(self.by_number[number])
+            self.record_bytes -= len(self.records[doc]) + BYTES_OVERHEAD
+            self.records[doc] = b""
 
     def release(self, postings: Postings) -> None:
         postings.live -= 1

@@ -191,6 +191,7 @@ class Page:
             if distances is None:
                 present, value = one_field(self.index.schema, source, path, self.request.options.dialect)
                 if present:
+                    self.result.planner.budget.spend(len(value or b"") >> 3)
                     fields[name] = value
             elif doc in distances:
                 fields[name] = b"%.12g" % distances[doc]
