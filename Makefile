@@ -142,10 +142,13 @@ scale: setup $(STAMPS)/test-tools ## simulate clusters of 200 and 2,000 nodes th
 	@PYTHONPATH=src:tests $(BIN)/python -m sim.compiled sim.cluster.scale_runs $(ARGS)
 
 ##@ Fuzzers
-.PHONY: fuzz fuzz-json packets payloads hostile
+.PHONY: fuzz fuzz-json fuzz-search packets payloads hostile
 
 fuzz: setup $(STAMPS)/test-tools ## a million damaged and split inputs for the request parser; INPUTS=... ARGS="--seed 1"
 	@PYTHONPATH=tests $(BIN)/python -m fuzz.parser_fuzz --inputs $(INPUTS) $(ARGS)
+
+fuzz-search: setup $(STAMPS)/test-tools ## a million damaged search queries; INPUTS=... ARGS="--seed 1"
+	@PYTHONPATH=tests $(BIN)/python -m fuzz.query_fuzz --inputs $(INPUTS) $(ARGS)
 
 fuzz-json: setup $(STAMPS)/test-tools ## a million damaged JSON documents and paths; INPUTS=... ARGS="--seed 1"
 	@PYTHONPATH=tests $(BIN)/python -m fuzz.json_fuzz --inputs $(INPUTS) $(ARGS)

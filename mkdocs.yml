@@ -63,5 +63,6 @@ nav:
       - Sentinel: design/sentinel.md
       - Cluster: design/cluster.md
       - Join agent: design/joining.md
+      - Search: design/search.md
       - Toolbox: design/toolbox.md
       - Test kit: design/testing.md

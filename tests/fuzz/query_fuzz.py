@@ -1,6 +1,6 @@
 """Fuzzing search: damaged queries, options and schemas get a well-formed reply and never an internal error.
 
-    PYTHONPATH=src:tests python -m fuzz.query_fuzz --inputs 1000000 --seed 1
+PYTHONPATH=src:tests python -m fuzz.query_fuzz --inputs 1000000 --seed 1
 """
 
 import argparse
@@ -11,7 +11,7 @@ from support.engines import new_client
 
 PIECES = [
     *(bytes([code]) for code in b"()[]{}|-~%*:;\"'@$\\ \0\xff\xc3,.=<>!?"),
-    *b"=> w' @t: @g:{ @n:[ @n>= @p:[ @t|u: $w $n $v the inf nan 1e999 9223372036854775807 ismissing( \"\"".split(),
+    *b'=> w\' @t: @g:{ @n:[ @n>= @p:[ @t|u: $w $n $v the inf nan 1e999 9223372036854775807 ismissing( ""'.split(),
     b"=>{$weight: 1e308}",
     b"=>{$slop: 1; $inorder: true}",
     b"=>[KNN $n @v $v AS d]",
@@ -22,7 +22,20 @@ OPTIONS = (
     "SORTBY t,SORTBY u DESC,SORTBY p,SORTBY v,SORTBY d,RETURN 4 n AS m $..t,INFIELDS 1 u,INKEYS 1 doc:1,FILTER n 0 5,"
     "GEOFILTER p 1 45 300 km,SCORER BM25STD.NORM,SCORER HAMMING,LANGUAGE chinese,HIGHLIGHT,SUMMARIZE,TIMEOUT 1"
 )
-WORDS = ["", "0", "-1", "inf", "nan", "1e308", "9223372036854775807", "AS", "NOINDEX", "SORTABLE", "TAG", b"\xff\r\n"]
+WORDS = [
+    "",
+    "0",
+    "-1",
+    "inf",
+    "nan",
+    "1e308",
+    "9223372036854775807",
+    "AS",
+    "NOINDEX",
+    "SORTABLE",
+    "TAG",
+    b"\xff\r\n",
+]
 
 
 def damaged_query(rng):
@@ -46,7 +59,9 @@ def campaign(inputs, seed):
     client = new_client()
     vector = "AS v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2"
     for on_json in (0, 1):
-        created = client.call(*search_corpus.create_command(on_json, on_json), "$.v" if on_json else "v", *vector.split())
+        created = client.call(
+            *search_corpus.create_command(on_json, on_json), "$.v" if on_json else "v", *vector.split()
+        )
         assert not created.is_error
     accepted = 0
     for number in range(inputs):
@@ -60,10 +75,14 @@ def campaign(inputs, seed):
             client.call("FT.INFO", "other")
             client.call("FT.DROPINDEX", "other")
         index = rng.randrange(2)
-        start = rng.choice([["FT.SEARCH", index]] * 4 + [["FT.EXPLAIN", index], ["FT.PROFILE", index, "SEARCH", "QUERY"]])
+        start = rng.choice(
+            [["FT.SEARCH", index]] * 4 + [["FT.EXPLAIN", index], ["FT.PROFILE", index, "SEARCH", "QUERY"]]
+        )
         options = damaged_words(rng, " ".join(rng.sample(OPTIONS.split(","), rng.randrange(4))).split())
         params = ["PARAMS", 6, "w", rng.choice(WORDS), "n", rng.choice([3, 3, *WORDS]), "v", "abc?"]
-        accepted += not client.call(*start, damaged_query(rng), *params, "DIALECT", rng.randint(1, 3), *options).is_error
+        accepted += not client.call(
+            *start, damaged_query(rng), *params, "DIALECT", rng.randint(1, 3), *options
+        ).is_error
     return accepted
 
 
@@ -72,4 +91,6 @@ if __name__ == "__main__":
     parser.add_argument("--inputs", type=int, default=100_000)
     parser.add_argument("--seed", type=int, default=1)
     arguments = parser.parse_args()
-    print(f"{campaign(arguments.inputs, arguments.seed)} of {arguments.inputs} queries accepted, no internal error")
+    print(
+        f"{campaign(arguments.inputs, arguments.seed)} of {arguments.inputs} queries accepted, no internal error"
+    )

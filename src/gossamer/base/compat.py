@@ -72,6 +72,9 @@ class Compat:
         self.omits_empty_arguments: bool =      row(".   .   .   .   x   .   .", at)
         self.names_commandlog: bool =           row(".   .   .   .   .   .   x", at)
 
+        # Search: BM25STD with b = 0.75 by default, errors for unknown fields, profiles by shard.
+        self.search_of_redis_8: bool =          row(".   .   .   x   x   .   .", at)
+
         # Configuration and ACL.
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
         self.primary_directives: bool =         row(".   .   .   .   .   x   x", at)

@@ -253,7 +253,10 @@ class Engine:
             if self.gates.closed & GATE_LOADING:
                 modules.deliver()
             else:
+                is_awaited = len(self.waiting.rooms.polling) > 0 and modules.is_building()
                 modules.work()
+                if is_awaited and not modules.is_building():
+                    self.waiting.poll()
         except Exception as bug:
             self.survive("the background work of a module", bug, None)
 

@@ -194,6 +194,9 @@ class ModuleStates:
                 if state.step():
                     self.has_work = True
 
+    def is_building(self) -> bool:
+        return any(state.is_building() for state in self.states)
+
     def build(self) -> bool:
         """Run a slice of each build; True if none was needed."""
         is_built = True

@@ -55,7 +55,9 @@ def assert_equals_scan(client, rng, queries=30):
     for name, stored in documents.items():
         assert stored
         for query, matches in [("*", bool), *(corpus.query(rng) for _ in range(queries))]:
-            count, *found = client.call("FT.SEARCH", name, query, "NOCONTENT", "LIMIT", 0, 9999, "DIALECT", 2).plain()
+            count, *found = client.call(
+                "FT.SEARCH", name, query, "NOCONTENT", "LIMIT", 0, 9999, "DIALECT", 2
+            ).plain()
             expected = sorted(key for key, fields in stored.items() if matches(fields))
             assert (count, sorted(found)) == (len(expected), expected), query
 
@@ -80,7 +82,10 @@ def test_random_writes_expiry_and_swapped_databases():
 
 def test_restarts_full_sync_and_failover():
     rng = random.Random(2)
-    with start_gossamer("redis:7.4", "--appendonly", "yes", "--repl-diskless-sync-delay", "0") as primary, start_gossamer("redis:7.4") as replica:
+    with (
+        start_gossamer("redis:7.4", "--appendonly", "yes", "--repl-diskless-sync-delay", "0") as primary,
+        start_gossamer("redis:7.4") as replica,
+    ):
         with primary.client() as client:
             write_randomly(client, rng, 200)
             create_both(client)
@@ -96,9 +101,15 @@ def test_restarts_full_sync_and_failover():
             ask(client, "FT.CREATE brief PREFIX 1 gone: TEMPORARY 1 SCHEMA t TEXT")
             ask(client, "HSET doc:field t fleeting u red")
             ask(client, "HPEXPIRE doc:field 1 FIELDS 1 t")
-            wait_until(lambda: ask(client, "EXISTS gone:1") == 0 and ask(client, "FT.SEARCH hashes fleeting") == [0], "expiry")
+            wait_until(
+                lambda: ask(client, "EXISTS gone:1") == 0 and ask(client, "FT.SEARCH hashes fleeting") == [0],
+                30,
+            )
             catch_up(client)
-            assert (sorted(ask(second, "FT._LIST")), ask(second, "EXISTS gone:1")) == ([b"hashes", b"json"], 0)
+            assert (sorted(ask(second, "FT._LIST")), ask(second, "EXISTS gone:1")) == (
+                [b"hashes", b"json"],
+                0,
+            )
             assert_equals_scan(second, rng)
             primary.crash()
             ask(second, "REPLICAOF NO ONE")
@@ -114,7 +125,15 @@ def test_restarts_full_sync_and_failover():
 def test_an_expired_key_is_not_counted_before_its_removal():
     clock = ManualClock()
     client = EngineClient(new_engine(clock))
-    for line in ("FT.CREATE i SCHEMA t TEXT", "HSET a t x", "HSET b t x", "EXPIRE a 1", "EXPIRE b 1", "FT.INFO i", "PERSIST b"):
+    for line in (
+        "FT.CREATE i SCHEMA t TEXT",
+        "HSET a t x",
+        "HSET b t x",
+        "EXPIRE a 1",
+        "EXPIRE b 1",
+        "FT.INFO i",
+        "PERSIST b",
+    ):
         ask(client, line)
     clock.advance_ms(1001)
     assert ask(client, "FT.SEARCH i x NOCONTENT") == [1, b"b"]
@@ -141,7 +160,10 @@ def test_a_query_waits_for_a_build_and_others_do_not():
     client.call("DEL", *(number for number in range(4500) if number % 3))
     engine.end_iteration()
     assert float(info(client)[b"gc_stats"][1]) >= 3000 * 16
-    assert ask(client, "FT.SEARCH i word FILTER n 1500 (3000 SORTBY n DESC NOCONTENT LIMIT 0 1") == [500, b"2997"]
+    assert ask(client, "FT.SEARCH i word FILTER n 1500 (3000 SORTBY n DESC NOCONTENT LIMIT 0 1") == [
+        500,
+        b"2997",
+    ]
 
 
 def test_reported_memory_is_near_the_allocated_and_is_freed_without_the_collector():
@@ -197,7 +219,13 @@ def test_filter_alter_aliases_and_drop():
 
 @pytest.mark.parametrize(
     "line",
-    ["FT.SEARCH secret *", "FT.TAGVALS secret g", "FT.CREATE j SCHEMA g TAG", "FT.DROPINDEX open DD", "FT.CREATE j PREFIX 1 open: TEMPORARY 1 SCHEMA g TAG"],
+    [
+        "FT.SEARCH secret *",
+        "FT.TAGVALS secret g",
+        "FT.CREATE j SCHEMA g TAG",
+        "FT.DROPINDEX open DD",
+        "FT.CREATE j PREFIX 1 open: TEMPORARY 1 SCHEMA g TAG",
+    ],
 )
 def test_an_index_gives_no_access_beyond_the_key_patterns(line):
     client = new_client()
@@ -215,5 +243,5 @@ def test_a_dump_of_redis_stack_loads_and_eviction_is_followed(tmp_path):
         name = ask(client, "FT._LIST")[0].decode()
         assert ask(client, f"FT.SEARCH {name} *")[0] > 0
         ask(client, "CONFIG SET maxmemory-policy allkeys-random maxmemory 1")
-        wait_until(lambda: ask(client, "DBSIZE") == 0, "eviction")
+        wait_until(lambda: ask(client, "DBSIZE") == 0, 30)
         assert ask(client, f"FT.SEARCH {name} *") == [0]

@@ -5,7 +5,7 @@ import shlex
 import pytest
 
 from fuzz.query_fuzz import campaign
-from gossamer.base.compat import Compat
+from gossamer.base.compat import COMPATS
 from support.engines import new_client
 
 PETS = """
@@ -19,7 +19,7 @@ HSET e n bad t cat
 
 
 def prepared(script, compat="redis:7.4"):
-    client = new_client(Compat(compat))
+    client = new_client(COMPATS[compat])
     for line in script.strip().splitlines():
         assert not client.call(*shlex.split(line)).is_error, line
     return client
@@ -80,7 +80,14 @@ def test_options(pets, query, options, expected):
 
 @pytest.mark.parametrize(
     ("scorer", "score"),
-    [("TFIDF", 3), ("TFIDF.DOCNORM", 1), ("BM25", 1.1226576863), ("BM25STD", 3.00044364), ("DISMAX", 5), ("DOCSCORE", 1)],
+    [
+        ("TFIDF", 3),
+        ("TFIDF.DOCNORM", 1),
+        ("BM25", 1.1226576863),
+        ("BM25STD", 3.00044364),
+        ("DISMAX", 5),
+        ("DOCSCORE", 1),
+    ],
 )
 def test_scores(pets, scorer, score):
     reply = pets.answer("FT.SEARCH", "i", "dogs cat @g:{z} @n:[0 9]", "WITHSCORES", "SCORER", scorer)
@@ -186,10 +193,21 @@ def test_json_arrays_and_types():
         JSON.SET b $ '{"t": null, "g": true, "n": [4]}'
         JSON.SET c $ '{"n": ["4"]}'
     """)
-    expected = {"*": "ab", "fox hole": "a", '"fox hole"': "", "@g:{x}": "", "@g:{true}": "b", "@n:[0 9]": "ab", "@n:[2 6]": "b"}
+    expected = {
+        "*": "ab",
+        "fox hole": "a",
+        '"fox hole"': "",
+        "@g:{x}": "",
+        "@g:{true}": "b",
+        "@n:[0 9]": "ab",
+        "@n:[2 6]": "b",
+    }
     assert {query: keys(client, query) for query in expected} == expected
     assert client.answer("FT.SEARCH", "i", "fox", "RETURN", 2, "n", "$.g")[2] == [b"n", b"7", b"$.g", b"x,y"]
-    assert client.answer("FT.SEARCH", "i", "fox", "RETURN", 1, "n", "DIALECT", 3)[2] == [b"n", b"[7,1,1,null]"]
+    assert client.answer("FT.SEARCH", "i", "fox", "RETURN", 1, "n", "DIALECT", 3)[2] == [
+        b"n",
+        b"[7,1,1,null]",
+    ]
 
 
 def test_fuzzer():

@@ -34,6 +34,10 @@ def both(request):
         call(*corpus.create_command("i", request.param))
         for number in range(62):
             call(*corpus.write_command(f"doc:{number}", corpus.document(rng), request.param))
+        # Redis can miss the newest document under a negation in a union, so let that be a deleted one.
+        call(*corpus.write_command("doc:last", {"other": 1}, request.param))
+        call("FT.INFO", "i")
+        call("DEL", "doc:last")
         yield call
 
 
@@ -56,7 +60,9 @@ def test_best_scores(both, scorer):
     both("HELLO", 2)
     for _ in range(60):
         words = rng.sample(corpus.WORDS, rng.randint(1, 3))
-        query = rng.choice([words[:1], ["|".join(words[:2])], [" ".join(words), "VERBATIM"], ['"' + " ".join(words) + '"']])
+        query = rng.choice(
+            [words[:1], ["|".join(words[:2])], [" ".join(words), "VERBATIM"], ['"' + " ".join(words) + '"']]
+        )
         replies = both("FT.SEARCH", "i", *query, "NOCONTENT", "WITHSCORES", "SCORER", scorer)
         ours, theirs = ([float(score) for score in reply.plain()[::2]] for reply in replies)
         assert ours == pytest.approx(theirs), query
@@ -69,10 +75,13 @@ def observed(server):
             info = client.call("FT.INFO", name).plain()
             return info[info.index(b"indexing") + 1] == 0
 
-        wait_until(lambda: is_built("a") and is_built("b"), "the indexes")
+        wait_until(lambda: is_built("a") and is_built("b"), 30)
         assert client.call("SAVE").value == b"OK"
         return [
-            (client.call("FT.INFO", name).plain()[:10], set(client.call("FT.SEARCH", name, query, "NOCONTENT", "LIMIT", 0, 99).plain()))
+            (
+                client.call("FT.INFO", name).plain()[:10],
+                set(client.call("FT.SEARCH", name, query, "NOCONTENT", "LIMIT", 0, 99).plain()),
+            )
             for name in ("a", "alias")
             for query in ("*", "red", "blue", "gray", "*ust", "@g:{new}")
         ]

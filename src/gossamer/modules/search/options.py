@@ -17,7 +17,7 @@ from gossamer.modules.search.syntax import Node
 class QueryOptions:
     def __init__(self, catalog: Catalog) -> None:
         self.settings: dict[bytes, int] = catalog.settings
-        self.redis_8: bool = catalog.keyspace.state.limits.compat.redis_80
+        self.redis_8: bool = catalog.keyspace.state.limits.compat.search_of_redis_8
         self.dialect: i64 = catalog.settings[b"DEFAULT_DIALECT"]
         self.timeout_ms: i64 = catalog.settings[b"TIMEOUT"]
         self.scorer: bytes = catalog.default_scorer or (b"BM25STD" if self.redis_8 else b"TFIDF")

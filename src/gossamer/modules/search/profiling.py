@@ -78,7 +78,7 @@ def profile(session: Caller, argv: list[bytes]) -> None:
         return
     run = search if kind == b"SEARCH" else load_part("aggregate.command").aggregate
     reply, catalog, clock = session.reply, catalog_of(session), session.engine.turn.clock
-    redis_8 = session.limits.compat.redis_80
+    redis_8 = session.limits.compat.search_of_redis_8
     start = len(reply.out)
     reply.raw(b"*2\r\n" if reply.protocol == 2 else b"%2\r\n+Results\r\n" if redis_8 else b"")
     results: list[Any] = []
