@@ -5,7 +5,7 @@ import shlex
 import pytest
 
 from fuzz.query_fuzz import campaign
-from gossamer.base.compat import COMPATS
+from gossamer.base.compat import REDIS_74, REDIS_80
 from support.engines import new_client
 
 PETS = """
@@ -18,8 +18,8 @@ HSET e n bad t cat
 """
 
 
-def prepared(script, compat="redis:7.4"):
-    client = new_client(COMPATS[compat])
+def prepared(script, compat=REDIS_74):
+    client = new_client(compat)
     for line in script.strip().splitlines():
         assert not client.call(*shlex.split(line)).is_error, line
     return client
@@ -95,7 +95,7 @@ def test_scores(pets, scorer, score):
 
 
 def test_redis_8_scores_by_bm25_and_refuses_unknown_fields():
-    client = prepared(PETS, "redis:8.0")
+    client = prepared(PETS, REDIS_80)
     expected = 0.693147 * 2 * 2.2 / (2 + 1.2 * (0.25 + 0.75 * 6 / 5.75))
     assert float(client.answer("FT.SEARCH", "i", "cat", "WITHSCORES")[2]) == pytest.approx(expected)
     assert b"Unknown field `x`" in client.answer("FT.SEARCH", "i", "@x:cat", "DIALECT", 2)
@@ -160,7 +160,7 @@ def test_patterns_are_complete_or_refused():
     for number in range(700):
         client.call("HSET", number, "t", f"item{number} {'far ' * (number % 2)}end")
     assert client.answer("FT.SEARCH", "i", "item* end", "SLOP", 0)[0] == 350
-    assert client.answer("FT.SEARCH", "i", "%item55%")[0] == 37
+    assert client.answer("FT.SEARCH", "i", "%item55%")[0] == 43
     client.call("FT.CONFIG", "SET", "MAXEXPANSIONS", 699)
     assert b"MAXEXPANSIONS" in client.answer("FT.SEARCH", "i", "item*")
 

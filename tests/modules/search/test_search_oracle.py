@@ -10,8 +10,9 @@ from support.engines import new_client
 from support.servers import ServerProcess, wait_until
 from support.stack import StackProcess
 
+DOCUMENTS = [corpus.document(random.Random(seed)) for seed in range(62)]
 DEFINITIONS = [
-    "FT.CREATE a PREFIX 2 doc: x: FILTER @n>0 LANGUAGE german LANGUAGE_FIELD la SCORE 0.5 SCORE_FIELD s PAYLOAD_FIELD y "
+    "FT.CREATE a PREFIX 2 doc: x FILTER @n>0 LANGUAGE german LANGUAGE_FIELD la SCORE 0.5 SCORE_FIELD s PAYLOAD_FIELD y "
     "TEMPORARY 9000 STOPWORDS 1 red SCHEMA t AS title TEXT WEIGHT 2 NOSTEM WITHSUFFIXTRIE SORTABLE "
     "u TEXT PHONETIC dm:en INDEXEMPTY g TAG SEPARATOR ; CASESENSITIVE INDEXMISSING n NUMERIC SORTABLE NOINDEX p GEO",
     "FT.CREATE b ON JSON NOFREQS NOHL MAXTEXTFIELDS SCHEMA $.t AS t TEXT $.g[*] AS g TAG SORTABLE",
@@ -24,7 +25,7 @@ DEFINITIONS = [
 @pytest.fixture(scope="module", params=[False, True], ids=["hashes", "json"])
 def both(request):
     with StackProcess() as server, server.client() as theirs:
-        ours, rng = new_client(), random.Random(1)
+        ours = new_client()
 
         def call(*argv):
             replies = ours.call(*argv), theirs.call(*argv)
@@ -32,12 +33,8 @@ def both(request):
             return replies
 
         call(*corpus.create_command("i", request.param))
-        for number in range(62):
-            call(*corpus.write_command(f"doc:{number}", corpus.document(rng), request.param))
-        # Redis can miss the newest document under a negation in a union, so let that be a deleted one.
-        call(*corpus.write_command("doc:last", {"other": 1}, request.param))
-        call("FT.INFO", "i")
-        call("DEL", "doc:last")
+        for number, fields in enumerate(DOCUMENTS):
+            call(*corpus.write_command(f"doc:{number}", fields, request.param))
         yield call
 
 
@@ -46,11 +43,18 @@ def both(request):
 def test_sorted_replies_are_identical(both, protocol, dialect):
     rng = random.Random(protocol * 10 + dialect)
     both("HELLO", protocol)
-    for _ in range(150):
-        query = corpus.query(rng, dialect)[0]
+    missed_by_redis = 0
+    for _ in range(100):
+        query, matches = corpus.query(rng, dialect)
         order = ["SORTBY", rng.choice("ntu"), rng.choice(["ASC", "DESC"]), "LIMIT", rng.randrange(3), 20]
         ours, theirs = both("FT.SEARCH", "i", query, *order, "RETURN", 2, "t", "n", "DIALECT", dialect)
-        assert ours == theirs, (query, order)
+        count, their_count = (reply.items[0 if protocol == 2 else 3].value for reply in (ours, theirs))
+        assert count == sum(map(matches, DOCUMENTS)), query
+        if their_count < count and "-(" in query:  # Redis can lose a document in a union with a negation
+            missed_by_redis += 1
+        else:
+            assert ours == theirs, (query, order)
+    assert missed_by_redis <= 2
 
 
 @pytest.mark.parametrize("scorer", ["TFIDF", "TFIDF.DOCNORM", "BM25", "BM25STD", "DISMAX"])

@@ -17,7 +17,7 @@ from gossamer.modules.search.schema import VECTOR
 from gossamer.modules.search.scoring import HAMMING, SCORERS, UNSCORED, hamming
 from gossamer.modules.search.syntax import Node
 
-__all__: Final = ["QueryOptions", "Result", "parse_query", "query_words", "run_query"]
+__all__: Final = ["QueryOptions", "Result", "parse_query", "run_query"]
 
 
 @final
@@ -52,19 +52,6 @@ class Result:
 def parse_query(index: Index, text: bytes, options: QueryOptions) -> Node:
     stopwords: set[bytes] = set() if options.no_stopwords else index.schema.stopwords
     return Parser(text, options.dialect, options.params, stopwords).parse()
-
-
-def query_words(index: Index, text: bytes, options: QueryOptions) -> list[bytes]:
-    """The plain words of a query, in order."""
-    words: list[bytes] = []
-    waiting = [parse_query(index, text, options)]
-    while waiting:
-        node = waiting.pop()
-        if node.kind == syntax.TERM:
-            words.append(node.text)
-        elif node.kind != syntax.TAGS:
-            waiting += node.children[::-1]
-    return words
 
 
 def _plan(planner: Planner, node: Node) -> Operator:
