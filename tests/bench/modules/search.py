@@ -76,7 +76,7 @@ def run(bench):
                 ours, theirs = pair.measure(
                     row, [["FT.SEARCH", "docs", *query(), "DIALECT", 2] for _ in range(200)]
                 )
-                differing = sum(a.items[0] != b.items[0] for a, b in zip(ours, theirs, strict=True))
+                differing = sum(a.items()[0] != b.items()[0] for a, b in zip(ours, theirs, strict=True))
                 assert differing <= 2, (
                     f"{row}: {differing} counts differ"
                 )  # the stemmers differ in a few words

@@ -207,6 +207,8 @@ def test_filter_alter_aliases_and_drop():
         ("FT.ALIASADD other i", b"OK"),
         ("FT.ALIASADD other i", b"Alias already exists"),
         ("FT.ALTER other SCHEMA ADD g TAG", b"OK"),
+        ("HSET c n 3 g w", 2),
+        ("FT.DEL i c", 1),
         ("FT.TAGVALS other g", [b"y", b"z"]),
         ("FT.DROPINDEX other DD", b"OK"),
         ("KEYS *", [b"a"]),

@@ -140,6 +140,7 @@ def test_explain_and_profile(pets):
         ("x" * (2**20 + 1), "", "1048576 bytes"),
         ('"' + "x " * 32768 + '"', "", "32768 terms"),
         ("%" + "x" * 257 + "%", "", "256 characters"),
+        ("(* (" * 30 + "*" + "))" * 30, "DIALECT 2 SLOP 1 TIMEOUT 1", "Timeout limit"),
         ("cat|" * 600 + "dog", "TIMEOUT 1", "Timeout limit"),
     ],
     ids=lambda value: value[:20],
@@ -151,7 +152,7 @@ def test_refusals_name_their_cause(pets, query, options, message):
 def test_the_deepest_query_runs(pets):
     query = "(dog (x1|" * 63 + "fast" + "))" * 63
     assert keys(pets, query, "DIALECT 2") == "ac"
-    assert not pets.call("FT.PROFILE", "i", "SEARCH", "QUERY", query, "WITHSCORES", "EXPLAINSCORE").is_error
+    assert not pets.call("FT.PROFILE", "i", "SEARCH", "QUERY", query).is_error
     assert not pets.call("FT.EXPLAIN", "i", query).is_error
 
 

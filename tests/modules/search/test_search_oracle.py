@@ -48,7 +48,7 @@ def test_sorted_replies_are_identical(both, protocol, dialect):
         query, matches = corpus.query(rng, dialect)
         order = ["SORTBY", rng.choice("ntu"), rng.choice(["ASC", "DESC"]), "LIMIT", rng.randrange(3), 20]
         ours, theirs = both("FT.SEARCH", "i", query, *order, "RETURN", 2, "t", "n", "DIALECT", dialect)
-        count, their_count = (reply.items[0 if protocol == 2 else 3].value for reply in (ours, theirs))
+        count, their_count = (reply.items()[0 if protocol == 2 else 3].value for reply in (ours, theirs))
         assert count == sum(map(matches, DOCUMENTS)), query
         if their_count < count and "-(" in query:  # Redis can lose a document in a union with a negation
             missed_by_redis += 1

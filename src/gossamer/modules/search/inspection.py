@@ -6,7 +6,7 @@ from typing import Any
 from gossamer.modules.api import CommandError, Session, may_access_prefix, module_state
 from gossamer.modules.search.aggregate.cursors import Cursors
 from gossamer.modules.search.catalog import catalog_of, find_index, open_index, waits_for_index
-from gossamer.modules.search.definition import FIELD_FLAGS, INDEX_FLAGS, SPECIAL_FIELDS
+from gossamer.modules.search.definition import FIELD_FLAGS, INDEX_FLAGS
 from gossamer.modules.search.fields import Failures
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.loading import all_fields, load_document
@@ -26,8 +26,10 @@ def _definition(schema: Schema) -> dict[str, Any]:
         "prefixes": schema.prefixes,
         "filter": schema.filter,
         "default_language": None if schema.language == b"english" else schema.language,
+        "language_field": schema.language_field,
         "default_score": schema.score,
-        **{name: getattr(schema, name) for name in SPECIAL_FIELDS},
+        "score_field": schema.score_field,
+        "payload_field": schema.payload_field,
     }
     return {name: value for name, value in entries.items() if value is not None}
 

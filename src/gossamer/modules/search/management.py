@@ -73,6 +73,22 @@ def alter(session: Session, argv: list[bytes]) -> None:
     _done(session, [b"FT._ALTERIFNX", *argv[1:]])
 
 
+def _delete(session: Session, key: bytes) -> int:
+    if not session.db.delete(key):
+        return 0
+    session.changed(key, NOTIFY_GENERIC, b"del")
+    session.propagate([b"DEL", key])
+    return 1
+
+
+def delete_document(session: Session, argv: list[bytes]) -> None:
+    """As in Redis, the key is deleted with or without DD."""
+    find_index(session, argv[1], b"Unknown Index name")
+    if b" ".join(argv[3:]).upper() not in (b"", b"DD"):
+        raise CommandError(b"Unknown argument `%b`" % argv[-1][:128])
+    session.reply.integer(_delete(session, argv[2]))
+
+
 def drop(session: Session, argv: list[bytes]) -> None:
     """FT.DROPINDEX keeps the documents unless told otherwise; the older FT.DROP deletes them."""
     catalog = catalog_of(session)
@@ -90,9 +106,7 @@ def drop(session: Session, argv: list[bytes]) -> None:
         elif waits_for_index(session, argv[1]):
             return None
         for key in list(open_index(session, argv[1]).documents.ids):
-            if session.db.delete(key):
-                session.changed(key, NOTIFY_GENERIC, b"del")
-                session.propagate([b"DEL", key])
+            _delete(session, key)
     catalog.drop(index)
     return _done(session, drop_command(index))
 

@@ -72,6 +72,7 @@ class Operator:
 
     def children_for(self, doc: i64) -> list["Operator"]:
         """The children that may match a document."""
+        self.budget.spend(_SEEK_STEPS * len(self.children))
         return self.children
 
     def distance(self, doc: i64) -> i64:
@@ -332,8 +333,8 @@ class Union(Operator):
             self.group_children()
         inverted = self.inverted
         if inverted is None or inverted.occurrences(doc) > 2 * len(self.by_number):
-            return self.children
-        self.budget.spend(4 * inverted.occurrences(doc))
+            return super().children_for(doc)
+        self.budget.spend(4 * inverted.occurrences(doc) + _SEEK_STEPS * len(self.others))
         found = [self.by_number[number] for number in inverted.term_numbers(doc) if number in self.by_number]
         return [self.children[at] for at in sorted(found + self.others)]
 
@@ -403,7 +404,7 @@ class Intersection(Operator):
 
     def is_near(self, doc: i64) -> bool:
         terms: list[list[int]] = []
-        for child in self.children:
+        for child in self.children_for(doc):
             positions: list[int] = []
             child.probe(doc, True, positions)
             if positions:
@@ -415,7 +416,7 @@ class Intersection(Operator):
 
     def probe(self, doc: i64, scoped: bool, positions: list[int]) -> bool:
         own: list[int] = []
-        for child in self.rarest_first:
+        for child in self.children_for(doc):
             if not child.probe(doc, scoped, own):
                 return False
         if self.slop >= 0 and not self.is_near(doc):
@@ -452,6 +453,7 @@ class Modifier(Operator):
         return hits
 
     def probe(self, doc: i64, scoped: bool, positions: list[int]) -> bool:
+        self.budget.spend(_SEEK_STEPS)
         if self.negates:
             return not self.children[0].probe(doc, scoped, [])
         self.children[0].probe(doc, scoped, positions)

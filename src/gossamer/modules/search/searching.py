@@ -26,6 +26,8 @@ def search(session: Session, argv: list[bytes]) -> None:
     request = Request(catalog_of(session))
     request.parse(argv)
     index = open_index(session, argv[1])
+    if request.highlighter is not None and b"NOHL" in index.schema.flags:
+        raise CommandError(b"Cannot use highlight/summarize because the index has NOOFFSETS or NOHL")
     scored = request.count > 0 and (request.with_scores or request.sort_by is None)
     Page(session, index, request, run_query(session, index, argv[2], request.options, scored)).write()
 
