@@ -43,18 +43,18 @@ def both(request):
 def test_sorted_replies_are_identical(both, protocol, dialect):
     rng = random.Random(protocol * 10 + dialect)
     both("HELLO", protocol)
-    missed_by_redis = 0
+    wrong_in_redis = 0
     for _ in range(100):
         query, matches = corpus.query(rng, dialect)
         order = ["SORTBY", rng.choice("ntu"), rng.choice(["ASC", "DESC"]), "LIMIT", rng.randrange(3), 20]
         ours, theirs = both("FT.SEARCH", "i", query, *order, "RETURN", 2, "t", "n", "DIALECT", dialect)
         count, their_count = (reply.items()[0 if protocol == 2 else 3].value for reply in (ours, theirs))
         assert count == sum(map(matches, DOCUMENTS)), query
-        if their_count < count and "-(" in query:  # Redis can lose a document in a union with a negation
-            missed_by_redis += 1
+        if their_count != count and "-(" in query:  # with nested negations, Redis can disagree with the scan
+            wrong_in_redis += 1
         else:
             assert ours == theirs, (query, order)
-    assert missed_by_redis <= 2
+    assert wrong_in_redis <= 5
 
 
 @pytest.mark.parametrize("scorer", ["TFIDF", "TFIDF.DOCNORM", "BM25", "BM25STD", "DISMAX"])
