@@ -198,6 +198,8 @@ def measure(commands: dict[str, list[str]], shape: Shape) -> tuple[list[str], li
             growth = server.resident_bytes() - empty
             per_key[name] = growth / shape.keys
             if name == SUBJECT:
+                time.sleep(1.2)  # until free pages have been returned
+                growth = server.resident_bytes() - empty
                 account = (int(server.info()["used_memory"]) - counted) / growth
                 forks = [fork_cost(server, shape, child) for child in ("BGSAVE", "BGREWRITEAOF", "SYNC")]
                 returned = returned_share(server, shape, empty, growth)
