@@ -101,12 +101,16 @@ def spelled(reply):
     return repr(reply.raw.replace(b"\r\n", b" ").strip())[2:-1]
 
 
+def recording(name):
+    path = Path(__file__).parents[1] / f"data/modules/{name}-replies.txt"
+    return [line.split(" => ") for line in path.read_text().splitlines()]
+
+
 def check_recording(name, protocol):
     """Each line is `command => RESP2 reply [=> RESP3 reply]`. At a DUMP, the engine goes on with Redis's value."""
     client = new_client()
     client.call("HELLO", protocol)
-    for line in (Path(__file__).parents[1] / f"data/modules/{name}-replies.txt").read_text().splitlines():
-        command, *replies = line.split(" => ")
+    for command, *replies in recording(name):
         if command.startswith("DUMP "):
             assert client.answer("RESTORE", command[5:], 0, bytes.fromhex(replies[0]), "REPLACE") == b"OK"
         else:
@@ -137,3 +141,18 @@ def check_damage(client, key, uses):
             client.call(*line.split())  # raises on an internal error
         assert client.answer("RESTORE", key, 0, client.answer("DUMP", key), "REPLACE") == b"OK", position
     assert refused >= 5
+
+
+def check_extreme_arguments(name):
+    """No recorded command has an internal error when it is cut short or one of its numbers is extreme."""
+    client = new_client()
+    for command, *_ in recording(name):
+        words = command.split()[:12]
+        client.call(*words)
+        for at in range(2, len(words)):
+            client.call(*words[:at])
+            for extreme in (2**63 - 1, -(2**63), "1e308", "5e-324") if words[at][-1].isdigit() else ():
+                client.call(*words[:at], extreme, *words[at + 1 :])
+                client.call(words[0], "new", *words[2:at], extreme, *words[at + 1 :])
+                client.call("COPY", "new", "copy", "REPLACE")
+                client.call("DEL", "new")

@@ -6,7 +6,7 @@ import struct
 import pytest
 
 from support.engines import new_client
-from support.twins import check_damage, check_recording, run
+from support.twins import check_damage, check_extreme_arguments, check_recording, run
 
 TYPES = [
     ("BF.RESERVE k 0.1 2", "BF.MADD k {} 2 3", "BF.INFO k;BF.SCANDUMP k 0"),
@@ -25,6 +25,10 @@ def client():
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_recorded_replies_and_dumps(protocol):
     check_recording("probabilistic", protocol)
+
+
+def test_extreme_arguments():
+    check_extreme_arguments("probabilistic")
 
 
 @pytest.mark.parametrize(("create", "write", "read"), TYPES)

@@ -8,7 +8,7 @@ from gossamer.base.clock import ManualClock
 from gossamer.base.compat import REDIS_88
 from support.engines import EngineClient, new_client, new_engine
 from support.servers import start_gossamer, wait_until
-from support.twins import check_damage, check_recording, run
+from support.twins import check_damage, check_extreme_arguments, check_recording, run
 
 RULE = "TS.CREATE a;TS.CREATE b;TS.CREATERULE a b AGGREGATION sum 10;TS.MADD a 1 1 a 2 2"
 
@@ -26,6 +26,10 @@ def info(client, key):
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_recorded_replies_and_dumps(protocol):
     check_recording("timeseries", protocol)
+
+
+def test_extreme_arguments():
+    check_extreme_arguments("timeseries")
 
 
 @pytest.mark.parametrize(("encoding", "kind"), [("COMPRESSED", "twa"), ("UNCOMPRESSED", "std.s")])

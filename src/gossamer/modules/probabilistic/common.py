@@ -40,9 +40,9 @@ def check_size(session: Session, size: int) -> None:
     """Refuse an allocation that is too large. A replica or an AOF replay accepts what the primary accepted."""
     if session.state.is_replaying():
         return
-    if size > session.limits.proto_max_bulk_len_bytes:
+    if size > int(session.limits.proto_max_bulk_len_bytes):
         raise CommandError(b"ERR this needs %d bytes, which exceeds proto-max-bulk-len" % size)
-    if 0 < session.limits.maxmemory_bytes < size:
+    if 0 < int(session.limits.maxmemory_bytes) < size:
         raise CommandError(b"OOM this needs %d bytes, which exceeds maxmemory" % size)
 
 
