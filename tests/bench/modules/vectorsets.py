@@ -1,10 +1,13 @@
-"""Vector sets beside Redis 8.8: 384 dimensions, with the default quantization, M and EF."""
+"""Vector sets beside Redis 8.8: 384 dimensions, with the default quantization, M and EF.
+
+VSIM gets NOTHREAD, since the CPU time of threads that have ended is not counted.
+"""
 
 from support.embeddings import embeddings, recall
 
 
 def run(bench):
-    count = bench.sizes[0]
+    count = bench.sizes[0] // 2
     vectors = embeddings(count + 500, 384)
     queries = vectors[count:]
     with bench.servers("redis-server-8.8") as pair:
@@ -20,12 +23,15 @@ def run(bench):
                     f"{recall(each, 'v', queries[:50], *options):.3f}" for each in (ours, theirs)
                 )
             pair.measure(
-                f"{row} (recall {recalls})", (("VSIM", "v", "FP32", each, *options) for each in queries)
+                f"{row} (recall {recalls})",
+                (("VSIM", "v", "FP32", each, "NOTHREAD", *options) for each in queries),
             )
 
         search("VSIM")
         search("VSIM EF 10", "EF", 10)
         search("VSIM FILTER, 10 % match", "FILTER", ".n % 10 == 0")
-        pair.measure("VSIM TRUTH", (("VSIM", "v", "FP32", each, "TRUTH") for each in queries[:100]))
+        pair.measure(
+            "VSIM TRUTH", (("VSIM", "v", "FP32", each, "NOTHREAD", "TRUTH") for each in queries[:100])
+        )
         pair.measure("VREM of half", (("VREM", "v", n) for n in range(count // 2)))
         search("VSIM after VREM")
