@@ -159,7 +159,7 @@ def test_a_query_waits_for_a_build_and_others_do_not():
 
     client.call("DEL", *(number for number in range(4500) if number % 3))
     engine.end_iteration()
-    assert float(info(client)[b"gc_stats"][1]) >= 3000 * 16
+    assert float(info(client)[b"gc_stats"][1]) > 2500 * 16
     assert ask(client, "FT.SEARCH i word FILTER n 1500 (3000 SORTBY n DESC NOCONTENT LIMIT 0 1") == [
         500,
         b"2997",

@@ -14,7 +14,7 @@ from gossamer.modules.search.documents import LAST_SERIAL
 from gossamer.modules.search.index import Index
 from gossamer.modules.search.schema import VECTOR, Schema
 
-SLICE_WORK: Final = 60_000  # about a millisecond
+SLICE_WORK: Final = 20_000  # about a millisecond
 COMMAND_WORK: Final = 600_000  # what a command builds itself, so that a small index is ready at once
 _RELEASE_SLICE: Final = 4000
 
