@@ -29,7 +29,7 @@ from support.module_data import INDEXES, KEYS, VECTOR_SET
 from support.servers import ServerProcess
 
 DATA = Path(__file__).parents[1] / "data" / "modules"
-LIBRARIES = ("msgspec", "numpy", "pyroaring", "Stemmer", "faiss", "re2")
+LIBRARIES = ("msgspec", "numpy", "shapely", "Stemmer", "faiss", "re2")
 
 
 def run_python(code):
