@@ -141,6 +141,18 @@ def test_a_graph_with_unchanged_identical_and_huge_vectors():
     assert len(index.within(same.tobytes(), 0, {})[0]) == 200
 
 
+def test_steady_writes_do_not_pile_up_tombstones():
+    checked = Checked("HNSW").fill()
+    index = checked.index
+    for _ in range(25):
+        for doc in range(600):
+            checked.put(doc, checked.draw())
+        for _ in range(10):
+            index.maintain()
+        assert not index.graph or index.graph.used < 2 * len(checked.vectors)
+    assert checked.recall(EXACT) == 1
+
+
 def test_hnsw_is_exact_without_faiss(monkeypatch):
     monkeypatch.setitem(sys.modules, "gossamer.modules.search.vectors.graph", None)
     checked = Checked("HNSW").fill()

@@ -81,7 +81,8 @@ class VectorIndex:
         """Do one slice of graph construction. True if more is left."""
         if self.retired and not self.retired.live:
             self.retired = None
-        if self.graph and not self.retired and self.graph.live * 3 < self.graph.used * 2:
+        worn = self.graph and self.graph.live * 3 < self.graph.used * 2
+        if worn and not self.retired:
             self.retired, self.graph = self.graph, None
             return True
         waiting = self.backlog()
@@ -90,8 +91,8 @@ class VectorIndex:
         if not self.graph and waiting >= GRAPH_MINIMUM:
             self.start_graph()
             return True
-        # New vectors go first, since every query scans them, but a steady trickle must not hold up a rebuild.
-        urgent = self.graph and self.flat.live > GRAPH_MINIMUM // 8
+        # New vectors go first, since every query scans them, but steady writes must not hold up a rebuild for ever.
+        urgent = self.graph and not worn and self.flat.live > GRAPH_MINIMUM // 8
         source = self.retired if self.retired and not urgent else self.flat
         tuning = self.options.tuning
         work = (self.space.dimensions + 128) * tuning[b"EF_CONSTRUCTION"] * tuning[b"M"]

@@ -15,6 +15,7 @@ Hits: TypeAlias = tuple[list[int], list[float]]  # documents and their distances
 
 GROWTH_BYTES: Final = 4 << 20
 BLOCK_BYTES: Final = 192 << 10  # gathered rows stay in the CPU's cache until they are used
+SORTED_WHOLE: Final = 256  # up to here one sort is cheaper than selecting first
 SET_BYTES: Final = 300
 SET_ITEM_BYTES: Final = 70
 
@@ -169,6 +170,8 @@ class Table:
     def scan(self, query: Array, k: int, rows: Array) -> Hits:
         estimates = self.estimate(rows, query)
         repeats = bool(self.more_rows)
+        if len(rows) <= SORTED_WHOLE and not self.space.euclidean:
+            return ranked(self.owners.take(rows), estimates, repeats, k)
         count = k + 4
         while count < len(rows):
             order = estimates.argpartition(count)
