@@ -70,6 +70,7 @@ def approximate(pair, size):
     pair.bench.report(f"{size:,}: HNSW, 128 dimensions, add", *(cpu_us(pair) - before) / size, "us", 0.7)
     pair.memory(f"{size:,}: HNSW memory")
     truths = [set(row.argpartition(-10)[-10:].tolist()) for row in queries @ vectors.T]
+    pair.load(searches("*=>[KNN 10 @v $q AS d]", queries))  # warm-up
     costs, recalls = [], []
     for width in WIDTHS:
         before = cpu_us(pair)

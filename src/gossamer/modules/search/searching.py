@@ -52,6 +52,10 @@ class Page:
         self.request: Request = request
         self.result: Result = result
         self.ranking: Ranking = Ranking(index.documents, result.hits, result.hits.scores, True)
+        self.only_distance: dict[int, float] | None = None  # if RETURN names nothing else
+        if len(request.returned) == 1:
+            for path in request.returned.values():
+                self.only_distance = result.distances.get(path)
 
     def order(self) -> vec[i64]:
         request = self.request
@@ -158,6 +162,12 @@ class Page:
     def write_content(self, doc: i64) -> None:
         request = self.request
         reply = self.session.reply
+        if self.only_distance is not None and doc in self.only_distance:  # the key need not be read
+            reply.map(1)
+            for name in request.returned:
+                reply.bulk(name)
+            reply.bulk(b"%.12g" % self.only_distance[doc])
+            return
         document = self.document(doc)
         items: list[bytes] = []
         if document is not None and not request.returned:

@@ -44,6 +44,7 @@ class Buffers:
         self.query: Array = np.empty(dimensions, np.float32)
         self.scores: Array = np.empty(count, np.float32)
         self.rows: Array = np.empty(count, np.int64)
+        self.views = self.query.data.cast("B"), self.scores.data, self.rows.data
         self.pointers = [faiss.swig_ptr(array) for array in (self.query, self.scores, self.rows)]
 
 
@@ -63,6 +64,7 @@ class Graph(Table):
         self.buffers = Buffers(space.dimensions, BUFFER_ROWS)
         self.just_removed: list[int] = []
         self.popped = 0
+        self.width = 0
 
     def memory_bytes(self) -> int:
         return super().memory_bytes() + self.used * self.node_bytes
@@ -99,13 +101,41 @@ class Graph(Table):
         self.popped = rows[-1] + 1 if rows else stop
         return [self.release(row) for row in rows], self.matrix[rows]
 
-    def walk(self, query: Array, count: int, width: int) -> tuple[Array, Array] | None:
+    def search(self, buffers: Buffers, count: int, width: int) -> None:
+        if width != self.width:  # setting an attribute of a faiss object is slow
+            self.hnsw.efSearch = self.width = width
+        query_at, scores_at, rows_at = buffers.pointers
+        single_threaded(self.index.search_c, 1, query_at, count, scores_at, rows_at)
+
+    def nearest_to_blob(self, blob: bytes, k: int, width: int) -> Hits | None:
+        """The common query, FLOAT32 without a filter, with none of numpy's call overhead. None: use `nearest`."""
+        count = k if self.live == self.used else 2 * k
+        width = max(width * self.used // self.live, count)
+        if self.more_rows or count > BUFFER_ROWS or width * ROWS_PER_WIDTH >= self.live:
+            return None
+        space, buffers = self.space, self.buffers
+        query, scores, rows = buffers.views
+        query[:] = blob
+        square = faiss.fvec_norm_L2sqr(buffers.pointers[0], space.dimensions)
+        if not 1e-30 < square < 1e30:
+            return None
+        self.search(buffers, count, width)
+        if rows[count - 1] < 0:
+            return None
+        owners = memoryview(self.owners)
+        base, factor = (0.0, 1.0) if space.euclidean else (1.0, -(square**-0.5) if space.cosine else -1.0)
+        docs, distances = [], []
+        for at in range(count):
+            if (doc := owners[rows[at]]) >= 0:
+                docs.append(doc)
+                distances.append(base + factor * scores[at])
+        return (docs[:k], distances[:k]) if len(docs) >= k else None
+
+    def walk(self, query: Array, count: int) -> tuple[Array, Array] | None:
         """The `count` nearest rows and their distances, valid until the next call; None if fewer were reached."""
         buffers = self.buffers if count <= BUFFER_ROWS else Buffers(self.space.dimensions, count)
         buffers.query[:] = query
-        self.hnsw.efSearch = width
-        query_at, scores_at, rows_at = buffers.pointers
-        single_threaded(self.index.search_c, 1, query_at, count, scores_at, rows_at)
+        self.search(buffers, count, count)
         rows, scores = buffers.rows[:count], buffers.scores[:count]
         if rows[-1] < 0:
             return None
@@ -119,13 +149,10 @@ class Graph(Table):
         if not eligible:
             return [], []
         width = max(k, effort.width)
-        if eligible == self.used and not self.more_rows and self.shared and not effort.policy:
-            if width * ROWS_PER_WIDTH < eligible and (found := self.walk(query, k, width)):
-                return self.owners.take(found[0]).tolist(), found[1].tolist()
-        elif effort.policy != b"ADHOC_BF":
+        if effort.policy != b"ADHOC_BF":
             width = max(width, effort.batch or max(width, k + k // 2) * self.used // eligible)
             affordable = self.used if effort.policy else eligible
-            while width * ROWS_PER_WIDTH < affordable and (found := self.walk(query, width, width)):
+            while width * ROWS_PER_WIDTH < affordable and (found := self.walk(query, width)):
                 rows, distances = found
                 docs = self.owners.take(rows)
                 wanted = docs >= 0 if selected is None else self.mask(selected).take(rows)
@@ -142,7 +169,7 @@ class Graph(Table):
 
     def within(self, query: Array, radius: float, effort: Effort) -> Hits:
         width = max(RANGE_WIDTH, effort.width)
-        while width * ROWS_PER_WIDTH < self.live and (found := self.walk(query, width, width)):
+        while width * ROWS_PER_WIDTH < self.live and (found := self.walk(query, width)):
             rows, distances = found
             if distances[width // 2] > radius * (
                 1 + effort.epsilon

@@ -34,7 +34,8 @@ class VectorIndex:
         self.graph: Graph | None = None
         self.retired: Graph | None = None
         self.builds_graph = options.algorithm == b"HNSW"
-        self.default_effort = Effort(options, {}, False, False)
+        self.effort = Effort(options, {}, False, False)  # of the last KNN query; the next is usually alike
+        self.effort_of: tuple[dict[bytes, bytes], bool] = {}, False
 
     def tables(self) -> list[Table]:
         """Those that hold vectors."""
@@ -121,11 +122,17 @@ class VectorIndex:
     def knn(self, blob: bytes, k: int, candidates: Any, attributes: dict[bytes, bytes]) -> Hits:
         """The k nearest documents among `candidates`, a buffer of int64 (None: all)."""
         filtered = candidates is not None
-        effort = Effort(self.options, attributes, False, filtered) if attributes else self.default_effort
+        if (attributes, filtered) != self.effort_of:
+            self.effort = Effort(self.options, attributes, False, filtered)
+            self.effort_of = dict(attributes), filtered
+        graph = self.graph
+        if graph and k and not filtered and self.options.element == b"FLOAT32" and self.tables() == [graph]:
+            if len(blob) == self.blob_bytes and (hits := graph.nearest_to_blob(blob, k, self.effort.width)):
+                return hits
         docs = np.frombuffer(candidates, np.int64) if filtered else None
         with np.errstate(all="ignore"):
             query = self.query_vector(blob)
-            return _merged([table.nearest(query, k, docs, effort) for table in self.tables() if k], k)
+            return _merged([table.nearest(query, k, docs, self.effort) for table in self.tables() if k], k)
 
     def within(self, blob: bytes, radius: float, attributes: dict[bytes, bytes]) -> Hits:
         effort = Effort(self.options, attributes, True, False)

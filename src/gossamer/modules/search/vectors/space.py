@@ -33,6 +33,7 @@ class Space:
         self.dtype: Any = np.dtype("f8" if options.element == b"FLOAT64" else "f4")
         self.row_bytes: int = self.dimensions * self.dtype.itemsize
         self.bfloat = options.element == b"BFLOAT16"
+        self.narrow = self.wire != self.dtype
         self.euclidean = options.metric == b"L2"
         self.cosine = options.metric == b"COSINE"
         self.dot: Any = np.vecdot if self.dimensions <= THREADED_DIMENSIONS else _long_dot
@@ -42,7 +43,8 @@ class Space:
         vector: Array = np.frombuffer(blob, self.wire)
         if self.bfloat:
             vector = (vector.astype(np.uint32) << 16).view(np.float32)
-        vector = vector.astype(self.dtype, copy=False)
+        elif self.narrow:
+            vector = vector.astype(self.dtype)
         square = float(self.dot(vector, vector))
         if not 1e-30 < square < math.inf:
             largest = float(np.abs(vector).max())

@@ -131,6 +131,8 @@ class Table:
 
     def select(self, candidates: Array | None) -> Array:
         """The rows of these documents, or of all."""
+        if candidates is None and self.live == self.used:
+            return np.arange(self.used)
         if candidates is None:
             return np.flatnonzero(self.owners[: self.used] >= 0)
         if self.more_rows:
