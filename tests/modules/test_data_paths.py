@@ -129,6 +129,18 @@ def test_a_restore_keeps_another_index_of_the_same_name(pair):
     assert values(target) == values(source)
 
 
+def test_a_backup_by_scan_names_what_it_cannot_read(pair, tmp_path):
+    source, target = pair
+    do(source, "TS.CREATE sums", "TS.CREATERULE {b}ts sums AGGREGATION sum 10")
+    words = ["backup", source, tmp_path, "--scan"]
+    output, is_stack = fails(*words), source.kind != "gossamer"
+    assert "search index docs" in output and "dictionaries" in output
+    assert ("compaction rules" in output) == is_stack
+    succeeds(*words, "--allow-loss")
+    assert ("compaction rules" in fails("restore", tmp_path, target)) == is_stack
+    assert values(target) == values(source)
+
+
 def test_indexes_cannot_move_to_another_database(ours):
     source, target = ours
     assert "only in database 0" in fails("restore", source, target, "--into-db", 1)

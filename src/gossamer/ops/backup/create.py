@@ -119,6 +119,10 @@ def store_snapshot(
 
 
 def check_omitted(snapshot: Snapshot, options: Options, say: Say) -> None:
+    if isinstance(snapshot, ScanSnapshot) and snapshot.may_have_dictionaries:
+        say(
+            f"warning: if {snapshot.node.address} has search dictionaries (FT.DICTADD), SCAN cannot read them"
+        )
     if isinstance(snapshot, ScanSnapshot) and snapshot.omitted:
         text = f"SCAN cannot read {', '.join(map(key_text, snapshot.omitted))} of {snapshot.node.address}"
         if not options.allows_loss:

@@ -18,12 +18,14 @@ from gossamer.ops.data.dataset import (
     Ledger,
     Name,
     key_text,
+    label,
     library_name,
 )
 from gossamer.ops.data.destination import Census, carry_libraries
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.router import PATIENCE_S, Interrupted, Link, Request
+from gossamer.ops.data.series_rules import RULES, lacks_rules
 from gossamer.ops.data.server_facts import libraries_of, search_indexes_of
 from gossamer.ops.data.shards import SlotsMoved, with_nodes
 from gossamer.ops.data.writer import KeyWriter
@@ -79,6 +81,8 @@ class Mirror:
         )
         for (db_index, _), entry in KeyReader(self.reading).read(names):
             if entry is not None:
+                if lacks_rules(self.reading, entry):
+                    writer.ledger.losses.add(RULES.decode(), label(db_index, entry.key))
                 entry.db_index = self.scope.target_db(db_index)
                 writer.add(entry)
         writer.flush()

@@ -26,6 +26,7 @@ from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.live_source import LiveSource, is_forbidden
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import Router, SystemRouter
+from gossamer.ops.data.series_rules import RULES
 from gossamer.ops.data.server_facts import libraries_of, search_data_of
 from gossamer.rdb.conversion import Losses
 from gossamer.rdb.entries import Entry
@@ -274,7 +275,7 @@ class Comparison:
         if with_opaque:
             for module in sorted({module for module, _ in ours.opaque() ^ theirs.opaque()}):
                 found.add(OTHER_MODULE_DATA, module)
-            for omitted in sorted(ours.omitted | theirs.omitted):
+            for omitted in sorted((ours.omitted | theirs.omitted) - {RULES}):  # those are never compared
                 found.add("items that could not be compared", omitted)
         return found
 

@@ -17,6 +17,7 @@ from gossamer.ops.data.dataset import AUX_OMITTED, DataError, Name, Scope, key_t
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.router import Router
+from gossamer.ops.data.series_rules import RULES, lacks_rules
 from gossamer.ops.data.server_facts import (
     check_count,
     databases_of,
@@ -63,6 +64,7 @@ class ScanSnapshot:
         self.link = self.router.link(node.address)
         self.written = bytearray()
         self.omitted: list[bytes] = []
+        self.may_have_dictionaries = False  # no command of Redis lists them
         self.version = 0  # of the file; 0 until its header is written
         self.writer = Writer(self.written.extend, VERSION_DEFAULT, False)
         self.steps = self.run()
@@ -94,6 +96,13 @@ class ScanSnapshot:
                     continue
                 self.begin(reader.version, before)
                 held = self.in_file_version(entry) if "gossamer_version" in before else entry
+                if (
+                    "gossamer_version" not in before
+                    and RULES not in self.omitted
+                    and lacks_rules(self.router, entry)
+                ):
+                    self.omitted.append(RULES)
+                    self.writer.aux(AUX_OMITTED, RULES)
                 if db_index != selected:
                     self.writer.select(db_index)
                     selected = db_index
@@ -147,6 +156,8 @@ class ScanSnapshot:
             self.omitted += search_data_of(self.link)
         except Refused:
             self.omitted.append(b"search indexes (FT._LIST is denied)")
+        if "gossamer_version" not in info:
+            self.may_have_dictionaries = "search_version" in info_of(self.link, "modules")
         for text in self.omitted:
             writer.aux(AUX_OMITTED, text)
 
