@@ -72,7 +72,6 @@ def test_no_interpreted_class_extends_a_closed_one() -> None:
     found = {
         path.name: closed.intersection(extended_classes(path.read_text("utf-8"))) for path in interpreted
     }
-    del found["test_registry.py"]  # defines its classes in a test that is skipped when compiled
     assert {name: classes for name, classes in found.items() if classes} == {}
 
 
