@@ -147,6 +147,13 @@ class Router(ClusterDoor):
         primary = state.myself.primary or state.myself
         return primary.slot_count == SLOT_COUNT and not state.migrating and not state.handovers
 
+    def is_slot_open(self, key: bytes) -> bool:
+        state = self.core.state
+        if not state.migrating and not state.importing:
+            return False
+        slot: i64 = key_slot(key)
+        return slot in state.migrating or slot in state.importing
+
     def reset_statistics(self) -> None:
         self.usage.reset(list(range(SLOT_COUNT)))
 

@@ -46,6 +46,10 @@ class ClusterDoor:
         """Whether this node's shard has every key of the cluster."""
         return False
 
+    def is_slot_open(self, key: bytes) -> bool:
+        """Whether a key's slot is moving to or from this node key by key."""
+        return False
+
     def reset_statistics(self) -> None:
         """CONFIG RESETSTAT"""
 

@@ -4,7 +4,8 @@ A rule is in force while its source and its destination name each other. Deletin
 therefore needs no clean-up, and restoring both, in either order, brings the rule back.
 """
 
-from gossamer.modules.api import Database, ModuleValue, Session, save, stored
+from gossamer.base.errors import CommandError
+from gossamer.modules.api import Database, ModuleValue, Session, save, slot_is_split, stored
 from gossamer.modules.timeseries.aggregation import NO_TIME, TWA, Accumulator
 from gossamer.modules.timeseries.keys import as_series, peek
 from gossamer.modules.timeseries.samples import count_before, one_sample, time_at
@@ -31,6 +32,16 @@ def expire_partners(db: Database, series: Series) -> None:
         db.find_write(series.source)
     for rule in series.rules:
         db.find_write(rule.destination)
+
+
+def require_partners(session: Session, key: bytes, series: Series) -> None:
+    """Refuse a write while slot migration may have put the other key of a rule on another node."""
+    if (series.rules or series.source is not None) and slot_is_split(session, key):
+        for partner in [series.source, *[rule.destination for rule in series.rules]]:
+            if partner is not None and stored(session.db, partner) is None:
+                raise CommandError(
+                    b"TRYAGAIN TSDB: slot migration has separated the keys of a compaction rule"
+                )
 
 
 def open_bucket(db: Database, key: bytes, series: Series) -> bytes:

@@ -4,7 +4,13 @@ from gossamer.modules.api import ModuleValue, Session, save
 from gossamer.modules.arguments import arity_error, at_least, refuse_option
 from gossamer.modules.timeseries.aggregation import NAMES, NO_TIME, TWA, Buckets
 from gossamer.modules.timeseries.chunks import Chunk
-from gossamer.modules.timeseries.compaction import active_rules, after_change, expire_partners, feeding_rule
+from gossamer.modules.timeseries.compaction import (
+    active_rules,
+    after_change,
+    expire_partners,
+    feeding_rule,
+    require_partners,
+)
 from gossamer.modules.timeseries.keys import failure, required
 from gossamer.modules.timeseries.label_queries import begin_entries, begin_entry, reply_labels
 from gossamer.modules.timeseries.ranges import parse_aggregator, parse_duration, parse_span
@@ -16,9 +22,7 @@ from gossamer.resp.writer import ReplyWriter
 def delete(session: Session, argv: list[bytes]) -> None:
     key = argv[1]
     start, end = parse_span(argv, 2)
-    value = required(session, key, True)
-    series: Series = value.content
-    expire_partners(session.db, series)
+    value, series = _with_partners(session, key)
     for rule in active_rules(session.db, key, series):
         if max(rule.buckets.start_of(start), 0) < series.horizon():
             raise failure(
@@ -35,6 +39,7 @@ def delete(session: Session, argv: list[bytes]) -> None:
 
 def _with_partners(session: Session, key: bytes) -> tuple[ModuleValue, Series]:
     value = required(session, key, True)
+    require_partners(session, key, value.content)
     expire_partners(session.db, value.content)
     return value, value.content
 

@@ -6,11 +6,17 @@ from typing import Final
 
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import format_int, is_int64
-from gossamer.modules.api import Session, lookup, save
+from gossamer.modules.api import Session, lookup, save, slot_is_split
 from gossamer.modules.arguments import arity_error, at_least, finite_number, word_at
-from gossamer.modules.timeseries.compaction import after_append, after_change, expire_partners, feeding_rule
+from gossamer.modules.timeseries.compaction import (
+    after_append,
+    after_change,
+    expire_partners,
+    feeding_rule,
+    require_partners,
+)
 from gossamer.modules.timeseries.declarations import SERIES
-from gossamer.modules.timeseries.keys import OTHER_TYPE, failure
+from gossamer.modules.timeseries.keys import OTHER_TYPE, failure, peek
 from gossamer.modules.timeseries.series import KEEP_LAST, Series
 from gossamer.modules.timeseries.settings import find_options, new_series, parse_policy
 
@@ -39,6 +45,7 @@ def _insert(session: Session, key: bytes, series: Series, time: int, value: floa
     """Returns the timestamp to reply. A policy of 0 means that of the series."""
     if time < series.horizon():
         raise failure(b"Timestamp is older than retention")
+    require_partners(session, key, series)
     last_time = series.last_time()
     policy = policy or series.policy
     if policy == KEEP_LAST and series.ignores(time, value):
@@ -89,6 +96,11 @@ def _add_to_existing(session: Session, argv: list[bytes], at: int, accepted: lis
 def madd(session: Session, argv: list[bytes]) -> None:
     if len(argv) % 3 != 1:
         raise arity_error(argv)
+    if slot_is_split(session, argv[1]):  # clients retry only a command that fails as a whole
+        for key in argv[1::3]:
+            series = peek(session.db, key)
+            if series is not None:
+                require_partners(session, key, series)
     accepted = [argv[0]]
     session.reply.array(len(argv) // 3)
     for at in range(1, len(argv), 3):
