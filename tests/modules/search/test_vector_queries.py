@@ -5,7 +5,9 @@ import json
 import numpy as np
 import pytest
 
+from support.data_path import do
 from support.engines import new_client
+from support.servers import start_gossamer, wait_until
 from support.stack import StackProcess
 
 
@@ -134,3 +136,22 @@ def test_random_documents_and_queries_give_the_results_of_redis(metric):
                 assert distances(ours, query, vector) == pytest.approx(
                     distances(theirs, query, vector), abs=1e-5
                 )
+
+
+def test_tombstones_do_not_evict_the_whole_cache():
+    with start_gossamer() as server:
+        do(server, ["FT.CREATE", "i", "SCHEMA", "v", *field(algorithm="HNSW", dimensions=256)])
+
+        def info(name):
+            return int(do(server, "INFO everything").split(b"\n%b:" % name)[1].split()[0])
+
+        empty = info(b"used_memory")
+        do(server, *(["HSET", key, "v", blob([key] * 256)] for key in range(2100)))
+        wait_until(lambda: info(b"search_vectors_backlog") == 0, 120)
+        limit = empty + (info(b"used_memory") - empty) * 4 // 10
+        do(
+            server,
+            f"CONFIG SET maxmemory-policy allkeys-lru maxmemory-eviction-tenacity 100 maxmemory {limit}",
+        )
+        wait_until(lambda: info(b"evicted_keys") and info(b"search_memory_pending_release") == 0, 60)
+        assert 400 < do(server, "DBSIZE") < 1200

@@ -160,16 +160,14 @@ class Catalog(ModuleState):
 
     def info(self) -> list[tuple[str, int | str]]:
         indexes = list(self.indexes.values())
-        parts = [part for index in indexes for part in index.fields]
+        vectors = [part.plugin for index in indexes for part in index.fields if part.field.kind == VECTOR]
+        pending = int(self.discarded_bytes) + sum([int(each.pending_bytes()) for each in vectors])
         return [
             ("search_number_of_indexes", len(indexes)),
             ("search_number_of_indexes_building", len([index for index in indexes if index.building])),
             ("search_used_memory_indexes", self.memory_bytes()),
-            ("search_memory_pending_release", int(self.discarded_bytes)),
-            (
-                "search_vectors_backlog",
-                sum([part.plugin.backlog() for part in parts if part.field.kind == VECTOR]),
-            ),
+            ("search_memory_pending_release", pending),
+            ("search_vectors_backlog", sum([each.backlog() for each in vectors])),
             ("search_errors_indexing_failures", sum([int(index.failures.count) for index in indexes])),
         ]
 

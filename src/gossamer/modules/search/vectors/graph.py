@@ -69,6 +69,10 @@ class Graph(Table):
     def memory_bytes(self) -> int:
         return super().memory_bytes() + self.used * self.node_bytes
 
+    def is_worn(self) -> bool:
+        """Whether it has so many tombstones that it will be rebuilt."""
+        return self.live * 3 < self.used * 2
+
     def store(self, vectors: Array) -> None:
         try:
             single_threaded(self.index.add, vectors)

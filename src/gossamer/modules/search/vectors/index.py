@@ -44,9 +44,16 @@ class VectorIndex:
         ]
 
     def memory_bytes(self) -> int:
-        return sum(
-            table.memory_bytes() for table in (self.flat, self.oversized, self.graph, self.retired) if table
-        )
+        tables = (self.flat, self.oversized, self.graph, self.retired)
+        return sum(table.memory_bytes() for table in tables if table) - self.pending_bytes()
+
+    def pending_bytes(self) -> int:
+        """What a rebuild is about to free. Evicting keys cannot free it, so counting it could evict them all."""
+        total = 0
+        for graph in (self.graph, self.retired):
+            if graph and graph.is_worn():
+                total += graph.memory_bytes() * (graph.used - graph.live) // graph.used
+        return total
 
     def prepare(self, values: list[Any], from_json: bool) -> Array | None:
         """A document's vectors as a matrix. Raises CommandError if one does not fit the field."""
@@ -82,7 +89,7 @@ class VectorIndex:
         """Do one slice of graph construction. True if more is left."""
         if self.retired and not self.retired.live:
             self.retired = None
-        worn = self.graph and self.graph.live * 3 < self.graph.used * 2
+        worn = self.graph and self.graph.is_worn()
         if worn and not self.retired:
             self.retired, self.graph = self.graph, None
             return True
