@@ -131,7 +131,8 @@ def test_a_restore_keeps_another_index_of_the_same_name(pair):
 
 def test_a_backup_by_scan_names_what_it_cannot_read(pair, tmp_path):
     source, target = pair
-    do(source, "TS.CREATE sums", "TS.CREATERULE {b}ts sums AGGREGATION sum 10")
+    do(source, "TS.CREATE sums", "TS.CREATERULE {b}ts sums AGGREGATION sum 10000")
+    do(source, "TS.ALTER {b}ts RETENTION 1500")  # the open bucket cannot be computed again
     words = ["backup", source, tmp_path, "--scan"]
     output, is_stack = fails(*words), source.kind != "gossamer"
     assert "search index docs" in output and "dictionaries" in output
@@ -168,6 +169,27 @@ def test_a_live_copy(pair):
     assert view(target) == view(source)
 
 
+@pytest.mark.parametrize("how", ["follow", "scan"])
+def test_compaction_goes_on_after_a_copy_by_dump(pair, how, tmp_path):
+    source, target = pair
+    do(empty(source), "TS.CREATE raw")
+    for kind in ("avg", "twa"):  # one sorts before its source, one after it
+        do(source, f"TS.CREATE {kind}", f"TS.CREATERULE raw {kind} AGGREGATION {kind} 10 1")
+    samples = "TS.MADD raw 2 1 raw 12 2 raw 14 6"
+    if how == "scan":
+        do(source, samples)
+        succeeds("backup", source, tmp_path, "--scan")
+        succeeds("restore", tmp_path, target)
+    else:
+        with copying(source.port, target.port, keys=(b"raw", b"avg", b"twa")) as copy:
+            do(source, "TS.CREATE other", samples + " other 1 1")  # cannot be replayed
+        assert copy.problem is None
+    for server in pair:
+        do(server, "TS.ADD raw 22 2")
+    assert do(target, "TS.RANGE avg - +") == [[1, b"1"], [11, b"4"]]
+    assert do(target, "TS.RANGE twa - +") == do(source, "TS.RANGE twa - +")
+
+
 def test_the_file_tools(ours, tmp_path):
     source, target = ours
     do(source, "SAVE")
@@ -187,6 +209,17 @@ def test_the_file_tools(ours, tmp_path):
     do(target, "BF.ADD {b}bf z", "SAVE")
     differences = tool("rdb", "diff", path, target.directory / "dump.rdb")[1]
     assert "{b}bf" in differences and "{b}cf" not in differences
+
+
+def test_a_copy_into_a_cluster_names_the_rules_that_would_stop(two):
+    source = empty(two[0])
+    do(source, "TS.CREATE raw")
+    for key in ("{raw}near", "far", "deleted"):
+        do(source, f"TS.CREATE {key}", f"TS.CREATERULE raw {key} AGGREGATION sum 10")
+    do(source, "DEL deleted")
+    with ClusterOfProcesses(["gossamer"], 1) as cluster:
+        output = fails("restore", source, cluster.nodes[0])
+    assert "1 compaction rule" in output and "far" in output
 
 
 def test_slots_move_with_their_values_and_queries_are_never_partial():

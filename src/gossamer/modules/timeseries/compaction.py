@@ -92,6 +92,16 @@ def _reopen(series: Series, rule: Rule, start: int) -> None:
     rule.start = max(start, 0) if rule.accumulator.count else NO_TIME
 
 
+def resume_rule(series: Series, rule: Rule) -> bool:
+    """Add a rule whose open bucket is unknown. False if retention may have removed samples of that bucket."""
+    series.rules.append(rule)
+    if not series.count:
+        return True
+    start = rule.buckets.start_of(series.last_time())
+    _reopen(series, rule, start)
+    return max(start, 0) >= series.horizon()
+
+
 def after_append(
     session: Session, key: bytes, series: Series, previous: bytes, time: int, value: float
 ) -> None:

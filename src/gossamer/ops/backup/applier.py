@@ -117,6 +117,11 @@ class Applier:
     def take_stale(self) -> list[Name]:
         with self.lock:
             names, self.stale = self.stale, set()
+            return self.hold(names)
+
+    def hold(self, names: set[Name]) -> list[Name]:
+        """Skip the writes to keys that are about to be copied."""
+        with self.lock:
             self.settling |= names
             if self.touched is not None:
                 self.touched |= names

@@ -25,7 +25,7 @@ from gossamer.ops.data.destination import Census, carry_libraries
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.router import PATIENCE_S, Interrupted, Link, Request
-from gossamer.ops.data.series_rules import RULES, lacks_rules
+from gossamer.ops.data.series_rules import RULES, linked_keys, recover_rules
 from gossamer.ops.data.server_facts import libraries_of, search_indexes_of
 from gossamer.ops.data.shards import SlotsMoved, with_nodes
 from gossamer.ops.data.writer import KeyWriter
@@ -54,8 +54,7 @@ class Mirror:
         if self.applier.has_new_libraries:
             self.copy_libraries()
         if names := self.applier.take_stale():
-            for start in range(0, len(names), BATCH_KEYS):
-                self.copy_keys(names[start : start + BATCH_KEYS])
+            self.copy_with_linked(names)
             self.shards.catch_up()
             with self.applier.lock:
                 self.applier.settling.clear()
@@ -73,16 +72,29 @@ class Mirror:
     def in_source(self, name: Name) -> Name:
         return self.scope.source_db(name[0]), name[1]
 
-    def copy_keys(self, names: list[Name]) -> None:
-        """Give keys the values that they have in the source now."""
+    def copy_with_linked(self, names: list[Name]) -> None:
+        """A write to a time series also changes the destinations of its rules, so those keys are copied together."""
+        copied: set[Name] = set()
+        while names:
+            copied.update(names)
+            linked: set[Name] = set()
+            for start in range(0, len(names), BATCH_KEYS):
+                linked |= self.copy_keys(names[start : start + BATCH_KEYS])
+            linked = {name for name in linked if self.scope.covers(*name)}
+            names = [] if linked <= copied else self.applier.hold(linked)
+
+    def copy_keys(self, names: list[Name]) -> set[Name]:
+        """Give keys the values that they have in the source now. Returns the keys of their compaction rules."""
+        linked: set[Name] = set()
         unwritten = {(self.scope.target_db(db_index), key) for db_index, key in names}
         writer = KeyWriter(
             self.writing, Ledger(), True, lambda entry: unwritten.discard((entry.db_index, entry.key))
         )
         for (db_index, _), entry in KeyReader(self.reading).read(names):
             if entry is not None:
-                if lacks_rules(self.reading, entry):
+                if not recover_rules(self.reading, entry):
                     writer.ledger.losses.add(RULES.decode(), label(db_index, entry.key))
+                linked |= linked_keys(entry)
                 entry.db_index = self.scope.target_db(db_index)
                 writer.add(entry)
         writer.flush()
@@ -92,6 +104,7 @@ class Mirror:
         for request in deletions:
             if error := request.error():
                 raise Refused(self.writing.owner_of(request.key), error)
+        return linked
 
     def copy_libraries(self) -> None:
         self.applier.has_new_libraries = False

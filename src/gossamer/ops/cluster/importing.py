@@ -28,6 +28,7 @@ from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import NoDatabase, Router, SystemRouter
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
+from gossamer.ops.data.series_rules import RULES, recover_rules
 from gossamer.ops.data.server_facts import databases_of, info_of
 from gossamer.ops.data.writer import KeyWriter, TrialWriter
 
@@ -174,6 +175,8 @@ class Import:
         absent = set(KeyReader(self.writing).absent(names))
         for name, (_, entry) in zip(names, ours, strict=True):
             if entry is not None and (name in absent or digest_of(entry) != self.copied.pop(name)):
+                if not recover_rules(self.reading, entry):
+                    writer.ledger.losses.add(RULES.decode(), entry.key)
                 entry.db_index = name[0]
                 writer.add(entry)
         writer.flush()

@@ -17,7 +17,7 @@ from gossamer.ops.data.dataset import AUX_OMITTED, DataError, Name, Scope, key_t
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.router import Router
-from gossamer.ops.data.series_rules import RULES, lacks_rules
+from gossamer.ops.data.series_rules import RULES, recover_rules
 from gossamer.ops.data.server_facts import (
     check_count,
     databases_of,
@@ -98,8 +98,8 @@ class ScanSnapshot:
                 held = self.in_file_version(entry) if "gossamer_version" in before else entry
                 if (
                     "gossamer_version" not in before
+                    and not recover_rules(self.router, entry)
                     and RULES not in self.omitted
-                    and lacks_rules(self.router, entry)
                 ):
                     self.omitted.append(RULES)
                     self.writer.aux(AUX_OMITTED, RULES)

@@ -1,29 +1,80 @@
-"""Redis's DUMP leaves out the compaction rules of a time series. Whoever reads keys that way must report it."""
+"""Redis's DUMP leaves out the compaction rules of a time series. Whoever reads keys that way must recover them."""
 
-from typing import Final
+from typing import Any, Final
 
+from gossamer.base.crc16 import key_slot
 from gossamer.ops.common.client import Refused, pairs
+from gossamer.ops.data.dataset import Ledger, Name, label
 from gossamer.ops.data.router import Router
 from gossamer.ops.data.server_facts import info_of
 from gossamer.rdb.entries import Entry
-from gossamer.rdb.format import TYPE_MODULE_2
+from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES, TYPE_MODULE_2, VERSION_OLDEST_WRITTEN
 from gossamer.rdb.input import Input
 from gossamer.rdb.modules import decoded_module, module_type_name
+from gossamer.rdb.payload import dump
 
 RULES: Final = b"compaction rules of time series"
+SPLIT_RULES: Final = "compaction rules whose keys are in different slots (give them one hash tag)"
 
 
-def lacks_rules(source: Router, entry: Entry) -> bool:
-    """Whether a dumped series is part of a rule that its payload does not have, or may be: TS.INFO is denied."""
-    if entry.value_type != TYPE_MODULE_2 or module_type_name(Input(entry.value).unsigned()) != b"TSDB-TYPE":
-        return False
+def is_series(entry: Entry) -> bool:
+    return (
+        entry.value_type == TYPE_MODULE_2 and module_type_name(Input(entry.value).unsigned()) == b"TSDB-TYPE"
+    )
+
+
+def linked_keys(entry: Entry) -> set[Name]:
+    """The keys of the rules that a series is part of, including its own."""
+    value = decoded_module(entry.value) if is_series(entry) else None
+    if value is None:
+        return set()
+    keys = {value.content.source, *(rule.destination for rule in value.content.rules)} - {None}
+    return {(entry.db_index, key) for key in (entry.key, *keys)} if keys else set()
+
+
+class SplitRules:
+    """Finds the rules that stop in a cluster. A rule is in force only if both of its keys name each other."""
+
+    def __init__(self) -> None:
+        self.links: set[tuple[Name, Name]] = set()
+
+    def check(self, entry: Entry, ledger: Ledger) -> None:
+        name = (entry.db_index, entry.key)
+        for other in linked_keys(entry):
+            if (other, name) in self.links:
+                ledger.losses.add(SPLIT_RULES, b"%b and %b" % (label(*other), label(*name)))
+            elif key_slot(other[1]) != key_slot(entry.key):
+                self.links.add((name, other))
+
+
+def recover_rules(source: Router, entry: Entry) -> bool:
+    """Add the rules that TS.INFO shows to a dumped series. Returns whether the entry is known to be complete."""
+    if not is_series(entry):
+        return True
     try:
-        info = pairs(source.call(entry.db_index, entry.key, "TS.INFO", entry.key))
+        info: dict[str, Any] = pairs(source.call(entry.db_index, entry.key, "TS.INFO", entry.key))
     except Refused as error:
         if error.error.code() != b"NOPERM":
-            return b"does not exist" not in error.error.message
-        return not all("gossamer_version" in fields for fields in source.on_primaries(info_of).values())
+            return b"does not exist" in error.error.message
+        return all("gossamer_version" in fields for fields in source.on_primaries(info_of).values())
     if not info.get("rules") and info.get("sourceKey") is None:
-        return False
+        return True
     value = decoded_module(entry.value)
-    return value is None or not (value.content.rules or value.content.source is not None)
+    if value is None:
+        return False
+    if value.content.rules or value.content.source is not None:
+        return True
+    from gossamer.modules.timeseries.aggregation import NAMES, TWA, Buckets
+    from gossamer.modules.timeseries.compaction import resume_rule
+    from gossamer.modules.timeseries.series import Rule
+
+    value.content.source = info.get("sourceKey")
+    is_complete = True
+    for destination, duration, aggregator, alignment in info["rules"]:
+        if aggregator.lower() in NAMES[: TWA + 1]:
+            rule = Rule(destination, NAMES.index(aggregator.lower()), Buckets(duration, alignment))
+            is_complete &= resume_rule(value.content, rule)
+        else:
+            is_complete = False
+    entry.value = dump(value, VERSION_OLDEST_WRITTEN)[1:-PAYLOAD_FOOTER_BYTES]
+    return is_complete

@@ -21,6 +21,7 @@ from gossamer.ops.data.digest import ends_ms, same_value
 from gossamer.ops.data.key_reader import KeyReader, entry_of_payload
 from gossamer.ops.data.pieces import PieceWriter
 from gossamer.ops.data.router import Interrupted, Request, Router
+from gossamer.ops.data.series_rules import SplitRules
 from gossamer.rdb.conversion import Losses, can_hold, payload_for
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.entries import Entry, oldest_version
@@ -106,8 +107,11 @@ class KeyWriter:
         )  # the RDB versions that a node rejects
         self.conflicts: list[Encoded] = []
         self.may_have_written = False
+        self.split_rules = SplitRules()
 
     def add(self, entry: Entry) -> None:
+        if entry.value_type == TYPE_MODULE_2 and self.router.is_cluster():
+            self.split_rules.check(entry, self.ledger)
         self.pending.append(entry)
         self.pending_bytes += len(entry.value)
         if self.pending_bytes >= PENDING_BYTES or len(self.pending) >= PENDING_KEYS:
