@@ -137,7 +137,7 @@ class Connection(ExportLink):
         self.sends = True
         for slot, number in sorted(self.source.version.writes()):
             self.tell(slot, number)
-        self.due_ms = self.world.now + self.world.random.randrange(1, SENDING_MS)
+        self.due_ms = max(self.due_ms, self.world.now + self.world.random.randrange(1, SENDING_MS))
         self.world.after(self.due_ms - self.world.now, self.arrive, self.source, self.keys_sent)
 
     def keys_sent(self) -> None:
