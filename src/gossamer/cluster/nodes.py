@@ -204,6 +204,10 @@ def without(bitmap: bytes, other: bytes) -> bytes:
     return rest.to_bytes(len(bitmap), "little")
 
 
+def common(bitmap: bytes, other: bytes) -> bytes:
+    return without(bitmap, without(bitmap, other))
+
+
 def ranges_of(slots: list[int]) -> list[tuple[int, int]]:
     """Ascending slot numbers as ranges (first, last)."""
     ranges: list[tuple[int, int]] = []

@@ -20,7 +20,7 @@ from mypy_extensions import i64
 from gossamer.base.event_log import LOG_VERBOSE, LOG_WARNING
 from gossamer.cluster import epochs, gossip, imported, left_keys, roles, succession
 from gossamer.cluster.core import Core
-from gossamer.cluster.nodes import Node, State, bitmap_of, without
+from gossamer.cluster.nodes import Node, State, bitmap_of, common, without
 from gossamer.cluster.wire import NO_SLOTS, REFUSES_CLAIM, UPDATE, Message, slots_of
 
 OCTETS: Final = 2048
@@ -161,7 +161,9 @@ def slots_won(state: State, node: Node, config_epoch: i64, claimed: bytes) -> li
                 elif state.is_unclaimed(slot) or (owner is not None and state.epoch_of(owner) < config_epoch):
                     taken.append(int(slot))
             elif held >> bit & 1:
-                state.not_claimed.add(slot)
+                # A packet from before a handover's claim can arrive after it, on the other link.
+                if config_epoch >= node.config_epoch or state.handover_of(slot) is None:
+                    state.not_claimed.add(slot)
             bit += 1
         index += 8
     return taken
@@ -222,17 +224,20 @@ def answer_old_claim(core: Core, message: Message, sender: Node) -> None:
 def send_update(core: Core, receiver: Node, owner: Node, features: i64 = 0) -> None:
     """Tell a node what another one claims."""
     if receiver.link is not None:
-        update = core.new_message(UPDATE)
+        update = update_about(core, owner)
         update.features |= features
-        update.term = owner.term
-        update.about = owner.node_id
-        update.about_epoch = owner.config_epoch
-        update.about_slots = owner.slots
-        if core.state.not_claimed:  # its present epoch says nothing about slots that it has given up
-            update.about_slots = without(
-                owner.slots, bitmap_of([int(slot) for slot in core.state.not_claimed])
-            )
         core.send(receiver.link, update)
+
+
+def update_about(core: Core, owner: Node) -> Message:
+    update = core.new_message(UPDATE)
+    update.term = owner.term
+    update.about = owner.node_id
+    update.about_epoch = owner.config_epoch
+    update.about_slots = owner.slots
+    if core.state.not_claimed:  # its present epoch says nothing about slots that it has given up
+        update.about_slots = without(owner.slots, bitmap_of([int(slot) for slot in core.state.not_claimed]))
+    return update
 
 
 def on_update(core: Core, message: Message) -> None:
@@ -250,4 +255,16 @@ def on_update(core: Core, message: Message) -> None:
         node.config_epoch = message.about_epoch
         core.changed()
         take_claim(core, node, message.about_epoch, message.about_slots)
+    elif node.config_epoch == message.about_epoch and node.is_primary():
+        assign_fenced(core, node, without(message.about_slots, node.slots))
     succession.defend(core, node, message.about_slots)
+
+
+def assign_fenced(core: Core, node: Node, claimed: bytes) -> None:
+    """This node knew the owner's epoch but not its claim. A handover must not take such slots for abandoned."""
+    state = core.state
+    for record in state.handovers.values():
+        slots = [slot for slot in slots_of(common(record.bitmap, claimed)) if state.is_unclaimed(slot)]
+        if slots:
+            state.take_over(node, slots, b"")
+            core.changed()

@@ -384,6 +384,9 @@ BY_SCENE: Final[dict[Scene, dict[str, Patch]]] = {
     handover_scenes.a_replica_misses_the_end: {
         "aborts a claim that it inherits": (election, "inherit_claims", nothing),
     },
+    handover_scenes.the_slot_moves_on: {
+        "votes without naming the slots' owner": (rounds, "name_owners", nothing),
+    },
     handover_scenes.a_handover_in_a_minority: {
         "claims slots without a majority": (rounds, "needs_quorum", answers(False)),
     },

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from gossamer.cluster import ownership
 from gossamer.cluster.migration.record import CLAIMED, Handover
+from gossamer.cluster.wire import PONG
 from sim.cluster.handovers import hand_over
 from sim.cluster.scenes import FAILOVER_MS, SLOT, TIMEOUT_MS, Stage, scene
 from sim.cluster.world import Process
@@ -130,6 +132,45 @@ def a_replaced_target_aborts(stage: Stage) -> None:
     nodes[1].bus_stalled_until_ms = stage.world.now + 300  # so it answers before it is told of the failover
     restart(nodes[1])
     stage.wait(TIMEOUT_MS)
+    nodes[4].start()
+    expect_no_loss(stage)
+
+
+@scene
+def the_slot_moves_on(stage: Stage) -> None:
+    """The source is down with its fence. When it returns, the slot belongs to a third node, which is down."""
+    nodes = stage.begin(shards=5)
+    record = start_handover(stage)
+    wait_for(stage, lambda: record.stage == CLAIMED)
+    nodes[6].paused = True  # delays the end until the source has saved the claim and crashed
+    stage.wait(200)
+    nodes[0].crash()
+    nodes[6].resume()
+    wait_for(stage, lambda: nodes[1].serves(SLOT))
+    assert hand_over(stage.world, nodes[1], nodes[2], [SLOT])
+    wait_for(stage, lambda: nodes[2].serves(SLOT))
+    stage.write(10)
+    stage.wait(500)
+    for process in nodes[2::5]:
+        process.crash()
+    nodes[0].start()
+    stage.wait(FAILOVER_MS)
+    for process in nodes[2::5]:
+        process.start()
+    expect_no_loss(stage)
+
+
+@scene
+def an_old_packet_follows_the_claim(stage: Stage) -> None:
+    """It lacks the slot, but the target has not given that up. Then the target's whole shard is down."""
+    nodes = stage.begin()
+    old = nodes[1].machine.core.new_message(PONG)
+    start_handover(stage)
+    write_unknown_to_source(stage, nodes[1])
+    nodes[4].crash()
+    ownership.read_claim(nodes[0].machine.core, old, nodes[0].state.nodes[old.sender])
+    stage.wait(FAILOVER_MS)
+    nodes[1].start()
     nodes[4].start()
     expect_no_loss(stage)
 

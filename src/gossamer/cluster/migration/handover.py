@@ -34,8 +34,8 @@ from gossamer.cluster.migration.record import (
     RELEASED,
     Handover,
 )
-from gossamer.cluster.nodes import Link, Node, bitmap_of, without
-from gossamer.cluster.wire import HAS_HANDOVERS, NO_ID, NO_SLOTS, PING, PONG, Message
+from gossamer.cluster.nodes import Link, Node, bitmap_of, common, without
+from gossamer.cluster.wire import HAS_HANDOVERS, NO_ID, NO_SLOTS, PING, PONG, Message, slots_of
 
 ASK_AGAIN_MS: Final = 500
 QUICK_REPEATS: Final = 5  # rounds that follow at once; later ones wait for a tick
@@ -122,6 +122,8 @@ def decide(core: Core, record: Handover) -> None:
             enter(core, record, CONFIRMED)
     elif is_claimed_elsewhere(core, record, NO_RECORD):
         enter(core, record, RELEASED)
+    elif (stage == ABORTED or stage == FENCED) and claimed_elsewhere(core, record, NO_RECORD):
+        release_part(core, record)
     elif has_nothing_to_restore(core, record):
         if not failure.must_wait(core):  # after a start, a replica with the keys may still take over
             enter(core, record, RELEASED)
@@ -160,14 +162,17 @@ def is_contested(core: Core, record: Handover) -> bool:
 
 def is_claimed_elsewhere(core: Core, record: Handover, stage: bytes) -> bool:
     """Whether the owner of each slot has answered that it claims the slot, and is in that stage."""
+    return len(claimed_elsewhere(core, record, stage)) == len(record.slots)
+
+
+def claimed_elsewhere(core: Core, record: Handover, stage: bytes) -> list[int]:
     left = record.bitmap
     for owner in rounds.owners(core, record):
-        if owner is None or owner.node_id not in record.answers:
-            return False
-        answer = record.answers[owner.node_id]
-        if answer.stage == stage and answer.message.primary == NO_ID:
-            left = without(left, answer.message.slots)
-    return left == NO_SLOTS
+        if owner is not None and owner.node_id in record.answers:
+            answer = record.answers[owner.node_id]
+            if answer.stage == stage and answer.message.primary == NO_ID:
+                left = without(left, common(answer.message.slots, owner.slots))
+    return slots_of(without(record.bitmap, left))
 
 
 def has_nothing_to_restore(core: Core, record: Handover) -> bool:
@@ -178,13 +183,16 @@ def has_nothing_to_restore(core: Core, record: Handover) -> bool:
 
 
 def has_target_aborted(core: Core, record: Handover) -> bool:
-    """Only the word of the slots' owner or a later primary counts: one that was replaced has a stale record."""
-    others = [owner for owner in rounds.owners(core, record) if owner is not core.state.myself]
-    for answer in record.answers.values():
-        if answer.stage == ABORTED and answer.message.primary == NO_ID:
-            if all([owner is None or owner.config_epoch <= answer.message.config_epoch for owner in others]):
-                return True
-    return False
+    """Only the word of the slots' owner or its successor counts. Any other node's record may be stale."""
+    aborted = [each.message for each in record.answers.values() if each.stage == ABORTED]
+    primaries = {message.sender: message.config_epoch for message in aborted if message.primary == NO_ID}
+    if not primaries:
+        return False
+    for owner in rounds.owners(core, record):
+        if owner is not None and owner is not core.state.myself and owner.node_id not in primaries:
+            if owner.node_id not in record.peers or owner.config_epoch > max(primaries.values()):
+                return False
+    return True
 
 
 def may_claim(core: Core, record: Handover) -> bool:
@@ -270,6 +278,16 @@ def claim(core: Core, record: Handover) -> None:
     failure.update_state(core)
     if core.make_durable():
         gossip.announce(core)
+
+
+def release_part(core: Core, record: Handover) -> None:
+    """The record is stale: its slots have since gone to several owners. It continues with the undecided ones."""
+    served = claimed_elsewhere(core, record, NO_RECORD)
+    core.door.delete_keys(served)
+    record.bitmap = without(record.bitmap, bitmap_of(served))
+    record.slots = slots_of(record.bitmap)
+    core.unsaved = True
+    core.door.handovers_changed()
 
 
 def delete_copy(core: Core, record: Handover) -> None:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from gossamer.cluster import election, gossip, quorum, voting
+from gossamer.cluster import election, gossip, ownership, quorum, voting
 from gossamer.cluster.core import Core, Election
 from gossamer.cluster.migration.record import (
     CLAIMED,
@@ -142,6 +142,8 @@ def answer(core: Core, link: Link, message: Message, sender: Node) -> None:
         return
     answers: list[Extension] = []
     for number, record in asked:
+        if record.stage == ELECTING:
+            name_owners(core, link, sender, record)
         verdict = b"yes" if agrees(core, message, sender, record) else b"no"
         words = [record.name, number, stage_for(core, sender, record), verdict]
         answers.append(text_extension(EXT_HANDOVER_ANSWER, b" ".join(words)))
@@ -152,6 +154,15 @@ def answer(core: Core, link: Link, message: Message, sender: Node) -> None:
         reply = gossip.heartbeat(core, link, PONG)
         reply.extensions += answers
         core.send(link, reply)
+
+
+def name_owners(core: Core, link: Link, candidate: Node, record: Handover) -> None:
+    """Tell a candidate who owns the slots, ahead of the vote: they may have moved on to a node that is down."""
+    owning = owners(core, record)
+    for node in core.state.order:
+        if node in owning and node is not candidate and node is not core.state.myself:
+            if record.is_source or node.node_id not in record.peers:
+                core.send(link, ownership.update_about(core, node))
 
 
 def agrees(core: Core, message: Message, sender: Node, record: Handover) -> bool:

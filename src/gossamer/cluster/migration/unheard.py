@@ -24,7 +24,7 @@ from mypy_extensions import i64
 from gossamer.base.event_log import LOG_WARNING
 from gossamer.cluster import gossip, quorum, roles
 from gossamer.cluster.core import Core
-from gossamer.cluster.nodes import Node, UnheardClaim, is_suspect, without
+from gossamer.cluster.nodes import Node, UnheardClaim, common, is_suspect
 from gossamer.cluster.wire import HANDSHAKE, MYSELF, NO_ADDRESS, PING, Message, slots_of
 
 HOLD_MS: Final = 1000  # a source that has died must not stop the target's clients for longer
@@ -49,7 +49,7 @@ def on_answer(core: Core, message: Message, sender: Node) -> None:
     claim = core.state.unheard
     if claim is None:
         return
-    contested = without(claim.slots, without(claim.slots, message.slots))
+    contested = common(claim.slots, message.slots)
     slots = [slot for slot in slots_of(contested) if myself.owns(slot)]
     if claim.in_doubt:
         claim.answered.add(sender.node_id)
