@@ -262,3 +262,20 @@ def test_every_edge_of_every_argument_is_answered_as_by_the_real_server(compat: 
             story.append(f"{name}: {len(found)} of {len(calls)}\n    " + "\n    ".join(found[:4]))
     print(f"{compat}: {len(names)} commands, {tried} calls")
     assert not story, f"{len(story)} of {len(names)} commands\n" + "\n".join(story)
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize("release", ["redis:7.2", "redis:8.8", "valkey:9.1"])
+def test_the_encoding_of_a_string_that_moves_to_a_shorter_key(release, servers):
+    requests = []
+    for move in ("RENAME", "COPY"):
+        for key, value in [("k" * 120, "text"), ("k" * 120, 12), ("kk", "text")]:
+            requests += [
+                ("FLUSHALL",),
+                ("SET", key, value),
+                (move, key, "a"),
+                ("OBJECT", "ENCODING", "a"),
+                ("INCR", "a"),
+            ]
+    with servers.get("peer", release).client() as real, servers.get("gossamer", release).client() as ours:
+        assert ours.pipeline(requests) == real.pipeline(requests)

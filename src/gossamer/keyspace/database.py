@@ -31,6 +31,7 @@ from gossamer.datatypes.value import (
     KIND_LAST_STRING,
     KIND_OBJECT,
     KIND_STRING,
+    KIND_STRING_EMBSTR,
     KIND_STRING_RAW,
     Value,
 )
@@ -414,6 +415,10 @@ class Database(Storage):
             held = decode_packed(kind, table.found_payload(), state)
         else:
             payload = table.found_payload()
+            compat = state.limits.compat
+            if compat.embeds_key_in_value and (kind == KIND_STRING or kind == KIND_STRING_EMBSTR):
+                if string_encoding(payload, kind, embstr_max_bytes(compat, key, expire_ms != 0)) == b"raw":
+                    kind = KIND_STRING_RAW  # a shorter key does not embed it again
         if not keep:
             self.remove_found()
         there = target.find(new_key)
