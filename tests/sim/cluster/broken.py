@@ -468,6 +468,8 @@ STAGED: Final[dict[str, Scene]] = {
     "takes back at once": scenes.a_crash_loop,
     "believes strangers": scenes.a_stranger_at_an_address,
     "votes for itself and for another": scenes.two_voters_stand,
+    "votes twice in an epoch": scenes.two_voters_stand,
+    "sends the last replica to another shard": scenes.a_shard_loses_its_replica,
     "counts any vote": scenes.late_votes,
     "counts voters beside a primary that counts none": scenes.two_ways_to_count,
     "never resolves equal epochs": scenes.two_takeovers,

@@ -164,6 +164,17 @@ def empty_primaries_end(stage: Stage) -> None:
 
 
 @scene
+def a_shard_loses_its_replica(stage: Stage) -> None:
+    """The other shards have one each, and must keep it."""
+    nodes = stage.begin()
+    nodes[3].crash()
+    for _ in range(30):
+        stage.wait(500)
+        stays = [nodes[4].upstream, nodes[5].upstream] == [nodes[1].ip, nodes[2].ip]
+        stage.expect(stays, "calm", "a primary's last replica has left it")
+
+
+@scene
 def a_crash_loop(stage: Stage) -> None:
     """A failed primary starts again and again. It answers, but ends before it serves: it must be replaced."""
     nodes = stage.begin()
