@@ -22,7 +22,7 @@ from gossamer.resp.errors import WRONGTYPE
 __all__: Final = [
     "NOTIFY_MODULE", "AuxCodec", "Codec", "CommandError", "Database", "FieldReader", "FieldWriter", "Keyspace",
     "ModuleState", "ModuleValue", "Session", "Value", "is_live", "lookup", "may_access_prefix", "may_read_key",
-    "module_state", "require_all_slots", "save", "slot_is_split", "stored",
+    "has_foreign_replica", "module_state", "require_all_slots", "save", "slot_is_split", "stored",
 ]  # fmt: skip
 
 
@@ -132,6 +132,12 @@ def slot_is_split(session: Session, key: bytes) -> bool:
     """Whether other keys of this key's slot may be on another node. Never for a write that is replayed."""
     cluster = session.engine.doors.cluster if isinstance(session, Caller) else None
     return cluster is not None and cluster.is_slot_open(key) and not session.state.is_replaying()
+
+
+def has_foreign_replica(session: Session) -> bool:
+    """Whether the running write may reach a Redis or Valkey replica: one has attached since the server started."""
+    running = session.last_command if isinstance(session, Caller) else None
+    return running is not None and running.needs_replica_support
 
 
 def selectors_of(session: Session) -> list[Selector] | None:

@@ -47,3 +47,20 @@ def test_a_replica_of_redis_follows_it(stack):
         primary.call("JSON.SET", "last", "$", '{"a":1} ignored')
         wait_until(lambda: replica.call("JSON.GET", "last").value == b'{"a":1}', 60, "the last write")
         assert replica.call("JSON.GET", "k") == primary.call("JSON.GET", "k")
+
+
+def test_a_stack_replica_follows_the_writes_that_it_would_get_wrong():
+    with (
+        start_gossamer("redis:7.4", "--repl-diskless-sync-delay", "0") as primary,
+        StackProcess(["--replicaof", "127.0.0.1", str(primary.port)]) as replica,
+        primary.client() as ours,
+        replica.client() as theirs,
+    ):
+        wait_until(lambda: b"master_link_status:up" in theirs.call("INFO").raw)
+        for seed in range(300):
+            rng = random.Random(seed)
+            commands = [["JSON.SET", "k", "$", random_json.text(rng, 3, False)], ["EXPIRE", "k", 9999]]
+            commands += [random_json.command(rng) for _ in range(10)]
+            assert ours.pipeline([*commands, ["WAIT", 1, 30_000]])[-1].value == 1
+            reads = [["JSON.GET", "k"], ["PEXPIRETIME", "k"]]
+            assert theirs.pipeline(reads) == ours.pipeline(reads), commands

@@ -8,10 +8,10 @@ from gossamer.base.errors import CommandError
 from gossamer.base.numbers import parse_int64
 from gossamer.commands.session import Session
 from gossamer.datatypes.module_values import ModuleValue
-from gossamer.modules.api import lookup, save
+from gossamer.modules.api import has_foreign_replica, lookup, save
 from gossamer.modules.json.declarations import JSON
 from gossamer.modules.json.library import first_value
-from gossamer.modules.json.nodes import Node, divided, kind_of, size_of
+from gossamer.modules.json.nodes import Node, divided, kind_of, size_of, text_of
 from gossamer.modules.json.parsing import MAX_DEPTH, canonical, survey
 from gossamer.modules.json.paths import Path, Term, compile_path
 from gossamer.modules.json.selection import Match, Selection
@@ -81,6 +81,15 @@ def wrong_arity(argv: list[bytes]) -> CommandError:
 def check_size(size: i64) -> None:
     if size > MAX_BYTES:
         raise CommandError(b"ERR JSON result would be larger than 512 MiB")
+
+
+def propagate_documents(session: Session, keys: list[bytes]) -> None:
+    """Replicate a write by its result where Redis Stack may compute another one, as with filters and wildcards."""
+    if has_foreign_replica(session):
+        for key in dict.fromkeys(keys):
+            value = document(session, key, True)
+            assert value is not None
+            session.propagate([b"JSON.SET", key, b"$", text_of(value.content)])
 
 
 @final
@@ -155,6 +164,8 @@ class Edit:
         if self.changed:
             self.value.content = self.selection.root.node
             save(self.session, self.key, self.value, event)
+            if event == b"json.numpowby" or (not self.path.definite and event != b"json.mset"):
+                propagate_documents(self.session, [self.key])
 
     def results(self) -> list[bytes | None]:
         """A place for the result of each match."""

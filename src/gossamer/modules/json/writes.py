@@ -19,6 +19,7 @@ from gossamer.modules.json.documents import (
     entered,
     new_value,
     optional_path,
+    propagate_documents,
     wrong_arity,
 )
 from gossamer.modules.json.nodes import (
@@ -177,6 +178,7 @@ def json_mset(session: Session, argv: list[bytes]) -> None:
         else:
             plan.rebase()
             plan.apply(b"json.mset", False)
+    propagate_documents(session, argv[1::3])
     session.reply.ok()
 
 
