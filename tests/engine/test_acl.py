@@ -274,7 +274,7 @@ def test_neither_monitors_nor_the_slow_log_see_a_password():
         monitor.reply.out.truncate(0)
         world.line(admin, text)
         assert b"secret" not in monitor.reply.out.getvalue()
-    shown = [word for entry in world.engine.logs.slow.entries for word in entry.argv]
+    shown = [word for entry in world.engine.logs.slow.entries() for word in entry.argv]
     assert b"(redacted)" in shown
     assert not [word for word in shown if b"secret" in word]
 

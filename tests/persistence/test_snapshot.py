@@ -67,6 +67,7 @@ def test_version_9_is_for_replicas_where_it_holds_everything_or_the_operator_say
     world.keyspace.databases[0].store(b"x", stream)
     assert content.version_for_replica(9) == 9
     stream.entries_added = 1
+    world.keyspace.databases[0].store(b"x", stream)
     assert content.version_for_replica(9) == 10
     world.config.set([(b"rdb-version", b"9")])
     assert content.version_for_replica(9) == 9
