@@ -222,12 +222,13 @@ def cluster(place: Place) -> None:
 
 
 def shards_of(pods: list[Pod]) -> list[list[Pod]]:
-    """Each primary with slots, followed by its replicas."""
-    by_name = {pod.name: pod for pod in pods}
-    rows = [line.split() for line in pods[0].say("cluster", "nodes").splitlines() if "fail" not in line]
-    by_id = {row[0]: by_name[row[1].partition(",")[2].partition(".")[0]] for row in rows}
+    """Each primary with slots, followed by its replicas. Each pod speaks for itself, because gossip lags."""
+    rows = {
+        pod: next(line.split() for line in pod.say("cluster", "nodes").splitlines() if "myself" in line)
+        for pod in pods
+    }
     return [
-        [by_id[row[0]], *[by_id[other[0]] for other in rows if other[3] == row[0]]] for row in rows if row[8:]
+        [pod, *[other for other in pods if rows[other][3] == row[0]]] for pod, row in rows.items() if row[8:]
     ]
 
 

@@ -59,8 +59,8 @@ def waiting(server: ServerProcess) -> list[tuple[tuple[str, ...], list[bytes], l
             settle(control)
             during = [reply.raw[:40] for reply in client.available()]
             assert control.call("CLIENT", "UNPAUSE").raw == b"+OK\r\n"
-            settle(control)
-            after = [reply.raw[:40] for reply in client.available()]
+            after = [client.read().raw[:40] for _ in request[len(during) :]]
+            assert client.call("ECHO", "last").value == b"last"
             found.append((request[0] if len(request) == 1 else request[1], during, after))
     return found
 
