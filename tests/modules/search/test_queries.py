@@ -72,6 +72,13 @@ def test_matches(pets):
         ("cat dog", "INORDER", "c"),
         ("$w @n:[-$n ($n]", "PARAMS 4 w Cat n 10 DIALECT 2", "b"),
         ("$w", "PARAMS 2 w cat|dog DIALECT 2", ""),
+        ("@t:the @g:{z}", "DIALECT 2", "ab"),
+        ("@t:$w @g:{z}", "PARAMS 2 w The DIALECT 2", ""),
+        ("-$w", "PARAMS 2 w the DIALECT 2", "abcd"),
+        ("@u:hello $w", "PARAMS 2 w cat DIALECT 2", ""),
+        ("(@u:hello) $w", "PARAMS 2 w cat DIALECT 2", "b"),
+        ("-hello $w", "PARAMS 2 w cat DIALECT 2", "acd"),
+        ("(-hello) $w", "PARAMS 2 w cat DIALECT 2", "c"),
     ],
 )
 def test_options(pets, query, options, expected):
@@ -110,6 +117,12 @@ def test_replies_in_both_protocols():
         b"%5 +attributes *0 +total_results :4 +format +STRING +results *1 %4 +id $1 b +sortkey $6 $hello "
         b"+extra_attributes %1 $1 m $1 2 +values *0 +warning *0"
     )
+
+
+def test_return_gives_the_name_of_a_key_unless_it_has_such_a_field():
+    client = prepared("FT.CREATE i SCHEMA n NUMERIC\nHSET a n 1\nHSET b n 2 __key own")
+    request = shlex.split("FT.SEARCH i * SORTBY n RETURN 3 __key AS k")
+    assert client.answer(*request) == [2, b"a", [b"k", b"a"], b"b", [b"k", b"own"]]
 
 
 def test_explain_and_profile(pets):

@@ -57,6 +57,14 @@ def test_sorted_replies_are_identical(both, protocol, dialect):
     assert wrong_in_redis <= 5
 
 
+@pytest.mark.parametrize("word", ["wall", "the"])
+@pytest.mark.parametrize("query", ["@t:$w @g:{new}", "-$w", "red|$w", "-blue $w", "@u:x1 $w", "~@g:{old} $w"])
+def test_words_as_parameters(both, query, word):
+    options = ["SORTBY", "t", "RETURN", 1, "__key", "LIMIT", 0, 99, "DIALECT", 2]
+    ours, theirs = both("FT.SEARCH", "i", query, "PARAMS", 2, "w", word, *options)
+    assert ours == theirs
+
+
 @pytest.mark.parametrize("scorer", ["TFIDF", "TFIDF.DOCNORM", "BM25", "BM25STD", "DISMAX"])
 def test_best_scores(both, scorer):
     """Intersections are verbatim, because in them Redis sometimes leaves out the score of a stem."""

@@ -83,6 +83,17 @@ class Parser:
     def at_word(self) -> bool:
         return WORD <= self.lexer.kind <= PARAMETER and not self.lexer.has_star()
 
+    def at_attached(self) -> bool:
+        """As in Redis, a pattern, number or parameter belongs to the operand of a sign or field before it."""
+        kind: i64 = self.lexer.kind
+        return (
+            self.lexer.has_star()
+            or kind == ord("%")
+            or kind == NUMBER
+            or kind == PATTERN
+            or kind == PARAMETER
+        )
+
     def expression(self) -> Node:
         return self.intersection(END) if self.legacy else self.union()
 
@@ -105,10 +116,9 @@ class Parser:
                 return node
 
     def bound_operand(self) -> Node:
-        """What a sign or a field applies to in dialect 2: as in Redis, that includes patterns and numbers after it."""
-        lexer = self.lexer
+        """What a sign or a field applies to in dialect 2."""
         node = self.operand()
-        while lexer.has_star() or lexer.kind == ord("%") or lexer.kind == NUMBER or lexer.kind == PATTERN:
+        while self.at_attached():
             node = joined(syntax.AND, node, self.operand())
         return node
 
@@ -193,10 +203,12 @@ class Parser:
         return node
 
     def word(self) -> Node:
+        """A stop word is left out, unless it is a parameter: then `@user:$name` would stop filtering."""
+        is_literal = self.lexer.kind != PARAMETER
         node = self.term()
         node.text = fold(node.text)
         node.negated = self.negated
-        if node.kind == syntax.TERM and node.text in self.stopwords:
+        if is_literal and node.kind == syntax.TERM and node.text in self.stopwords:
             node.kind = syntax.EMPTY
         return node
 

@@ -205,6 +205,8 @@ class Page:
                 if present:
                     self.result.planner.budget.spend(len(value or b"") >> 3)
                     fields[name] = value
+                elif path == b"__key":
+                    fields[name] = self.index.documents.keys[doc]
             elif doc in distances:
                 fields[name] = b"%.12g" % distances[doc]
         return fields
