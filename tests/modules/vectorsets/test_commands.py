@@ -80,6 +80,17 @@ def test_dumps_of_redis_are_restored(client, key):
         assert client.call(name, "copy", *words) == client.call(name, key, *words)
 
 
+@pytest.mark.parametrize("quantization", ["Q8", "NOQUANT"])
+@pytest.mark.parametrize("dimensions", [3, 33])
+def test_scores_do_not_depend_on_the_order_of_insertion(client, quantization, dimensions):
+    query, *vectors = np.random.default_rng(1).standard_normal((32, dimensions), "f4")
+    for key, order in (("forward", range(31)), ("backward", range(30, -1, -1))):
+        for number in order:
+            assert client.answer("VADD", key, "FP32", vectors[number].tobytes(), number, quantization) == 1
+    request = ["FP32", query.tobytes(), "COUNT", 31, "WITHSCORES"]
+    assert client.answer("VSIM", "forward", *request) == client.answer("VSIM", "backward", *request)
+
+
 def test_a_damaged_dump_is_refused_or_usable(client):
     accepted = 0
     for dump in map(bytes.fromhex, RECORDED["dumps"].values()):

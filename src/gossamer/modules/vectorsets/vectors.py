@@ -116,7 +116,9 @@ class Vectors:
             if self.quantization == BINARY:
                 products[start : start + step] = _count_ones(block ^ probe).sum(axis=1)
             else:
-                np.dot(block.astype(np.float32, copy=False), probe, out=products[start : start + step])
+                # Row by row: in a matrix product, the rounding of a row depends on its place in the matrix.
+                stacked = block.astype(np.float32, copy=False)[:, None]
+                np.matmul(stacked, probe, out=products[start : start + step, None])
         if self.quantization == BINARY:
             return products * 2 / np.float32(self.dimensions)
         if self.quantization == INT8:
