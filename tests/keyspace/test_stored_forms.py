@@ -197,3 +197,12 @@ def test_only_writes_renew_the_access_time(why: str) -> None:
     assert server("OBJECT", "IDLETIME", "k") == 5
     server("INCR", "k")
     assert server("OBJECT", "IDLETIME", "k") == 0
+
+
+@pytest.mark.parametrize("by_slot", [False, True])
+def test_prefetching_passes_over_values_that_are_objects(by_slot: bool) -> None:
+    server = Server(by_slot=by_slot)
+    model = {b"%d" % number: b"%05d" % number * (7000 if number % 3 else 30) for number in range(900)}
+    server("MSET", *(word for pair in model.items() for word in pair))
+    server("RPUSH", "list", *[b"x" * 100] * 200)
+    assert server("MGET", "list", "absent", *model) == [None, None, *model.values()]

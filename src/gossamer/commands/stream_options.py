@@ -100,7 +100,7 @@ def parse_add_options(session: Session, argv: list[bytes], adds: bool) -> AddOpt
         argument = argv[i]
         if adds and argument == b"*":
             break
-        word = argument.lower() if len(argument) <= 10 else b""
+        word = argument.lower() if 0 < len(argument) <= 10 and argument[0] > 57 else b""  # not an id
         has_more: bool = i + 1 < size
         if has_more and (word == b"maxlen" or word == b"minid"):
             i = parse_threshold(options, argv, i, word == b"maxlen")
@@ -112,7 +112,7 @@ def parse_add_options(session: Session, argv: list[bytes], adds: bool) -> AddOpt
             options.limit_given = True
         elif adds and word == b"nomkstream":
             options.must_exist = True
-        elif options.mode_at == 0 and word in REFERENCE_MODES:
+        elif options.mode_at == 0 and word and word in REFERENCE_MODES:
             options.mode = REFERENCE_MODES[word]
             options.mode_at = i
         elif adds and ((word == b"idmpauto" and has_more) or (word == b"idmp" and i + 2 < size)):

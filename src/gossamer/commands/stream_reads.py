@@ -63,6 +63,7 @@ _GROUP_GONE: Final = b"NOGROUP the consumer group this client was blocked on no 
 _NEW: Final = ID_MAX  # what `>` stands for
 _BLOCKED_COUNT: Final = 1000  # entries that Redis 7.0 gives a client that waited, without COUNT
 _HISTORY_STEP: Final = 128
+_NO_IDS: Final[list[bytes]] = []
 
 
 @final
@@ -305,7 +306,8 @@ def serve(session: Session, each: Wanted, stream: Stream, options: ReadOptions) 
     consumer: Consumer | None = None
     if session.limits.compat.since_72:
         consumer = find_consumer(session, each.key, group, options)
-    claimable = find_claimable(session, stream, group, options) if reads_news else []
+    claims: bool = reads_news and options.min_idle_ms >= 0
+    claimable = find_claimable(session, stream, group, options) if claims else _NO_IDS
     if reads_news and not claimable and not has_news(session, stream, group.last_id):
         session.db.store(each.key, stream)
         return None
@@ -329,8 +331,6 @@ def find_claimable(
     session: Session, stream: Stream, group: ConsumerGroup, options: ReadOptions
 ) -> list[bytes]:
     """What CLAIM takes: released entries in the order of their release, then the longest idle."""
-    if options.min_idle_ms < 0:
-        return []
     most: i64 = options.count if options.count > 0 else group.pending.count
     found: dict[bytes, None] = {}
     for released in group.released:

@@ -21,7 +21,7 @@ from typing import Final, final
 from librt.strings import BytesWriter
 from mypy_extensions import i64, mypyc_attr
 
-from gossamer.base.intrinsics import detached, lent
+from gossamer.base.intrinsics import detached, lent, prefetch_item
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
 from gossamer.datatypes.list_nodes import (
@@ -43,6 +43,7 @@ from gossamer.datatypes.list_nodes import (
 )
 from gossamer.datatypes.listpack_replies import write_bulk, write_run
 
+PREFETCHED_BYTES: Final = 192  # of an open element, with the header of its object
 _ROOM: Final = Node(b"", 0, 0, False)  # fills nodes[:first]; never read
 
 
@@ -355,6 +356,8 @@ class Quicklist:
     def write_range(self, out: BytesWriter, start: i64, n: i64) -> None:
         """The `n` elements from `start` on as bulk strings, without a head."""
         fronts: i64 = len(self.front)
+        for ahead in range(start, min(fronts, start + n)):  # open elements are scattered over the heap
+            prefetch_item(self.front, fronts - 1 - ahead, PREFETCHED_BYTES)
         while start < fronts and n > 0:
             write_bulk(out, lent(self.front[fronts - 1 - start]))
             start += 1
@@ -376,6 +379,8 @@ class Quicklist:
                 offset = 0
                 at += 1
             start = back_start
+        for ahead in range(start, start + n):
+            prefetch_item(self.back, ahead - back_start, PREFETCHED_BYTES)
         while n > 0:
             write_bulk(out, lent(self.back[start - back_start]))
             start += 1

@@ -10,6 +10,7 @@ from typing import Final, final
 from librt.strings import BytesWriter
 from mypy_extensions import i64
 
+from gossamer.base.intrinsics import copy_span, cut
 from gossamer.datatypes.value import OBJECT_BYTES, Value
 
 BUFFER_MIN_BYTES: Final = 2048
@@ -52,7 +53,8 @@ class StringBuffer(Value):
         """The bytes from start to before stop."""
         if self.registers is not None:
             return self.value()[start:stop]
-        return bytes(memoryview(self.data)[start:stop])
+        stop = min(stop, i64(len(self.data)))
+        return cut(self.data, start, stop) if start < stop else b""
 
     def open_registers(self) -> BytesWriter:
         """The string, which is a dense HyperLogLog, in the form that PFADD and its kin change."""
@@ -76,6 +78,9 @@ class StringBuffer(Value):
         """Write piece at offset; a gap behind the old end is filled with zero bytes."""
         self.close_registers()
         size: i64 = len(self.data)
+        if offset + i64(len(piece)) <= size:
+            copy_span(self.data, offset, piece, 0, len(piece))
+            return
         if offset > size:
             self.data += bytes(offset - size)
         self.data[offset : offset + i64(len(piece))] = piece

@@ -13,14 +13,22 @@ from mypy_extensions import i64
 from gossamer.base.build import compiled
 from gossamer.base.crc16 import key_slot
 from gossamer.base.intrinsics import hash_of, lent, load, prefetch_item, prefetch_slot, prefetch_span
-from gossamer.datatypes.buckets import DIRECTORY_SLOT_BYTES, META_ARENA, TAG_SHIFT, reference_before
+from gossamer.datatypes.buckets import (
+    DIRECTORY_SLOT_BYTES,
+    META_ARENA,
+    META_OBJECT,
+    TAG_SHIFT,
+    reference_before,
+)
 from gossamer.datatypes.packed_table import PackedTable
 from gossamer.keyspace.slot_tables import GROUP_BITS, SlotTables
 
 BATCH_KEYS: Final = 32
 # A smaller database is in the cache; interpreted code cannot prefetch.
 PREFETCH_MIN_BYTES: Final[i64] = 1 << 19 if compiled() else 1 << 61
+OBJECT_WEIGHT_BYTES: Final = 1024  # what a value that is an object counts towards that size
 TABLE_BYTES: Final = 240
+OBJECT_HEAD_BYTES: Final = 96
 DIRECTORY_BYTES: Final = 72  # with the header of the bucket's object
 
 
@@ -61,10 +69,15 @@ class Prefetcher:
             prefetch_item(tables[i].buckets, indexes[i], DIRECTORY_BYTES)
         for i in range(count):
             found[i] = prefetch_entry(lent(tables[i].buckets[indexes[i]]), found[i] >> TAG_SHIFT & 0xFF)
+        if by_slot is not None or table.outside.count > 0:
+            for i in range(count):
+                if tables[i].outside.count > 0:
+                    number = reference_of(lent(tables[i].buckets[indexes[i]]), found[i], META_OBJECT)
+                    prefetch_item(tables[i].outside.objects, number, OBJECT_HEAD_BYTES)
         if arena is not None and arena.count > 0:
             handles: i64 = 0
             for i in range(count):
-                handle = handle_of(lent(tables[i].buckets[indexes[i]]), found[i])
+                handle = reference_of(lent(tables[i].buckets[indexes[i]]), found[i], META_ARENA)
                 if handle >= 0:
                     arena.prefetch_place(handle)
                     found[handles] = handle
@@ -93,8 +106,8 @@ def prefetch_entry(bucket: bytes, tag: i64) -> i64:
     return 0
 
 
-def handle_of(bucket: bytes, entry: i64) -> i64:
-    """The handle in an entry that prefetch_entry() found; -1 where it has none."""
-    if entry == 0 or not load(bucket, (entry >> 32) + 1, 1) & META_ARENA:
+def reference_of(bucket: bytes, entry: i64, where: i64) -> i64:
+    """The handle (META_ARENA) or object number (META_OBJECT) in an entry that prefetch_entry() found, or -1."""
+    if entry == 0 or not load(bucket, (entry >> 32) + 1, 1) & where:
         return -1
     return reference_before(bucket, entry & 0x7FFFFFFF)

@@ -41,7 +41,7 @@ from gossamer.keyspace.events import (
     NOTIFY_EXPIRED,
 )
 from gossamer.keyspace.lazyfree import COUNTED_EFFORT, LARGE_BYTES
-from gossamer.keyspace.prefetch import BATCH_KEYS, PREFETCH_MIN_BYTES, Prefetcher
+from gossamer.keyspace.prefetch import BATCH_KEYS, OBJECT_WEIGHT_BYTES, PREFETCH_MIN_BYTES, Prefetcher
 from gossamer.keyspace.slot_tables import SlotTables
 from gossamer.keyspace.state import KeyspaceState
 from gossamer.keyspace.timed_hashes import TimedHashes
@@ -272,7 +272,8 @@ class Storage:
     def prefetcher(self) -> Prefetcher | None:
         """None where prefetching does not pay."""
         by_slot = self.by_slot
-        if (self.table.bytes_used if by_slot is None else by_slot.bytes) < PREFETCH_MIN_BYTES:
+        size: i64 = self.table.bytes_used + self.table.outside.count * OBJECT_WEIGHT_BYTES
+        if (size if by_slot is None else by_slot.bytes) < PREFETCH_MIN_BYTES:
             return None
         if self.state.prefetcher is None:
             self.state.prefetcher = Prefetcher()

@@ -12,7 +12,7 @@ from mypy_extensions import i64
 from gossamer.base.intrinsics import cut, list_with_room, push, same_bytes
 
 BATCH_REQUESTS: Final = 32
-LENGTH_MAX: Final = 9999  # of an argument, and the number of arguments; below every configurable limit
+LENGTH_MAX: Final = 99999  # of an argument, and the number of arguments; below every configurable limit
 REMEMBERED_MAX_BYTES: Final = 64
 CRLF: Final = 0x0A0D
 _LEAST_ARGUMENT_BYTES: Final = 6
