@@ -10,6 +10,7 @@ import pytest
 from fuzz import json_fuzz
 from gossamer.modules.json.parsing import canonical
 from support.engines import EngineClient, new_client
+from support.servers import ServerProcess
 from support.wire import take_replies
 
 RECORDED = json.loads((Path(__file__).parents[2] / "data/modules/json-replies.json").read_bytes())
@@ -115,6 +116,16 @@ def test_the_deepest_document_can_be_used_and_restored(client):
     assert client.answer("JSON.TYPE", "k", "$[?(@==@)]") == [b"array"]
     client.call("RESTORE", "copy", 0, client.answer("DUMP", "k"))
     assert client.answer("JSON.GET", "copy") == text.replace('x"', 'xy"').encode()
+
+
+def test_freeing_a_deep_document_or_its_matches_damages_no_memory(monkeypatch):
+    monkeypatch.setenv("PYTHONMALLOC", "debug")  # ends the process after a write outside an object
+    with ServerProcess("gossamer") as server, server.client() as client:
+        for length in (1, 3000):  # stored as text, and as branches
+            text = '[{"a":' * 63 + '"' + "x" * length + '"' + "}]" * 63
+            assert client.call("JSON.SET", "k", "$", text).plain() == b"OK"
+            assert client.call("JSON.STRAPPEND", "k", "$" + "[*].a" * 63, '"y"').plain() == [length + 1]
+            assert client.call("DEL", "k").plain() == 1
 
 
 def test_a_long_array_behaves_like_a_list(client):
