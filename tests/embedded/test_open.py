@@ -125,3 +125,48 @@ def test_damaged_data_is_reported_and_left_alone(tmp_path):
     with pytest.raises(OSError, match=file.name):
         gossamer.open(tmp_path)
     assert file.read_bytes() == damaged
+
+
+def test_directives_with_which_no_server_starts_are_not_remembered(tmp_path):
+    with gossamer.open(tmp_path, databases=32, db=20) as client:
+        client.set("a", 1)
+    waiting = gossamer.open_async(tmp_path, aclfile="missing.acl")
+    for option in ({"databases": None}, {"aclfile": "missing.acl"}):
+        with pytest.raises(OSError, match="does not start"):
+            gossamer.open(tmp_path, **option)
+    with gossamer.open(tmp_path, db=20) as client:
+        assert client.get("a") == b"1"
+        with pytest.raises(
+            ValueError, match="other values of aclfile"
+        ):  # it gets no server without its users
+            asyncio.run(waiting.initialize())
+
+
+@pytest.mark.parametrize("name", ["cluster-enabled", "APPENDFILENAME"])
+def test_a_fixed_directive_is_refused_in_any_spelling(tmp_path, name):
+    with pytest.raises(ValueError, match="cannot be set"):
+        gossamer.open(tmp_path, **{name: "yes"})
+
+
+@pytest.mark.parametrize("options", [{"process": True, "save": (60, 1)}, {"appendonly": True}])
+def test_the_directory_of_a_running_server_is_not_adopted(tmp_path, options):
+    with gossamer.Server(dir=tmp_path, **options) as server:
+        with pytest.raises(OSError, match="is in use by"):
+            gossamer.open(tmp_path)
+        assert not EmbeddedDirectory(str(tmp_path)).exists()
+        server.execute("SET", "a", 1)
+    with gossamer.open(tmp_path) as client:
+        assert client.get("a") == b"1"
+
+
+def test_a_client_keeps_the_server_of_a_directory_that_was_created_again(tmp_path):
+    path = tmp_path / "data"
+    with gossamer.open(path) as old:
+        path.rename(tmp_path / "moved")
+        old.connection_pool.disconnect()
+        with pytest.raises(redis.ConnectionError, match="deleted or moved"):
+            old.ping()
+        with gossamer.open(path):
+            second = server_id(old)
+        assert server_id(old) == second
+    wait_until(lambda: not is_served(tmp_path / "moved"), 30, "the end of the first server")

@@ -82,7 +82,7 @@ class AsyncEmbeddedRedis(AsyncRedis):
         if self.opener is not None and self.opener.use is None:
             try:
                 await asyncio.to_thread(self.opener.join)
-            except OSError:
+            except (OSError, ValueError):
                 self.opener.use = None
                 raise
         return await super().initialize()
@@ -131,6 +131,7 @@ def open_async(
 def prepare(opener: Opener, kind: Any, connection_class: type, options: dict[str, Any]) -> dict[str, Any]:
     """Give the directives to the directory; return the client's arguments."""
     of_client = inspect.signature(kind.__init__).parameters
+    options = {name.lower().replace("-", "_"): value for name, value in options.items()}
     for name in options:
         if name in FIXED:
             raise ValueError(f"{name}= cannot be set for an embedded server: use `gossamer serve --dir PATH`")

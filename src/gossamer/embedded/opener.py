@@ -15,6 +15,7 @@ from gossamer.base.durable import replace_file
 from gossamer.config.config import ConfigDoor
 from gossamer.config.file import FileError, start
 from gossamer.config.keywords import lines_of
+from gossamer.embedded.occupants import occupant_of
 from gossamer.server.embedded_directory import EmbeddedDirectory
 from gossamer.server.process.file_lock import FileLock
 from gossamer.server.process.system import IS_POSIX
@@ -41,31 +42,46 @@ class Opener:
             )
         if not os.fspath(path):
             raise ValueError("the path is empty")
-        self.directory = EmbeddedDirectory(os.path.realpath(path))
+        self.directory = EmbeddedDirectory(os.path.realpath(os.fsdecode(path)))
         self.timeout_s = timeout_s
         self.use: FileLock | None = None
+        self.wanted: Mapping[str, object] = {}  # directives, until a server runs with them
 
     def prepare(self, directives: Mapping[str, object]) -> None:
-        """Create the directory and store the directives. Raises ValueError if they are wrong or come too late."""
+        """Create the directory, and note the directives for join().
+
+        Raises ValueError if they are wrong or come too late, OSError if another kind of server runs there.
+        """
         directory = self.directory
         is_stored = self.is_stored(self.merged(directives))  # checked before anything is created
         if not directory.exists():
+            occupant = occupant_of(directory.path) if os.path.isdir(directory.path) else ""
+            if occupant and not directory.exists():  # else another opener has just started it
+                raise OSError(f"{directory.path} is in use by {occupant}: stop it first")
             create_durably(os.path.dirname(directory.socket_path))
-        if is_stored:
-            return
-        with self.turn():
-            text = self.merged(directives)
-            if self.is_stored(text):
-                return
-            directory.wait_for_end()
-            if directory.is_served():
-                raise ValueError(
-                    f"{directory.path} is open with other values of {', '.join(directives)}: "
-                    "close all its clients first, or use CONFIG SET"
-                )
-            replace_file(
-                SystemDisk(), directory.place("settings.conf"), directory.place("settings.tmp"), text
+        self.wanted = directives
+        if not is_stored:
+            with self.turn():
+                directory.wait_for_end()
+                self.is_served_as_wanted()
+
+    def is_served_as_wanted(self) -> bool:
+        """Whether a server listens. Raises ValueError if it has other settings than those that are wanted."""
+        if not self.directory.is_served():
+            return False
+        wanted = self.wanted
+        if wanted and not self.is_stored(self.merged(wanted)):
+            raise ValueError(
+                f"{self.directory.path} is open with other values of {', '.join(wanted)}: "
+                "close all its clients first, or use CONFIG SET"
             )
+        self.wanted = {}
+        return True
+
+    def store(self, text: bytes) -> None:
+        if not self.is_stored(text):
+            place = self.directory.place
+            replace_file(SystemDisk(), place("settings.conf"), place("settings.tmp"), text)
 
     def is_stored(self, text: bytes) -> bool:
         return sorted(text.splitlines()) == sorted(self.directory.settings().splitlines())
@@ -105,20 +121,32 @@ class Opener:
             f"the server of {self.directory.path} is not ready after start_timeout={self.timeout_s:g} s"
         )
 
+    def is_counted(self) -> bool:
+        """Whether the server sees our lock. It does not if the directory was deleted and created again."""
+        use = self.use
+        try:
+            return use is not None and os.path.samestat(os.fstat(use.descriptor), os.stat(use.path))
+        except OSError:
+            return False
+
     def join(self) -> None:
-        """Count as a user, and return when a server listens. Raises OSError."""
-        if self.use is None:
+        """Count as a user, and return when a server listens. Raises OSError, or ValueError as prepare() does."""
+        if not self.is_counted():
+            if not self.directory.exists():
+                raise OSError(f"{self.directory.path} was deleted or moved")
             self.use = self.acquire("users.lock", True)
-        if self.directory.is_served():
+        if self.is_served_as_wanted():
             return
         with self.turn():
-            refusal = ""
+            refusal, before = "", self.directory.settings()
             for _ in range(STARTS_MAX):
-                if self.directory.is_served():
+                if self.is_served_as_wanted():
                     return
                 if refusal:
                     break
+                self.store(self.merged(self.wanted))
                 refusal = self.start_server()
+            self.store(before)  # the directives may be the reason, and must not stop later openers
         raise OSError(
             f"the server of {self.directory.path} does not start: {refusal or 'it keeps being killed'}"
         )

@@ -1,0 +1,28 @@
+"""Finds a server that already runs in a directory which `gossamer.open()` is about to adopt.
+
+Such a server knows nothing of the adoption: all that it writes afterwards would be lost, or damage the AOF.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import suppress
+from pathlib import Path
+
+from gossamer.persistence.aof_rewrite import lock_name
+from gossamer.server.embedded_directory import AOF_DIRECTORY, AOF_PREFIX
+from gossamer.server.process.file_lock import is_free
+
+# The default process titles of servers that hold data. No subcommand of gossamer looks like an address.
+TITLE = re.compile(rb"(\S*/)?((redis|valkey)-server\b|gossamer(-server)? (\S*:\d|/))(?!.*\[sentinel\])")
+
+
+def occupant_of(path: str) -> str:
+    """A description of that server, or nothing. Without Linux's /proc, only one with a locked AOF is found."""
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # it has ended, or belongs to another user
+            if os.readlink(process / "cwd") == path and TITLE.match((process / "cmdline").read_bytes()):
+                return f"the server with process id {process.name}"
+    lock = os.path.join(path, lock_name(AOF_DIRECTORY, AOF_PREFIX))
+    return "another server" if os.path.exists(lock) and not is_free(lock) else ""
