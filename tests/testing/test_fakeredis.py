@@ -282,3 +282,16 @@ def test_lua_modules_are_built_in_or_refused() -> None:
     for make in (fakeredis.FakeRedis, aioredis.FakeRedis.from_url, fakeredis.FakeConnection):
         with pytest.raises(ValueError, match="lua_modules: cannot load.*lpeg"):
             make("redis://127.0.0.1", lua_modules={"cjson", "lpeg"})
+
+
+def test_a_blocking_command_has_no_timeout_but_the_one_that_was_given() -> None:
+    pool = redis.ConnectionPool(connection_class=fakeredis.FakeConnection, server=fakeredis.FakeServer())
+    for client, timeout_s in (
+        (fakeredis.FakeRedis(), None),
+        (fakeredis.FakeRedis.from_url("redis://timeouts"), None),
+        (fakeredis.FakeAsyncRedis(), None),
+        (redis.Redis(connection_pool=pool), None),
+        (fakeredis.FakeRedis(socket_timeout=2), 2),
+        (fakeredis.FakeRedis.from_url("redis://timeouts?socket_timeout=2"), 2),
+    ):
+        assert client.connection_pool.make_connection().socket_timeout == timeout_s

@@ -33,6 +33,7 @@ UNUSED_ARGUMENTS = ("client_class", "writer", "client_info")  # for fakeredis's 
 OLD_NAMES = {"charset": "encoding", "errors": "encoding_errors", "path": "unix_socket_path"}
 LUA_MODULES = ("bit", "cjson", "cmsgpack", "math", "string", "struct", "table")
 RETRIES = 3  # as many as redis-py makes, but without a pause
+NO_TIMEOUT = {"socket_timeout": None}  # redis-py 8 has five seconds, which would cut a longer BLPOP short
 
 
 def take_lua_modules(options: dict[str, Any]) -> None:
@@ -61,7 +62,7 @@ class FakeConnectionBase(InProcess):
         take_lua_modules(options)
         for name in UNUSED_ARGUMENTS:
             options.pop(name, None)
-        super().__init__(*args, **options)
+        super().__init__(*args, **{**NO_TIMEOUT, **options})
         if server is None:
             address = options.get("path") or f"{getattr(self, 'host', '')}:{getattr(self, 'port', '')}"
             server = FakeServer.at(address, version, server_type)
@@ -164,7 +165,7 @@ def signature_of(kind: type[FakeClient]) -> tuple[dict[str, None], dict[str, Any
     following = order[order.index(FakeClient) + 1 :]
     library = next(base for base in following if base.__module__.partition(".")[0] in ("redis", "valkey"))
     names = dict.fromkeys(list(inspect.signature(library.__init__).parameters)[1:])
-    defaults = {"retry": kind.retry_class(NoBackoff(), RETRIES)}
+    defaults: dict[str, Any] = {"retry": kind.retry_class(NoBackoff(), RETRIES), **NO_TIMEOUT}
     if "maint_notifications_config" in names:  # they never come, and their handler keeps a dropped pool alive
         config = import_module("redis.maint_notifications").MaintNotificationsConfig
         defaults["maint_notifications_config"] = config(enabled=False)
