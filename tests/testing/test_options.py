@@ -142,3 +142,15 @@ def test_an_embedded_directory_is_loaded_from_its_append_only_file(tmp_path) -> 
     for option in ("data", "dir"):
         with gossamer.Server(**{option: tmp_path}) as server:
             assert server.execute("GET", "a") == b"new"
+
+
+@pytest.mark.parametrize("tls", [True, "server.pem", ("server.pem",)])
+def test_tls_needs_a_certificate(tls):
+    with pytest.raises(ValueError, match="tls= takes"):
+        gossamer.Server(tls=tls)
+
+
+@pytest.mark.parametrize("option", [{"times": -1}, {"after": -1}, {"delay": -1}, {"chance": 50}])
+def test_a_fault_refuses_impossible_numbers(option):
+    with gossamer.Server() as server, pytest.raises(ValueError, match=next(iter(option))):
+        server.fail("GET", **option)

@@ -171,3 +171,34 @@ def test_a_long_shift_skips_heartbeats_but_no_deadline() -> None:
         assert cluster.clock.now_us() - began_us < 200_000_000
         assert (client.ttl("due"), client.ttl("later")) == (-2, 1)
         assert waiting.has_arrivals() and cluster.replicas[0].execute("DBSIZE") == 1
+
+
+@pytest.mark.parametrize(
+    "fault", ["pause", "partition", "one way", "with a Sentinel", "a Sentinel is paused"]
+)
+def test_waiting_for_sentinels_ends_with_a_new_primary(fault: str) -> None:
+    with gossamer.SentinelGroup(seed=1, real_time=False) as group:
+        old = group.primary
+        if fault == "pause":
+            old.pause()
+        elif fault == "a Sentinel is paused":
+            group.sentinels[0].pause()
+            old.kill()
+        else:
+            others = group.sentinels[:1] if fault == "with a Sentinel" else []
+            group.partition(old, *others, one_way=fault == "one way")
+        group.wait_for_failover()
+        assert group.primary is not old and group.primary.is_primary
+
+
+def test_the_url_of_a_cluster_names_a_node_that_runs() -> None:
+    with gossamer.Cluster() as cluster:
+        cluster.nodes[0].kill()
+        with redis.Redis.from_url(cluster.url, socket_timeout=30) as client:
+            assert client.config_get("port") == {"port": str(cluster.nodes[1].port)}
+
+
+def test_a_group_needs_a_sentinel_and_a_primary() -> None:
+    for sizes in ((0, 1), (3, -1)):
+        with pytest.raises(ValueError, match="at least one Sentinel"):
+            gossamer.SentinelGroup(*sizes)

@@ -13,6 +13,13 @@ NAMES = ("localhost", "127.0.0.1", "::1")
 CA_FILE = "ca.pem"
 
 
+def is_certificate(tls: Any) -> bool:
+    """Whether tls_lines() can use it."""
+    if isinstance(tls, Sequence):
+        return not isinstance(tls, str | bytes) and len(tls) in (2, 3)
+    return hasattr(tls, "issue_cert") or hasattr(tls, "cert_chain_pems")
+
+
 def tls_lines(tls: Any, directory: Directory) -> bytes:
     """`tls`: a trustme.CA, a certificate issued by one, or paths: certificate, key and perhaps the CA."""
     files = (

@@ -156,9 +156,8 @@ class Cluster(Topology):
 
     def has_failed_over(self) -> bool:
         """Whether all nodes that run and answer agree on the owner of every slot, and that owner runs."""
-        judges = [node for node in self.nodes if node.is_running and not node.running().is_paused]
-        cut_off = self.world.network.cut_off
-        judges = [node for node in judges if node.running().poller not in cut_off] or judges
+        judges = self.answering(self.nodes)
+        judges = [node for node in judges if not self.is_cut_off(node)] or judges
         names = {node.node_id.encode() for node in judges if node.is_primary}
         for node in judges:
             cluster = node.running().server.cluster
@@ -204,6 +203,6 @@ class Cluster(Topology):
 
     @property
     def url(self) -> str:
-        """The first node's address, for clients of any kind."""
+        """The address of the first node that answers, for clients of any kind."""
         self.open_ports()
-        return f"redis://{LOCAL}:{self.nodes[0].port}/0"
+        return f"redis://{LOCAL}:{(self.answering(self.nodes) or self.nodes)[0].port}/0"

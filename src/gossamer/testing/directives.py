@@ -13,7 +13,7 @@ from urllib.parse import quote
 from gossamer.config.config import compat_named
 from gossamer.config.keywords import lines_of, spelled
 from gossamer.server.embedded_directory import EmbeddedDirectory, has_aof, import_snapshot
-from gossamer.testing.certificates import CA_FILE, tls_lines
+from gossamer.testing.certificates import CA_FILE, is_certificate, tls_lines
 from gossamer.testing.guest import Directory
 
 Word = str | bytes | int | float | os.PathLike[str]  # a bool is an int
@@ -57,6 +57,10 @@ class Options:
         self.dir: str | None = given.pop("dir", None) or None
         self.directives: dict[str, Value] = {**DEFAULTS, **given}
         self.refuse(("daemonize", "loadmodule"), "is not available in the test kit")
+        if tls is not None and not is_certificate(tls):
+            raise ValueError(
+                "tls= takes a trustme.CA, a certificate issued by one, or (certificate, key[, ca])"
+            )
         if replicas < 0 or (replicas and tls is not None):
             raise ValueError("replicas= must not be negative, and cannot be combined with tls=")
         if replicas:

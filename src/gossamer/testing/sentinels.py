@@ -65,6 +65,8 @@ class SentinelGroup(Topology):
         **options: Any,
     ) -> None:
         """`service`: the Sentinels' name for the primary. All other options are those of the servers."""
+        if sentinels < 1 or replicas < 0:
+            raise ValueError("a group needs at least one Sentinel, and replicas= must not be negative")
         super().__init__(seed, real_time, options)
         self.service = service
         self.servers = [
@@ -104,7 +106,8 @@ class SentinelGroup(Topology):
     @property
     def primary(self) -> Node:
         """The server that most Sentinels call the primary."""
-        named = [self.named_by(sentinel) for sentinel in self.sentinels if sentinel.is_running]
+        running = [sentinel for sentinel in self.sentinels if sentinel.is_running]
+        named = [self.named_by(sentinel) for sentinel in self.answering(running) or running]
         port = max(named, key=named.count)
         return next(server for server in self.servers if server.port == port)
 
@@ -123,29 +126,44 @@ class SentinelGroup(Topology):
         self.wait_for(self.is_ok, "a group that agrees")
 
     def is_ok(self) -> bool:
-        running = [sentinel for sentinel in self.sentinels if sentinel.is_running]
-        if len({self.named_by(sentinel) for sentinel in running}) != 1 or not self.primary.is_primary:
+        return self.agree([node for node in self.nodes if node.is_running])
+
+    def agree(self, nodes: list[Node]) -> bool:
+        """Whether these nodes know each other, and have the same primary, which is one of them."""
+        running = [node for node in nodes if node in self.sentinels]
+        servers = [node for node in nodes if node in self.servers]
+        ports = {self.named_by(sentinel) for sentinel in running}
+        primary = next((server for server in servers if {server.port} == ports), None)
+        if primary is None or not primary.is_primary:
             return False
-        for replica in self.servers:
-            if not replica.is_running or replica is self.primary:
+        for replica in servers:
+            if replica is primary:
                 continue
             if replica.is_primary:
                 return False
             link = replica.running().server.replication.link
-            if link.state != CONNECTED or link.port != self.primary.port:
+            if link.state != CONNECTED or link.port != primary.port:
                 return False
         for sentinel in running:
             told = sentinel.execute("SENTINEL", "MASTER", self.service)
             facts = dict(zip(told[::2], told[1::2], strict=True))
             if int(facts[b"num-other-sentinels"]) < len(running) - 1:
                 return False
-            if int(facts[b"num-slaves"]) < len(self.replicas):
+            if int(facts[b"num-slaves"]) < len(servers) - 1:
                 return False
         return True
 
     def wait_for_failover(self) -> None:
-        """Step the clock until the Sentinels agree on a running primary, and the other servers follow it."""
-        self.wait_for(self.is_ok, "a failover")
+        """Step the clock until there is a primary again, after a node was killed, paused or cut off."""
+        self.wait_for(self.has_failed_over, "a failover")
+
+    def has_failed_over(self) -> bool:
+        """Whether the nodes agree on that side of a partition which has most Sentinels."""
+        answering = self.answering(self.nodes)
+        cut_off = [node for node in answering if self.is_cut_off(node)]
+        if 2 * sum(node in self.sentinels for node in cut_off) > len(self.sentinels):
+            return self.agree(cut_off)
+        return self.agree([node for node in answering if node not in cut_off])
 
     def client(self, **options: Any) -> redis.Redis:
         """A redis.Redis that asks the Sentinels where the primary is, as `master_for` makes it."""

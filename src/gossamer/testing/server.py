@@ -372,6 +372,8 @@ class Server(Startable):
         a failure, by the seed. `delay`: seconds before the command runs, during which all clients wait. With
         an empty `error`, calls are only counted and delayed.
         """
+        if min(times or 0, after, delay) < 0 or not 0 <= chance <= 1:
+            raise ValueError("times, after and delay must not be negative, and chance must be from 0 to 1")
         with self.world.lock:
             member = self.running()
             chosen = commands_named(member.server.engine.commands.by_name, command)

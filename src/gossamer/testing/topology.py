@@ -6,8 +6,8 @@ methods.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, Self
+from collections.abc import Callable, Sequence
+from typing import Any, Self, TypeVar
 
 from gossamer.testing.clock import TestClock
 from gossamer.testing.directives import OF_ONE_SERVER, Options
@@ -18,6 +18,8 @@ from gossamer.testing.world import LOCAL, World
 
 START_US = 1_700_000_000_000_000  # the start time of reproducible runs
 LIMIT_S = 120.0  # how long wait_for() waits at most, in the servers' time
+
+N = TypeVar("N", bound=Node)
 
 
 class Topology(Startable):
@@ -48,6 +50,7 @@ class Topology(Startable):
     def stop(self) -> None:
         """Stop all servers, close their connections and delete their directories."""
         self.world.close()
+        self.world.outside_ports = set()
         for node in self.nodes:
             node.forget()
 
@@ -83,6 +86,13 @@ class Topology(Startable):
             self.world.network.heal()
             self.world.turn_due()
 
+    def answering(self, nodes: Sequence[N]) -> list[N]:
+        """Those of the nodes that run and are not paused."""
+        return [node for node in nodes if node.is_running and not node.running().is_paused]
+
+    def is_cut_off(self, node: Node) -> bool:
+        return node.running().poller in self.world.network.cut_off
+
     # -- clients ------------------------------------------------------------------------------------------
 
     def connect(self, host: str = LOCAL, port: int = 0) -> ClientSocket:
@@ -100,6 +110,7 @@ class Topology(Startable):
                 for node in self.nodes:
                     if node.is_running:
                         self.open_port(node)
+                self.world.ports.close()  # so that the port of a dead node refuses connections
                 self.world.serve()
 
     def open_port(self, node: Node) -> None:
