@@ -15,6 +15,7 @@ import redis
 
 import gossamer
 from gossamer.server.embedded_directory import EmbeddedDirectory
+from gossamer.server.process.file_lock import is_free
 from support.servers import wait_until
 
 
@@ -162,11 +163,13 @@ def test_the_directory_of_a_running_server_is_not_adopted(tmp_path, options):
 def test_a_client_keeps_the_server_of_a_directory_that_was_created_again(tmp_path):
     path = tmp_path / "data"
     with gossamer.open(path) as old:
-        path.rename(tmp_path / "moved")
+        os.link(EmbeddedDirectory(str(path)).place("server.lock"), tmp_path / "alive")
+        path.rename(tmp_path / "deleted")  # in one step, so that the server cannot write in between
+        (tmp_path / "deleted" / EmbeddedDirectory.NAME).rename(tmp_path / "rest")
+        wait_until(lambda: is_free(str(tmp_path / "alive")), 60, "the end of the first server")
         old.connection_pool.disconnect()
         with pytest.raises(redis.ConnectionError, match="deleted or moved"):
             old.ping()
         with gossamer.open(path):
             second = server_id(old)
         assert server_id(old) == second
-    wait_until(lambda: not is_served(tmp_path / "moved"), 30, "the end of the first server")

@@ -5,6 +5,7 @@ Must not know: redis-py. server/embedded_directory.py describes the files and th
 
 from __future__ import annotations
 
+import errno
 import os
 import subprocess
 import sys
@@ -133,7 +134,7 @@ class Opener:
         """Count as a user, and return when a server listens. Raises OSError, or ValueError as prepare() does."""
         if not self.is_counted():
             if not self.directory.exists():
-                raise OSError(f"{self.directory.path} was deleted or moved")
+                raise FileNotFoundError(errno.ENOENT, "The directory was deleted or moved")
             self.use = self.acquire("users.lock", True)
         if self.is_served_as_wanted():
             return
