@@ -283,6 +283,14 @@ def test_a_write_that_fails_stops_the_loading(argv, unit) -> None:
         files(first=SET_A + data + SET_B).load()
 
 
+def test_strings_grow_beyond_this_servers_proto_max_bulk_len() -> None:
+    lines = (b"SETRANGE a 2000 x", b"APPEND a y", b"SETBIT b 16000 1", b"BITFIELD c SET u8 #2000 1")
+    loader = files(first=b"".join(command(*line.split()) for line in lines))
+    loader.engine.limits.proto_max_bulk_len_bytes = 1000
+    loader.load()
+    assert [len(loader.value(key)) for key in (b"a", b"b", b"c")] == [2002, 2001, 2001]
+
+
 def test_a_corrupt_tail_is_cut_only_within_its_limit() -> None:
     tail = b"garbage\r\n" + SET_B
     loader = files(first=SET_A + tail)

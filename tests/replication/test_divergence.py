@@ -77,6 +77,17 @@ def test_a_failed_write_is_never_acknowledged_and_a_full_sync_repairs_it(server,
         assert client.info()["slave_priority"] == 100 and "replica_diverged" not in client.info()
 
 
+def test_a_lower_proto_max_bulk_len_does_not_apply_to_the_primary():
+    large = "x" * 1_100_000
+    with (
+        ServerProcess("gossamer", ["--proto-max-bulk-len", "1mb"]) as server,
+        synced(server) as (primary, client),
+    ):
+        primary.say(stream_of(["SET", "k", large], ["APPEND", "k", "y"], ["SET", "later", "1"]))
+        wait_until(lambda: client.get("later"), 30)
+        assert client.strlen("k") == len(large) + 1
+
+
 def restart(server, primary):
     server.crash()
     server.arguments += ["--replicaof", "127.0.0.1", str(primary.port)]

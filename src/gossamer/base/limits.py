@@ -30,6 +30,9 @@ POLICIES: Final[dict[bytes, int]] = {
     b"noeviction": POLICY_NOEVICTION,
 }
 
+# Stands for `proto-max-bulk-len` where another server, or an earlier run, has accepted a write under its own limit.
+REPLAYED_BULK_BYTES: Final = 1 << 40
+
 # Whom `sanitize-dump-payload` does not trust.
 SANITIZE_NOBODY: Final = 0
 SANITIZE_ALWAYS: Final = 1

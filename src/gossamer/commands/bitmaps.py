@@ -67,7 +67,7 @@ def bit_offset(session: Session, argument: bytes, bits: i64) -> i64:
         offset = wrapped_product(offset, bits)
     else:
         offset *= bits
-    if offset < 0 or (offset >> 3) >= session.limits.proto_max_bulk_len_bytes:
+    if offset < 0 or (offset >> 3) >= session.longest_string_bytes():
         raise CommandError(_NO_BIT_OFFSET)
     return offset
 

@@ -156,6 +156,10 @@ class Session:
         """Whether packed values from this client are searched for faults that only a hostile sender makes."""
         return self.limits.sanitize_dump_payload != SANITIZE_NOBODY
 
+    def longest_string_bytes(self) -> i64:
+        """How long a string may grow by a command of this client."""
+        return self.limits.proto_max_bulk_len_bytes
+
     def may_serve(self, key: bytes) -> bool:
         """Whether a command that takes from the first of several keys may look at this one."""
         return self.ready_key is None or self.ready_key == key

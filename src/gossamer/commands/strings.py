@@ -121,7 +121,7 @@ def parse_expire_at(argument: bytes, unit: bytes, now_ms: i64, name: bytes) -> i
 
 def check_length(session: Session, length: i64, more: i64) -> None:
     """Raise where a string of `length` + `more` bytes would be too long."""
-    limit: i64 = session.limits.proto_max_bulk_len_bytes
+    limit: i64 = session.longest_string_bytes()
     if length > limit or more > limit - length:
         raise CommandError(STRING_TOO_LONG)
 

@@ -14,7 +14,7 @@ from typing import Final, final
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.clock import Clock
-from gossamer.base.limits import SANITIZE_ALWAYS, SANITIZE_CLIENTS
+from gossamer.base.limits import REPLAYED_BULK_BYTES, SANITIZE_ALWAYS, SANITIZE_CLIENTS
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command
 from gossamer.engine.access.users import SKIP_SANITIZE, User
@@ -293,6 +293,12 @@ class Client(Session):
         if mode != SANITIZE_CLIENTS:
             return mode == SANITIZE_ALWAYS
         return not self.brings_own_data and self.user.sanitize != SKIP_SANITIZE
+
+    def longest_string_bytes(self) -> i64:
+        limit: i64 = self.limits.proto_max_bulk_len_bytes
+        if self.brings_own_data and limit < REPLAYED_BULK_BYTES:
+            return REPLAYED_BULK_BYTES
+        return limit
 
     def mark_pending(self) -> None:
         """Its reply buffer has bytes to send at the end of the loop iteration."""

@@ -13,6 +13,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.errors import GossamerError, ServerEnds
+from gossamer.base.limits import REPLAYED_BULK_BYTES, Limits
 from gossamer.commands.table import WRITE
 from gossamer.engine.client import GATE_ACL, Client, ClientDoor
 from gossamer.engine.engine import Engine
@@ -30,6 +31,14 @@ class WriteFailed(GossamerError):
     """A write of the primary cannot be applied. The text holds no user data."""
 
 
+def stream_parser(engine: Engine) -> RequestParser:
+    """A parser that takes what the primary has accepted, whatever `proto-max-bulk-len` says here."""
+    limits = Limits()
+    limits.compat = engine.limits.compat
+    limits.proto_max_bulk_len_bytes = REPLAYED_BULK_BYTES
+    return RequestParser(limits)
+
+
 @final
 class IncomingStream:
     """What one server receives from its primary, over all its links."""
@@ -39,7 +48,7 @@ class IncomingStream:
         self.stream: Stream = stream  # of this server, for its own replicas
         self.client: Client | None = None  # in whose name it runs, while it does
         self.database: i64 = 0  # that was selected when the last link ended
-        self.parser: RequestParser = RequestParser(engine.limits)
+        self.parser: RequestParser = stream_parser(engine)
         self.raw: list[bytes] = []  # of the stream, since `forwarded`
         self.fed_bytes: i64 = 0  # to the parser, since the stream began
         self.forwarded: i64 = 0  # so many of fed_bytes are in the backlog
@@ -66,7 +75,7 @@ class IncomingStream:
         client.db = engine.keyspace.databases[self.database]
         client.deny_blocking = True
         self.client = client
-        self.parser = RequestParser(engine.limits)
+        self.parser = stream_parser(engine)
         self.raw = []
         self.fed_bytes = self.forwarded = self.applied = 0
         self.durable_pairs = []
