@@ -257,6 +257,14 @@ def test_a_key_that_a_refused_command_found_due_is_told() -> None:
     assert calls[2:] == [b"0:DEL k"]
 
 
+@pytest.mark.parametrize("weights", ["MSET wa 1 wb 1", "SET other 1"])
+def test_a_sort_with_ties_is_told_by_its_result(weights: str) -> None:
+    calls = told_by(weights, "RPUSH l b a", "SORT l BY w* ALPHA STORE r")
+    assert calls[2:] == [b"MULTI", b"0:DEL r", b"0:RPUSH r b a", b"EXEC"]
+    calls = told_by("SET wa 1", "RPUSH l b a", "SORT l BY w* ALPHA STORE r")
+    assert calls[2:] == [b"0:SORT l BY w* ALPHA STORE r"]
+
+
 def test_commands_count_changes_by_saying_them_and_not_by_hand() -> None:
     sources = Path(importlib.import_module("gossamer").__file__ or "").parent
     by_hand = [

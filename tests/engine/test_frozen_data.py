@@ -82,6 +82,35 @@ def test_only_the_import_source_sees_expired_keys(client):
     assert (client.answer("GET", "k"), client.answer("DBSIZE")) == (None, 0)
 
 
+@pytest.mark.parametrize("in_script", [False, True])
+@pytest.mark.parametrize(
+    ("seed", "write"),
+    [
+        ("SADD {} a", "SDIFFSTORE result live gone"),
+        ("ZADD {} 1 a", "ZUNIONSTORE result 2 live gone"),
+        ("PFADD {} a", "PFMERGE result live gone"),
+        ("SET {} a", "BITOP XOR result live gone"),
+    ],
+)
+def test_a_write_in_import_mode_deletes_the_expired_key_that_it_reads(client, seed, write, in_script):
+    FREEZES["import"](client)
+    for line in (seed.format("live"), seed.format("gone"), "PEXPIREAT gone 1"):
+        assert not client.call(*line.split()).is_error
+    client.engine.effects.feeds.append(feed := Tape())
+    assert client.answer("EXISTS", "gone") == 0 and feed.told == []
+    client.call(*["EVAL", "return redis.call(unpack(ARGV))", 0] * in_script, *write.split())
+    assert feed.told == [b"MULTI", b"0:UNLINK gone", b"0:" + write.encode(), b"EXEC"]
+
+
+def test_sort_propagates_its_result_if_a_field_was_hidden(client):
+    FREEZES["import"](client)
+    client.call("SELECT", 1)
+    client.call("RPUSH", "list", "h")
+    client.engine.effects.feeds.append(feed := Tape())
+    assert client.answer("SORT", "list", "ALPHA", "GET", "*->b", "GET", "*->a", "STORE", "result") == 2
+    assert feed.told == [b"MULTI", b"1:DEL result", b"1:RPUSH result 2 ", b"EXEC"]
+
+
 def test_randomkey_finds_the_one_key_outside_a_slot_that_is_being_imported():
     client = EngineClient(new_engine())
     client.engine.keyspace.databases[0].keep_by_slot()

@@ -53,6 +53,7 @@ class SortRequest:
         self.offset: i64 = 0
         self.count: i64 = -1
         self.store: bytes | None = None
+        self.is_repeatable: bool = True  # whether a replica that runs the request gets the same result
 
 
 def parse_sort(session: Session, argv: list[bytes], may_store: bool) -> SortRequest:
@@ -123,7 +124,7 @@ def denied_in_cluster(session: Session, option: bytes) -> bytes:
 # -- what other keys hold ------------------------------------------------------------------------------------
 
 
-def lookup_by_pattern(db: Database, pattern: bytes, element: bytes) -> bytes | None:
+def lookup_by_pattern(db: Database, request: SortRequest, pattern: bytes, element: bytes) -> bytes | None:
     """The string, or with `->` the field of a hash, at the key that pattern names for an element."""
     if pattern == _ELEMENT:
         return element
@@ -137,7 +138,12 @@ def lookup_by_pattern(db: Database, pattern: bytes, element: bytes) -> bytes | N
         if not isinstance(value, Hash):
             return None
         fields = value if value.scheduled_ms == 0 else db.field_expiry.without_due_fields(key, value)
-        return None if fields is None else fields.get(pattern[arrow + 2 :])
+        if fields is None:
+            return None
+        field = pattern[arrow + 2 :]
+        if fields.hidden_before_ms != 0 and fields.hides(field):
+            request.is_repeatable = False
+        return fields.get(field)
     value = db.lookup_read(pattern[:star] + element + pattern[star + 1 :])
     return value if isinstance(value, bytes) else None
 
@@ -167,7 +173,7 @@ def sorted_elements(db: Database, elements: list[bytes], request: SortRequest) -
         if by is None:
             elements.sort(reverse=request.descending)
             return elements
-        return sorted_by_words(db, elements, by, request.descending)
+        return sorted_by_words(db, elements, request, by)
     if by is None:
         integers = sorted_integers(elements, request.descending)
         if integers is not None:
@@ -175,7 +181,7 @@ def sorted_elements(db: Database, elements: list[bytes], request: SortRequest) -
     syntax = REDIS_72 if db.state.is_replaying() else db.state.limits.compat  # 7.2 takes the most
     weighted: list[tuple[float, bytes]] = []
     for element in elements:
-        weight = element if by is None else lookup_by_pattern(db, by, element)
+        weight = element if by is None else lookup_by_pattern(db, request, by, element)
         weighted.append((0.0 if weight is None else parse_weight(weight, syntax), element))
     weighted.sort(reverse=request.descending)
     return [element for _, element in weighted]
@@ -227,12 +233,12 @@ def sorted_integers(elements: list[bytes], descending: bool) -> list[bytes] | No
     return elements
 
 
-def sorted_by_words(db: Database, elements: list[bytes], by: bytes, descending: bool) -> list[bytes]:
+def sorted_by_words(db: Database, elements: list[bytes], request: SortRequest, by: bytes) -> list[bytes]:
     """The elements by the words that the pattern `by` names; equal ones keep their order."""
     places: dict[bytes, list[bytes]] = {}
     without: list[bytes] = []
     for element in elements:
-        word = lookup_by_pattern(db, by, element)
+        word = lookup_by_pattern(db, request, by, element)
         if word is None:
             without.append(element)
         elif word in places:
@@ -240,11 +246,13 @@ def sorted_by_words(db: Database, elements: list[bytes], by: bytes, descending: 
         else:
             places[word] = [element]
     words = list(places)
-    words.sort(reverse=descending)
+    if len(words) + min(len(without), 1) < len(elements):
+        request.is_repeatable = False  # ties fall by the order of a hash table, or by an unstable sort
+    words.sort(reverse=request.descending)
     result: list[bytes] = []
     for word in words:
         result += places[word]
-    return result + without if descending else without + result
+    return result + without if request.descending else without + result
 
 
 def elements_of(value: Value) -> list[bytes]:
@@ -314,7 +322,7 @@ def sort_key(session: Session, argv: list[bytes], may_store: bool) -> None:
     request = parse_sort(session, argv, may_store)
     elements = chosen_elements(session, argv[1], request)
     if request.store is not None:
-        store_result(session, request.store, elements, request.get)
+        store_result(session, request.store, elements, request)
         return
     reply = session.reply
     if not request.get:
@@ -323,17 +331,17 @@ def sort_key(session: Session, argv: list[bytes], may_store: bool) -> None:
     reply.array(i64(len(elements)) * i64(len(request.get)))
     for element in elements:
         for pattern in request.get:
-            reply.bulk_or_null(lookup_by_pattern(session.db, pattern, element))
+            reply.bulk_or_null(lookup_by_pattern(session.db, request, pattern, element))
 
 
-def store_result(session: Session, key: bytes, elements: list[bytes], patterns: list[bytes]) -> None:
+def store_result(session: Session, key: bytes, elements: list[bytes], request: SortRequest) -> None:
     """Store the result as a list, with an empty string for each missing value, and reply its length."""
     db = session.db
-    if patterns:
+    if request.get:
         looked_up: list[bytes] = []
         for element in elements:
-            for pattern in patterns:
-                found = lookup_by_pattern(db, pattern, element)
+            for pattern in request.get:
+                found = lookup_by_pattern(db, request, pattern, element)
                 looked_up.append(b"" if found is None else found)
         elements = looked_up
     if elements:
@@ -342,6 +350,13 @@ def store_result(session: Session, key: bytes, elements: list[bytes], patterns: 
         )
     elif db.delete_any(key):
         session.changed(key, NOTIFY_GENERIC, b"del")
+    else:
+        session.reply.integer(0)
+        return
+    if not request.is_repeatable:
+        session.propagate([b"DEL", key])
+        for start in range(0, len(elements), _FEW):
+            session.propagate([b"RPUSH", key, *elements[start : start + _FEW]])
     session.reply.integer(len(elements))
 
 

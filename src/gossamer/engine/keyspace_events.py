@@ -10,6 +10,7 @@ from mypy_extensions import i64
 
 from gossamer.base.lazy import Lazy
 from gossamer.base.limits import Limits
+from gossamer.commands.table import WRITE
 from gossamer.engine.client import Turn
 from gossamer.engine.doors import Doors
 from gossamer.engine.effects import Effects
@@ -100,6 +101,11 @@ class KeyspaceEvents(KeyspaceListener):
     def on_fields_removed_by_server(self, key: bytes, fields: list[bytes], db_index: i64) -> None:
         if self.effects.feeds:
             self.add_effect(db_index, [b"HDEL", key, *fields])
+
+    def is_writing(self) -> bool:
+        running = self.turn.running
+        command = None if running is None else running.last_command
+        return command is not None and command.flags & WRITE != 0
 
     def add_effect(self, db_index: i64, argv: list[bytes]) -> None:
         """Add an effect of the server's own to those of the running command; without one it is handed on at once."""

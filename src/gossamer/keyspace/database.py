@@ -77,7 +77,7 @@ class Database(Storage):
     def meet_expired(self, key: bytes) -> bool:
         """The entry found last is expired: remove it, hide it, or treat it as live."""
         state = self.state
-        if state.removes_expired() and not self.is_hidden(key):
+        if (state.removes_expired() or state.removes_for_write()) and not self.is_hidden(key):
             self.expire_found(key)
             self.table.find(key)  # an insertion may follow
             return False

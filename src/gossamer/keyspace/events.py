@@ -132,6 +132,10 @@ class KeyspaceListener:
     def on_swapped(self, first: i64, second: i64) -> None:
         """Two databases exchanged their keys: clients may wait for keys that are there now."""
 
+    def is_writing(self) -> bool:
+        """Whether the running command is a write."""
+        return False
+
     def add_effect(self, db_index: i64, argv: list[bytes]) -> None:
         """The server changed something else on its own decision: replicas must hear this command."""
 

@@ -74,6 +74,10 @@ class KeyspaceState:
         """Whether this server may delete expired keys and fields now. Otherwise they are at most hidden."""
         return self.expires_now and not self.expiry_paused
 
+    def removes_for_write(self) -> bool:
+        """Whether a key that import mode hides must go: replicas would run the write with the key in sight."""
+        return self.importing and self.hides_expired and self.listener.is_writing()
+
     def is_replaying(self) -> bool:
         """Whether the running command was already accepted elsewhere: by a primary, an import source or an AOF."""
         return not (self.expires_now or self.hides_expired)
