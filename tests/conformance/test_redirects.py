@@ -2,7 +2,8 @@
 
 import pytest
 
-from support.servers import start_gossamer, start_peer
+from support.replicas import attach
+from support.servers import start_gossamer, start_peer, wait_until
 
 pytestmark = pytest.mark.peers
 
@@ -22,3 +23,31 @@ def test_a_replica_redirects_the_same_requests(compat):
                 found.append(client.pipeline(line.split() for line in LINES.split("|")))
     assert found[0] == found[1]
     assert found[0][2].value == b"REDIRECT 127.0.0.1:%d" % primary.port
+
+
+@pytest.mark.parametrize("start", [start_gossamer, start_peer])
+def test_a_failover_redirects_blocked_clients_and_ends_a_wait_that_it_meets(start):
+    with (
+        start("valkey:9.1") as primary,
+        start_peer("valkey:9.1") as replica,
+        primary.client() as admin,
+        primary.client() as popper,
+        primary.client() as reader,
+        primary.client() as writer,
+        replica.client() as successor,
+    ):
+        attach(replica, primary)
+        popper.call("CLIENT", "CAPA", "redirect")
+        reader.call("READONLY")
+        replica.suspend()
+        writer.call("SET", "k", 1)
+        writer.send("WAIT", 1, 0)
+        popper.send("BLPOP", "list", 0)
+        reader.send("XREAD", "BLOCK", 0, "STREAMS", "s", 0)
+        wait_until(lambda: b"blocked_clients:3" in admin.call("INFO", "clients").raw, 30)
+        assert admin.call("FAILOVER").value == b"OK"
+        replica.resume()
+        assert writer.read().value == 1
+        assert popper.read().value == b"REDIRECT 127.0.0.1:%d" % replica.port
+        assert successor.call("XADD", "s", "1-1", "f", "v").value == b"1-1"
+        assert reader.read().plain() == [[b"s", [[b"1-1", [b"f", b"v"]]]]]

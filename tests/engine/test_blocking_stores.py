@@ -53,3 +53,16 @@ def test_an_error_that_ends_a_wait_is_counted(end: str) -> None:
     assert b"errorstat_%b:count=1\r\n" % word in writer.call("INFO", "errorstats").plain()
     served = [line for line in writer.call("INFO", "commandstats").plain().split() if b"_xreadgroup:" in line]
     assert [line.rsplit(b",", 1)[1] for line in served] == [b"failed_calls=1"]
+
+
+def test_a_wait_that_the_acl_ends_counts_as_rejected() -> None:
+    engine = new_engine()
+    writer, waiter = EngineClient(engine), EngineClient(engine)
+    writer.call("ACL", "SETUSER", "u", "on", "nopass", "+@all", "~*")
+    waiter.call("AUTH", "u", "x")
+    engine.execute(waiter.client, b"BLPOP k 0".split())
+    writer.call("ACL", "SETUSER", "u", "resetkeys")
+    writer.call("LPUSH", "k", "x")
+    assert b"-NOPERM" in waiter.client.reply.out.getvalue()
+    (line,) = [line for line in writer.call("INFO", "commandstats").plain().split() if b"_blpop:" in line]
+    assert b":calls=0," in line and line.endswith(b"rejected_calls=1,failed_calls=0")

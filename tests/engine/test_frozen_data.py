@@ -3,7 +3,7 @@
 import pytest
 
 from gossamer.base.clock import ManualClock
-from gossamer.base.compat import VALKEY_91
+from gossamer.base.compat import REDIS_88, VALKEY_91
 from gossamer.base.crc16 import key_slot
 from gossamer.base.limits import POLICY_RANDOM
 from gossamer.config.config import Config
@@ -109,6 +109,25 @@ def test_sort_propagates_its_result_if_a_field_was_hidden(client):
     client.engine.effects.feeds.append(feed := Tape())
     assert client.answer("SORT", "list", "ALPHA", "GET", "*->b", "GET", "*->a", "STORE", "result") == 2
     assert feed.told == [b"MULTI", b"1:DEL result", b"1:RPUSH result 2 ", b"EXEC"]
+
+
+def test_the_end_of_an_index_build_serves_no_claim_during_a_pause():
+    clock = ManualClock()
+    engine = new_engine(clock, REDIS_88)
+    writer, waiter = EngineClient(engine), EngineClient(engine)
+    for number in range(2000):  # more than FT.CREATE indexes by itself
+        writer.call("HSET", number, "a", "w" * 1000)
+    for line in ("XADD s 1 f v", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >"):
+        writer.call(*line.split())
+    engine.execute(waiter.client, b"XREADGROUP GROUP g d CLAIM 100 BLOCK 0 STREAMS s >".split())
+    assert writer.answer("FT.CREATE", "i", "SCHEMA", "a", "TEXT") == b"OK"
+    FREEZES["pause"](writer)
+    clock.advance_ms(200)
+    assert engine.keyspace.modules.is_building()
+    while engine.keyspace.modules.is_building():
+        engine.begin_iteration()
+        engine.end_iteration()
+    assert waiter.client.blocked_command is not None
 
 
 def test_randomkey_finds_the_one_key_outside_a_slot_that_is_being_imported():

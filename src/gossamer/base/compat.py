@@ -159,6 +159,8 @@ class Compat:
         self.client_filters: bool =             row(".   .   .   .   .   .   x", at)
         self.unblock_ignores_extras: bool =     row(".   .   .   .   .   .   x", at)
         self.standalone_redirects: bool =       row(".   .   .   .   .   x   x", at)
+        self.redirects_blocked_clients: bool =  row(".   .   .   .   .   .   x", at)
+        self.unblocking_is_rejection: bool =    row(".   .   .   .   .   .   x", at)
         self.inline_quotes_concatenate: bool =  row(".   .   .   .   .   .   x", at)
         self.checks_request_crlf: bool =        row(".   .   .   .   .   .   x", at)
         self.frees_aborted_transaction: bool =  row(".   .   .   .   .   x   x", at)

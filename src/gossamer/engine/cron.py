@@ -95,7 +95,7 @@ class Cron:
         engine.key_sizes.step()
         stop_hot_keys_if_due(engine)
         if not engine.pausing.stops_writes() and not engine.turn.runs_command():
-            engine.waiting.poll()
+            engine.waiting.poll(True)
         for task in self.tasks:
             try:
                 task(now_ms)

@@ -52,7 +52,7 @@ from gossamer.engine.observation.command_log import wire_bytes
 from gossamer.engine.observation.key_sizes import KeySizes
 from gossamer.engine.observation.logs import Logs
 from gossamer.engine.observation.statistics import Statistics
-from gossamer.engine.pausing import Pausing
+from gossamer.engine.pausing import BY_FAILOVER, Pausing
 from gossamer.engine.pubsub import PubSub
 from gossamer.engine.replica_clients import drop_reply
 from gossamer.engine.request_flags import request_flags
@@ -203,7 +203,14 @@ class Engine:
         """Another server decides from now on what is written and what expires."""
         self.is_replica = True
         self.update_expiry()
-        self.waiting.dismiss_all()
+        primary = self.config.primary() if self.limits.compat.redirects_blocked_clients else None
+        if primary is None or not self.pausing.holders & BY_FAILOVER:
+            self.waiting.dismiss_all(primary)
+
+    def finish_failover(self) -> None:
+        """The chosen replica has taken over, so the clients that still wait here can be sent there."""
+        if self.limits.compat.redirects_blocked_clients:
+            self.waiting.dismiss_all(self.config.primary())
 
     def become_primary(self) -> None:
         """This server decides itself."""
@@ -256,7 +263,7 @@ class Engine:
                 is_awaited = len(self.waiting.rooms.polling) > 0 and modules.is_building()
                 modules.work()
                 if is_awaited and not modules.is_building():
-                    self.waiting.poll()
+                    self.waiting.poll(not (self.pausing.stops_writes() or self.turn.runs_command()))
         except Exception as bug:
             self.survive("the background work of a module", bug, None)
 

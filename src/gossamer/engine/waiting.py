@@ -11,12 +11,12 @@ from typing import final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
-from gossamer.commands.table import Command
+from gossamer.commands.table import WRITE, Command
 from gossamer.engine.access.enforcing import refusal_text
 from gossamer.engine.access.users import Acl
 from gossamer.engine.acknowledgements import Acknowledgements
 from gossamer.engine.calls import Calls
-from gossamer.engine.client import GATE_ACL, Client, Turn
+from gossamer.engine.client import GATE_ACL, GATE_REDIRECT, Client, Turn
 from gossamer.engine.waiting_rooms import Line, WaitingRooms, awaited_type
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.resp.errors import FORCED_UNBLOCK
@@ -65,10 +65,11 @@ class Waiting:
                 if line is not None:
                     self.serve_line(line, db_index, key)
 
-    def poll(self) -> None:
-        """Run again the commands that the passing of time may serve: XREADGROUP with CLAIM."""
+    def poll(self, writes_too: bool) -> None:
+        """Run again the commands that the passing of time may serve, such as the write XREADGROUP with CLAIM."""
         for client in list(self.rooms.polling.values()):
-            if client.blocked_command is not None:
+            command = client.blocked_command
+            if command is not None and (writes_too or not command.flags & WRITE):
                 self.run_again(client)
 
     def serve_line(self, line: Line, db_index: i64, key: bytes) -> None:
@@ -154,11 +155,15 @@ class Waiting:
         outer = self.turn.running
         self.turn.running = client
         try:
-            if client.limits.compat.since_72:
-                refusal = self.refusal(client, command, argv)
-                if refusal is not None:
-                    raise CommandError(refusal)
-            function(client, argv)
+            refusal = self.refusal(client, command, argv) if client.limits.compat.since_72 else None
+            if refusal is None:
+                function(client, argv)
+            else:
+                client.reply.error(refusal)
+                self.calls.statistics.note_error(client.reply.out, mark)
+                command.rejected_calls += 1
+                if command.calls > 0:
+                    command.calls -= 1  # it was counted when it began to wait
         except CommandError as error:
             client.reply.out.truncate(mark)
             client.reply.error(error.message)
@@ -202,7 +207,10 @@ class Waiting:
         if error is not None:
             client.reply.error(error)
             self.calls.statistics.note_error(client.reply.out, mark)
-            command.failed_calls += 1
+            if client.limits.compat.unblocking_is_rejection:
+                command.rejected_calls += 1
+            else:
+                command.failed_calls += 1
         elif not self.acknowledgements.answer(client, command):
             client.reply.null_array()
         if client.limits.compat.since_72:
@@ -235,8 +243,18 @@ class Waiting:
             if refusal is not None:
                 self.end(client, refusal)
 
-    def dismiss_all(self) -> None:
-        """Another server decides what is written from now on: who waited here has to ask there."""
+    def dismiss_all(self, primary: tuple[bytes, int] | None) -> None:
+        """Another server decides what is written from now on: who waited here has to ask there.
+
+        Given its address, readers that said READONLY stay, and clients that follow redirections get one.
+        """
         for client in list(self.rooms.clients.values()):
+            command = client.blocked_command
+            if primary is not None and command is not None and len(command.keys) > 0:
+                if client.reads_replica and not command.flags & WRITE:
+                    continue
+                if client.gate & GATE_REDIRECT:
+                    self.end(client, b"REDIRECT " + primary[0] + b":%d" % primary[1])
+                    continue
             self.end(client, FORCED_UNBLOCK)
             client.close_soon()
