@@ -107,3 +107,11 @@ def test_flags_are_told_in_one_order() -> None:
     code = f"redis.register_function{{function_name='f', callback=function() end, flags={{{flags}}}}}"
     call("FUNCTION", "LOAD", f"#!lua name=lib\n{code}")
     assert b"+no-writes\r\n+allow-oom\r\n+allow-stale\r\n" in call("FUNCTION", "LIST")
+
+
+def test_an_error_in_a_tail_call_is_counted_once() -> None:
+    call = make_call()
+    code = "#!lua name=l\nredis.register_function('f', function() return redis.call('INCRBY', 'k', 'x') end)"
+    call("FUNCTION", "LOAD", code)
+    assert call("FCALL", "f", "0").startswith(b"-ERR value is not an integer")
+    assert b"errorstat_ERR:count=1\r\n" in call("INFO", "errorstats")

@@ -361,9 +361,9 @@ class Persistence:
     def before_flush(self) -> None:
         """Before replies leave: what was written gets to where the policy promises."""
         aof = self.aof
-        if self.engine.debug.aof_flush_sleep_us and aof.is_open():
-            self.engine.doors.hooks.sleep(float(self.engine.debug.aof_flush_sleep_us) / 1_000_000)
         if aof.buffered_bytes() > 0:
+            if self.engine.debug.aof_flush_sleep_us and aof.is_open():
+                self.engine.doors.hooks.sleep(float(self.engine.debug.aof_flush_sleep_us) / 1_000_000)
             since_us: i64 = self.engine.clock.now_us()
             aof.flush()
             self.engine.statistics.aof_us += self.engine.clock.now_us() - since_us

@@ -569,7 +569,12 @@ local function describe(problem)
     }
   elseif entered then -- it ended in a tail call, which forgets its line: say where it begins
     place = getinfo(entered, "S")
-    problem = { err = rawget(problem, "err"), source = place.source, line = place.linedefined }
+    problem = {
+      err = rawget(problem, "err"),
+      source = place.source,
+      line = place.linedefined,
+      ignore_error_stats_update = rawget(problem, "ignore_error_stats_update"),
+    }
   end
   return problem
 end
