@@ -16,6 +16,9 @@ STREAMS = """XADD K * f #; XADD K #-# f v; XADD K #-# f v; XADD K ACKED MAXLEN ~
     ; XREADGROUP GROUP G C CLAIM 5 STREAMS K >; XCLAIM K G C 0 #-# FORCE; XAUTOCLAIM K G C 9 0; XGROUP SETID K G #
     ; XGROUP DELCONSUMER K G C; XGROUP CREATECONSUMER K G C; XTRIM K MAXLEN 1 DELREF; XACKDEL K G IDS 1 #-#
     ; XDELEX K DELREF IDS 1 #-#; XNACK K G FAIL IDS 1 #-#; XTRIM K MINID # ACKED; XSETID K 3-#; XGROUP DESTROY K G"""
+SMALL_NODES = (
+    "CONFIG SET stream-node-max-entries 2; XADD K * f #; XTRIM K MAXLEN ~ #; XTRIM K MAXLEN #; " + STREAMS
+)
 ARRAYS = "ARINSERT K a b c d e f; ARSET K #### x; ARSET K # y; ARDEL K #; ARRING K 1# r; ARSEEK K #; ARDELRANGE K # ##"
 KEYS = "DEL K; RENAME K K; COPY K K REPLACE; MOVE K 1; SWAPDB 0 1; SET K v PX 9; PEXPIRE K 9; FLUSHDB"
 CHOICES = {"K": "ab", "G": "gh", "C": "cd"}
@@ -44,9 +47,10 @@ def run(writes, reads, check=lambda engine: None):
     ("packer", "writes", "reads"),
     [
         ("pack_stream", STREAMS, ["XINFO STREAM K FULL"]),
+        ("pack_stream", SMALL_NODES, ["XINFO STREAM K FULL"]),
         ("pack_array", ARRAYS, ["ARINFO K FULL", "ARSCAN K 0 9999"]),
     ],
-    ids=["streams", "arrays"],
+    ids=["streams", "streams of several nodes", "arrays"],
 )
 def test_replies_are_those_of_values_that_are_never_packed(monkeypatch, packer, writes, reads):
     packed = run(writes, reads)

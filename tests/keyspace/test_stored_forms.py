@@ -142,6 +142,47 @@ def test_a_compact_sorted_set_keeps_the_sign_of_zero_as_a_skiplist_does() -> Non
     assert server("ZSCAN", "k", 0)[1] == [LONG, b"-0", b"a", b"0.10000000000000001"]
 
 
+@pytest.mark.parametrize("name", [b"token", b"n" * 300])
+def test_a_small_hash_with_expiring_fields_is_packed_with_its_long_values(name: bytes) -> None:
+    rng = random.Random(4)
+    server, model = Server(), {name: rng.randbytes(900)}
+    server("HSET", "k", name, model[name])
+    server("HEXPIRE", "k", 100, "FIELDS", 1, name)
+    for step in range(400):
+        is_small = step < 200
+        field = b"%d" % rng.randrange(12 if is_small else 90)
+        model[field] = rng.randbytes(rng.choice([0, 20, 512, 513, 1000]))
+        server("HSET", "k", field, model[field])
+        if step % 3 == 0:
+            server("HEXPIRE", "k", 200, "FIELDS", 1, field)
+        if step % 7 == 0:
+            server("HDEL", "k", field)
+            del model[field]
+        assert server.content(b"k") == model
+        if is_small:
+            assert (server.db.values_bytes == 0) == (name == b"token")
+    assert server.db.values_bytes > 0
+    assert server("HTTL", "k", "FIELDS", 1, name) == [100]
+
+
+@pytest.mark.parametrize(
+    ("entries", "size", "most", "is_packed"),
+    [(40, 300, 40, True), (300, 20, 300, True), (60, 300, 60, False), (600, 300, 20, False)],
+)
+def test_a_stream_of_several_nodes_is_packed_unless_it_is_large_or_busy(
+    entries: int, size: int, most: int, is_packed: bool
+) -> None:
+    server = Server()
+    model = [b"%*d" % (size, number) for number in range(entries)]
+    for value in model:
+        server("XADD", "k", "MAXLEN", most, "*", "f", value)
+    assert (server.db.values_bytes == 0) == is_packed
+    assert server.content(b"k") == model[-most:]
+    server("RESTORE", "k", 0, server("DUMP", "k"), "REPLACE")
+    assert (server.db.values_bytes == 0) == is_packed
+    assert server.content(b"k") == model[-most:]
+
+
 def test_fields_of_small_hashes_expire_whatever_happens_to_their_keys() -> None:
     rng = random.Random(3)
     server, model = Server(), {}  # key -> field -> expire time

@@ -13,7 +13,7 @@ from typing import Final
 
 from mypy_extensions import i64
 
-from gossamer.datatypes.buckets import merged
+from gossamer.datatypes.buckets import META_OBJECT, merged
 from gossamer.datatypes.packed_expiry import sweep
 from gossamer.datatypes.packed_table import NEVER, PackedTable
 
@@ -108,6 +108,19 @@ def remove_due(table: PackedTable, now_ms: i64, buckets: i64, removed: list[byte
         passed: i64 = table.sweep_at - at
         buckets -= passed if passed > 0 else 1
     return more
+
+
+def embed_payloads(table: PackedTable) -> None:
+    """Move the long values of a small table into its buckets. An entry must stay under 64 KiB."""
+    for index in range(len(table.buckets)):
+        there: bool = table.note_first(index)
+        while there:
+            if table.at_meta & META_OBJECT:
+                payload = table.found_payload()
+                table.release_payload()
+                table.splice_found(table.at_payload, table.at_end, payload)
+                table.set_found_meta(table.at_meta ^ META_OBJECT)
+            there = table.note_next()
 
 
 def as_one_bucket(table: PackedTable) -> bytes:

@@ -9,7 +9,7 @@ from gossamer.base.numbers import is_int64
 from gossamer.datatypes.arena import VALUE_MAX_BYTES
 from gossamer.datatypes.array_packing import pack_array, unpack_array
 from gossamer.datatypes.arrays import Array
-from gossamer.datatypes.field_expiry import as_one_bucket, from_one_bucket
+from gossamer.datatypes.field_expiry import as_one_bucket, embed_payloads, from_one_bucket
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.lists import List
 from gossamer.datatypes.module_values import ModuleValue, inline_type
@@ -112,7 +112,9 @@ def encode_packed(value: Value) -> tuple[i64, bytes]:
     if packed is not None:
         return KIND_ARRAY_PACKED, packed
     table = value.table if isinstance(value, Hash) else None
-    if table is not None and table.expires_count > 0 and table.outside.count == 0:
-        if fits_compact(table.count, table.bytes_used):
+    if table is not None and table.expires_count > 0 and fits_compact(table.count, table.bytes_used):
+        if table.outside.count > 0:
+            embed_payloads(table)
+        if table.outside.count == 0:  # else a long field name is outside
             return KIND_HASH_TIMED, as_one_bucket(table)
     return KIND_OBJECT, b""
