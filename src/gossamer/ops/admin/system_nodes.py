@@ -13,7 +13,17 @@ from types import TracebackType
 
 from gossamer.ops.cluster.session import Stop
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, info_fields, text_of
-from gossamer.ops.common.discovery import Connect, Node, SeveralPrimaries, System, discover
+from gossamer.ops.common.discovery import (
+    OTHER_SERVER,
+    Connect,
+    Node,
+    SeveralPrimaries,
+    System,
+    discover,
+    is_other_cluster,
+    is_unrelated,
+    read_cluster,
+)
 from gossamer.ops.common.targets import Address, Target
 
 
@@ -101,6 +111,7 @@ def find_system(target: Target, connect: Connect = Connection) -> System:
 def open_system(target: Target, connect: Connect = Connection, only_primaries: bool = False) -> OpenSystem:
     """Connect to all servers except Sentinels. Raises Unreachable if no seed answers, and Stop."""
     opened = OpenSystem(find_system(target, connect))
+    primary: dict[str, str] = {}  # its INFO; outside a cluster there is one, and it comes first
     try:
         for node in opened.system.nodes():
             if only_primaries and node.role != "primary":
@@ -108,7 +119,14 @@ def open_system(target: Target, connect: Connect = Connection, only_primaries: b
             try:
                 server = Server(node, connect(node.address, target.access))
                 opened.servers.append(server)
-                server.info("replication")  # even a server that hangs accepts connections
+                fields = server.info("replication")  # even a server that hangs accepts connections
+                if node.node_id:
+                    is_other = is_other_cluster(read_cluster(server.connection), node)
+                else:
+                    primary = fields if node is opened.system.shards[0].primary else primary
+                    is_other = is_unrelated(fields, primary)
+                if is_other:
+                    raise server.connection.lost(OTHER_SERVER)
             except (Unreachable, Refused) as error:
                 opened.servers = [each for each in opened.servers if each.node is not node]
                 reason = error.reason if isinstance(error, Unreachable) else str(error)

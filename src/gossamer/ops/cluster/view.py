@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, info_fields, text_of
-from gossamer.ops.common.discovery import SLOTS, Connect, Node, parse_nodes
+from gossamer.ops.common.discovery import OTHER_SERVER, SLOTS, Connect, Node, parse_nodes
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.server_facts import databases_of, number_in
 from gossamer.resp.reply_reader import ErrorReply
@@ -205,7 +205,10 @@ class ClusterView:
                 self.absent.append(node)
                 continue
             try:
-                self.members.append(join_member(node.address, self.access, self.connect))
+                member = join_member(node.address, self.access, self.connect)
+                if member.signature() and all(each.node_id != node.node_id for each in member.known):
+                    raise member.connection.lost(OTHER_SERVER)  # it belongs to another cluster
+                self.members.append(member)
             except Unreachable as error:
                 self.problems.append(error)
                 self.absent.append(node)

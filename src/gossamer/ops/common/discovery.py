@@ -7,11 +7,15 @@ Changes nothing. What a node reports about itself counts more than what others r
     replication   a primary and its replicas, found from any one of them
     sentinel      the same, as Sentinels know it; the Sentinels themselves are in `sentinels`
     cluster       one shard for each primary with its replicas, even if the primary has no slots
+
+An address that a server reports may lead to another server from here: behind NAT or a port forward, or after it was
+reused. `is_unrelated` and `is_other_cluster` detect that.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -20,6 +24,8 @@ from gossamer.ops.common.targets import PORT_MAX, Access, Address, Target
 
 SLOTS: Final = 16384
 CHAIN_MAX: Final = 8  # replicas of replicas: the search goes up at most so many levels
+NO_HISTORY: Final = "0" * 40
+OTHER_SERVER: Final = "an unrelated server answers at this address; check NAT and the announced addresses"
 
 Connect = Callable[[Address, Access], Connection]
 
@@ -113,6 +119,11 @@ def read_cluster(connection: Connection) -> System:
     return System("cluster", shards_of(nodes))
 
 
+def is_other_cluster(view: System, node: Node) -> bool:
+    """Whether the view that was read at a node's address comes from a server that does not know the node."""
+    return all(each.node_id != node.node_id for each in view.nodes())
+
+
 def parse_nodes(text: str, asked: Address) -> list[Node]:
     """Parse the reply to CLUSTER NODES. `asked` replaces the address of a node that does not know its own.
 
@@ -198,11 +209,13 @@ def read_replication(connection: Connection, access: Access, connect: Connect) -
             if above is None:
                 break
             try:
-                top = connect(above, access)
+                opened.append(connect(above, access))
             except Unreachable:
                 break  # the primary is gone, but the remaining servers still belong together
-            opened.append(top)
-            fields = replication_fields(top)
+            fields_above = replication_fields(opened[-1])
+            if is_unrelated(fields, fields_above):
+                break
+            top, fields = opened[-1], fields_above
         root = Node(top.address, "primary" if fields.get("role") == "master" else "replica")
         shard = Shard(root, list(replicas_below(fields, root.address, access, connect, CHAIN_MAX)))
         if connection.address not in [node.address for node in shard.nodes()] and connection is not top:
@@ -215,6 +228,18 @@ def read_replication(connection: Connection, access: Access, connect: Connect) -
 
 def replication_fields(connection: Connection) -> dict[str, str]:
     return info_fields(text_of(connection.call("INFO", "replication")))
+
+
+def is_unrelated(replica: dict[str, str], primary: dict[str, str]) -> bool:
+    """Whether a supposed replica shares no replication ID with its primary, by the INFO of both.
+
+    A replica without a link may be waiting for its first snapshot, so it is not judged.
+    """
+    ours, theirs = (
+        {fields.get(name, NO_HISTORY) for name in ("master_replid", "master_replid2")} - {NO_HISTORY}
+        for fields in (replica, primary)
+    )
+    return bool(ours and theirs) and ours.isdisjoint(theirs) and replica.get("master_link_status") != "down"
 
 
 def address_in(host: object, port: object) -> Address | None:
@@ -259,13 +284,12 @@ def replicas_below(
 ) -> Iterable[Node]:
     """The replicas in the INFO of a server, and the replicas of these."""
     for address, is_online in replicas_in(fields):
-        yield Node(address, "replica", primary=str(above), is_connected=is_online)
-        if depth > 1:
-            try:
-                with connect(address, access) as replica:
-                    below = replication_fields(replica)
-            except (Unreachable, Refused):
-                continue
+        below: dict[str, str] = {}
+        with suppress(Unreachable, Refused), connect(address, access) as replica:
+            below = replication_fields(replica)
+        is_related = not is_unrelated(below, fields)
+        yield Node(address, "replica", primary=str(above), is_connected=is_online and is_related)
+        if is_related and depth > 1:
             yield from replicas_below(below, address, access, connect, depth - 1)
 
 

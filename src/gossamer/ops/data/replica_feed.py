@@ -3,7 +3,7 @@
 Owns the position in the stream (replication id and offset), and how the stream is resumed. Must not know how
 the data is used.
 
-    feed = ReplicaFeed(nodes, access)       # `nodes` is called again whenever a connection is lost
+    feed = ReplicaFeed(nodes, access)       # `nodes` gives the primary last; it is called again after a lost connection
     snapshot = feed.begin()                 # read it to its end
     feed.read(1.0)                          # bytes of the stream, or none after 1 s; raises Gap
 
@@ -26,6 +26,7 @@ from gossamer.ops.common.discovery import Connect, Node, divergence_in
 from gossamer.ops.common.targets import Access
 from gossamer.ops.data.replica_snapshot import KNOWN_VERSION, LINE_MAX_BYTES, ReplicaSnapshot, SnapshotRefused
 from gossamer.ops.data.server_facts import info_of, may_mix_databases
+from gossamer.ops.data.shards import has_other_history, info_if_reachable
 
 ACKNOWLEDGE_S: Final = 1.0
 EAGER_S: Final = 0.1  # the server starts the stream only after our acknowledgement of the snapshot
@@ -73,7 +74,8 @@ class ReplicaFeed:
     def begin(self) -> ReplicaSnapshot:
         """The snapshot from the first node that gives one. If none does, raises the error of the last one."""
         problem: Exception | None = None
-        for node in self.nodes():
+        nodes = self.nodes()
+        for node in nodes:
             try:
                 connection = self.connect(node.address, self.access)
             except (Unreachable, Refused) as error:
@@ -83,6 +85,10 @@ class ReplicaFeed:
                 self.info = info_of(connection)
                 if reason := divergence_in(self.info):
                     raise SnapshotRefused(f"{node.address} differs from its primary: {reason}")
+                if node is not nodes[-1] and has_other_history(
+                    self.info, info_if_reachable(nodes[-1], self.access, self.connect)
+                ):
+                    raise SnapshotRefused(f"{node.address} does not follow {nodes[-1].address}")
                 if may_mix_databases(self.info):
                     raise SnapshotRefused(f"{node.address} may hold keys in the wrong database")
                 snapshot = ReplicaSnapshot(connection, True)

@@ -18,7 +18,7 @@ from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, 
 from gossamer.ops.common.discovery import Connect, System, address_in, discover
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.data.dataset import DataError, key_text
-from gossamer.ops.data.shards import check_coverage, data_shards, with_nodes
+from gossamer.ops.data.shards import check_coverage, data_shards, own_view, with_nodes
 from gossamer.resp.reply_reader import ErrorReply
 
 REPLY_TIMEOUT_S: Final = 120.0
@@ -238,6 +238,8 @@ class SystemRouter(Router):
         super().__init__(target.seeds[0], target.access, connect)
         self.target = target
         self.adopt(discover(target, connect))
+        for shard in data_shards(self.system) if self.is_cluster() else ():
+            own_view(shard.primary, self.access, connect)
 
     def adopt(self, system: System) -> None:
         check_coverage(system)

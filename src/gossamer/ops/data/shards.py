@@ -3,11 +3,22 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.common.client import Refused, Unreachable, key_count
-from gossamer.ops.common.discovery import Connect, Node, Shard, System, discover, divergence_in, read_cluster
+from gossamer.ops.common.discovery import (
+    OTHER_SERVER,
+    Connect,
+    Node,
+    Shard,
+    System,
+    discover,
+    divergence_in,
+    is_other_cluster,
+    read_cluster,
+)
 from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.server_facts import info_of, may_mix_databases, number_in, subfields
@@ -46,6 +57,31 @@ def candidates(shard: Shard) -> list[Node]:
     return [*attached, shard.primary]
 
 
+def info_if_reachable(node: Node, access: Access, connect: Connect) -> dict[str, str]:
+    try:
+        with connect(node.address, access) as connection:
+            return info_of(connection)
+    except (Unreachable, Refused):
+        return {}
+
+
+def has_other_history(replica: dict[str, str], primary: dict[str, str]) -> bool:
+    """Whether a listed replica does not follow its primary: Sentinels also list detached and former primaries."""
+    return bool(primary) and replica.get("master_replid") != primary.get("master_replid")
+
+
+def own_view(node: Node, access: Access, connect: Connect) -> list[Node]:
+    """The nodes that a cluster node knows; none if it is down. Raises DataError if another server has its address."""
+    try:
+        with connect(node.address, access) as connection:
+            view = read_cluster(connection)
+    except Unreachable:
+        return []  # whoever needs the node reports that, or waits for its replica
+    if is_other_cluster(view, node):
+        raise DataError(f"{node.address}: {OTHER_SERVER}")
+    return view.nodes()
+
+
 def is_current(node: Node, primary: Node, access: Access, connect: Connect) -> bool:
     """Whether a node has every write that its primary has now; waits a moment for that.
 
@@ -53,17 +89,15 @@ def is_current(node: Node, primary: Node, access: Access, connect: Connect) -> b
     """
     if node is primary:
         return True
-    try:
-        with connect(primary.address, access) as connection:
-            wanted = info_of(connection)
-    except (Unreachable, Refused):
-        wanted = {}
+    wanted = info_if_reachable(primary, access, connect)
     deadline_s = time.monotonic() + CATCH_UP_S
     with connect(node.address, access) as connection:
         while time.monotonic() < deadline_s:
             found = info_of(connection)
             if divergence_in(found) or not wanted:
                 return not divergence_in(found)
+            if has_other_history(found, wanted):
+                return False
             lead = number_in(found, "master_repl_offset") - number_in(wanted, "master_repl_offset")
             if found.get("master_link_status") == "down" or may_mix_databases(found):
                 return False
@@ -88,16 +122,14 @@ class Layout:
         check_coverage(self.system)
 
     def ask(self, node: Node) -> None:
-        try:
-            with self.connect(node.address, self.target.access) as connection:
-                for own in read_cluster(connection).nodes():
-                    if own.node_id == node.node_id and own.role == "primary":
-                        node.slots, node.migrating, node.importing = own.slots, own.migrating, own.importing
-                if node.importing:
-                    calls = info_of(connection, "commandstats").get("cmdstat_restore-asking", "")
-                    self.imported += number_in(subfields(calls), "calls")
-        except Unreachable:
-            pass  # its replicas are tried when the shard is read, and that reports the failure
+        for own in own_view(node, self.target.access, self.connect):
+            if own.node_id == node.node_id and own.role == "primary":
+                node.slots, node.migrating, node.importing = own.slots, own.migrating, own.importing
+        if node.importing:
+            # If it is down, its replicas are tried when the shard is read, and that reports the failure.
+            with suppress(Unreachable), self.connect(node.address, self.target.access) as connection:
+                calls = info_of(connection, "commandstats").get("cmdstat_restore-asking", "")
+                self.imported += number_in(subfields(calls), "calls")
 
     def fingerprint(self) -> object:
         """Changes when keys move between shards, but not with a failover."""
