@@ -90,6 +90,14 @@ def test_a_dry_run_of_cluster_call_counts_in_any_position(line):
     assert (arguments.dry_run, arguments.rest) == (True, ["a:1", "DEL", "k"])
 
 
+def test_an_unset_shell_variable_does_not_turn_an_option_off_silently(capsys):
+    for option in ("--key-file", "--system"):
+        with pytest.raises(UsageError, match="the value is empty"):
+            parse("backup", ["a:1", "store", option, ""])
+    parse("backup", ["a:1", "store", "--cacert", ""])
+    assert "--cacert has no effect" in capsys.readouterr().err
+
+
 def test_durations_have_all_units():
     assert [duration_s(text) for text in ("500ms", ".5", "1h30m", "1w")] == [0.5, 0.5, 5400, 604800]
 

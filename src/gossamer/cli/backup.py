@@ -9,7 +9,7 @@ from gossamer.cli.connection import DISCOVERY, TARGET_HELP, target_of
 from gossamer.cli.options import PROGRESS, Arguments, Option, UsageError, flag
 from gossamer.cli.runner import event_on
 from gossamer.cli.subcommand import Subcommand, Writes
-from gossamer.cli.values import duration_s
+from gossamer.cli.values import duration_s, not_empty
 
 SNAPSHOT_COMMANDS: Final = f"{DISCOVERY} psync replconf"
 SCAN_COMMANDS: Final = "scan dump pttl pexpiretime select asking readonly function|list client|no-touch"
@@ -108,7 +108,11 @@ STORE: Final = Option(
     help="a directory, s3://BUCKET/PATH, gs://..., az://ACCOUNT/CONTAINER/..., or sftp://USER@HOST/PATH",
 )
 KEY_FILE: Final = Option(
-    "--key-file", default="", metavar="FILE", help="the backups' encryption key (`openssl rand -hex 32`)"
+    "--key-file",
+    type=not_empty,
+    default="",
+    metavar="FILE",
+    help="the backups' encryption key (`openssl rand -hex 32`)",
 )
 KEEP: Final = Option(
     "--keep",
@@ -124,7 +128,11 @@ REPLAY_SERVER: Final = Option(
     help="the server that replays an archive, if it needs modules: 'redis-server --loadmodule ...'",
 )
 SYSTEM: Final = Option(
-    "--system", default="", metavar="NAME", help="the name that groups one system's backups in the store"
+    "--system",
+    type=not_empty,
+    default="",
+    metavar="NAME",
+    help="the name that groups one system's backups in the store",
 )
 RETENTION: Final = (
     KEEP,

@@ -93,6 +93,8 @@ class Option:
             self.reject(arguments, f"with {conflicts[0]}")
         elif self.only_with and arguments.given.isdisjoint(self.only_with):
             self.reject(arguments, f"without {' or '.join(self.only_with)}")
+        elif self.settings.get("metavar") in ("FILE", "DIRECTORY") and getattr(arguments, self.dest) == "":
+            arguments.warn(f"{self.name} has no effect with an empty name")
 
     def reject(self, arguments: Arguments, where: str) -> None:
         """The option has no effect `where`: warn if that is harmless, else raise UsageError."""

@@ -32,6 +32,13 @@ def moment_ms(text: str) -> int:
         raise ArgumentTypeError(f"not a time such as '2026-11-22 07:00:00': {text}") from None
 
 
+def not_empty(text: str) -> str:
+    """For an option that an unset shell variable must not turn off."""
+    if not text:
+        raise ArgumentTypeError("the value is empty")
+    return text
+
+
 def number(text: str) -> int:
     """A non-negative integer."""
     if not text.isascii() or not text.isdigit() or len(text) > 18:
