@@ -309,15 +309,19 @@ class Connection:
 
 
 def send_large(connection: Connection, words: Sequence[Word]) -> None:
+    """Everything up to the large word's length goes in one write. If a length above its limit arrives later than the
+    start of the request, Redis 8.8 neither replies nor closes the connection."""
     connection.check_write(text_of(words[0]))
-    connection.send_bytes(b"*%d\r\n" % len(words))
+    pending = b"*%d\r\n" % len(words)
     for word in words:
         if not isinstance(word, LargeWord):
-            connection.send_bytes(encode([word]).removeprefix(b"*1\r\n"))
+            pending += encode([word]).removeprefix(b"*1\r\n")
             continue
-        for piece in (b"$%d\r\n" % sum(map(len, word)), *word, b"\r\n"):
+        for piece in (pending + b"$%d\r\n" % sum(map(len, word)), *word):
             for start in range(0, len(piece), SEND_BYTES):  # the timeout applies to each
                 connection.send_bytes(piece[start : start + SEND_BYTES])
+        pending = b"\r\n"
+    connection.send_bytes(pending)
 
 
 def unread_bytes(sock: socket.socket) -> int:
