@@ -9,9 +9,11 @@ from __future__ import annotations
 import os
 import shlex
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Iterable
 from pathlib import Path
@@ -27,6 +29,7 @@ START_S: Final = 60.0
 ANSWER_S: Final = 600.0  # the server may be busy with a long stream on a slow machine
 POLL_S: Final = 0.01
 DATABASES: Final = 1024
+ENDING_SIGNALS: Final = [each for each in signal.Signals if each.name in ("SIGTERM", "SIGHUP")]
 SCRATCH: Final = Access(is_scratch=True)
 
 
@@ -35,7 +38,7 @@ class ScratchError(DataError):
 
 
 class ScratchServer:
-    """A server that runs until `close`."""
+    """A server that runs until `close`, or until a signal ends this process. It holds decrypted data."""
 
     def __init__(self, server: str = "", arguments: Iterable[str] = (), program: str = "") -> None:
         self.folder = Path(tempfile.mkdtemp(prefix="gossamer-"))
@@ -62,6 +65,12 @@ class ScratchServer:
         except BaseException:
             shutil.rmtree(self.folder, ignore_errors=True)
             raise
+        is_main = threading.current_thread() is threading.main_thread()
+        self.signals = [
+            each for each in ENDING_SIGNALS if is_main and signal.getsignal(each) == signal.SIG_DFL
+        ]
+        for number in self.signals:
+            signal.signal(number, self.end_by_signal)
         try:
             self.connection = self.first_connection()
         except BaseException:
@@ -90,10 +99,19 @@ class ScratchServer:
     def snapshot(self) -> ReplicaSnapshot:
         return ReplicaSnapshot(Connection(self.address, SCRATCH, ANSWER_S))
 
+    def end_by_signal(self, number: int, frame: object) -> None:
+        """It does not wait for the server: the interrupted code may hold the lock of `Popen.wait`."""
+        self.process.kill()
+        shutil.rmtree(self.folder, ignore_errors=True)
+        signal.signal(number, signal.SIG_DFL)
+        signal.raise_signal(number)
+
     def close(self) -> None:
         self.process.kill()
         self.process.wait()
         shutil.rmtree(self.folder, ignore_errors=True)
+        while self.signals:
+            signal.signal(self.signals.pop(), signal.SIG_DFL)
 
     def __enter__(self) -> ScratchServer:
         return self
