@@ -324,6 +324,7 @@ def test_backups_that_begin_in_the_same_second_have_names_of_their_own(tmp_path:
 
 def test_a_manifest_that_was_changed_is_refused_with_the_key() -> None:
     manifest = Manifest("20260101-000000", "s", "single", "replication", 1, encrypted=True)
+    manifest.shards.append(backup_records.ShardRecord("shard-0.rdb.zst.sealed", "n", "primary", [], 1))
     text = manifest.text(KEY)
     assert backup_records.parse_manifest(text, "m", KEY) == manifest
     for wrong, key in ((text.replace(b'"single"', b'"cluster"'), KEY), (text, bytes(32)), (b"{}", None)):

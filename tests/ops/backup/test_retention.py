@@ -1,5 +1,6 @@
 """Retention never removes the last good copy, and `backup list` notices when there is none."""
 
+import json
 import shutil
 from datetime import UTC, datetime, timedelta
 
@@ -210,6 +211,18 @@ def test_list_reports_damage(tmp_path, capfd, pattern, is_deleted):
     assert main(["backup", "list", str(tmp_path)]) == 3
     assert main(["backup", "list", str(tmp_path), "--metrics"]) == 0
     assert f'gossamer_backup_damaged{{store="{tmp_path}"}} 1.0' in capfd.readouterr().out
+
+
+@pytest.mark.parametrize(
+    "change", [{"shards": []}, {"begun_ms": "1"}, {"begun_ms": 10**18}, {"identifiers": 3}]
+)
+def test_a_manifest_that_describes_no_backup_is_damage(tmp_path, capfd, change):
+    shutil.copytree(STORES / "cluster", tmp_path, dirs_exist_ok=True)
+    path = max(tmp_path.rglob("manifest.json"))
+    path.write_text(json.dumps(json.loads(path.read_text()) | change))
+    assert main(["backup", "list", str(tmp_path)]) == 3
+    assert main(["backup", "prune", str(tmp_path), "--keep", "last=1"]) == 1
+    assert capfd.readouterr().err.count("damaged manifest") == 2
 
 
 @pytest.mark.peers

@@ -14,7 +14,7 @@ import hmac
 import json
 import os
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, field, fields, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
@@ -110,9 +110,23 @@ def parse_manifest(data: bytes, where: str, key: bytes | None) -> Manifest:
         ):
             raise StoreError(f"{where}: wrong key, or the manifest was changed")
         shards = [ShardRecord(**shard) for shard in body.pop("shards")]
-        return Manifest(**body, shards=shards)
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        return checked(Manifest(**body, shards=shards))
+    except (ValueError, KeyError, TypeError, AttributeError, OverflowError, OSError) as error:
         raise StoreError(f"{where}: damaged manifest: {error}") from None
+
+
+def checked(manifest: Manifest) -> Manifest:
+    """Valid JSON may still describe no backup. Raises one of the errors that `parse_manifest` reports."""
+    records: list[Manifest | ShardRecord] = [manifest, *manifest.shards]
+    for record in records:
+        for each in fields(record):
+            kind = str(each.type).partition("[")[0]
+            if type(getattr(record, each.name)).__name__ != kind:
+                raise TypeError(f"{each.name} must be of type {kind}")
+    manifest.begun()  # fails for a time outside the calendar
+    if not manifest.shards or not manifest.is_whole() or manifest.key_count() < 0:
+        raise ValueError("its list of shards is incomplete")
+    return manifest
 
 
 def is_name(text: str) -> bool:
