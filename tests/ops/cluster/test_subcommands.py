@@ -186,3 +186,13 @@ def test_fix_promotes_the_replica_of_a_dead_primary_and_covers_nothing_without_i
         status, output, errors = run(["fix", at[1]], "yes\n")
         assert status == 0 and f"Promoting {at[3]}" in output, output + errors
         assert cluster.call(3, "GET", "{06S}") == b"$4\r\nkept\r\n"
+
+
+def test_a_dead_primary_fails_a_backup_and_is_named_by_call(tmp_path: Path) -> None:
+    with ClusterOfProcesses(["redis-server"], 2, 0, ["--repl-diskless-sync-delay", "0"]) as cluster:
+        living, dead = places(cluster)
+        cluster.nodes[1].crash()
+        status, output, errors = run(["backup", living, str(tmp_path)])
+        assert status == 1 and "lacks 8192 slots" in output + errors
+        assert len(list(tmp_path.glob("redis-node-*.rdb"))) == 1
+        assert f"{dead} is unreachable and was skipped" in run(["call", living, "ping"])[2]

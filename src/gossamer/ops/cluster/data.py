@@ -14,7 +14,7 @@ from gossamer.base.crc16 import key_slot
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import refusal
 from gossamer.ops.cluster.session import Session, Stop
-from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.cluster.view import ClusterView, Member, place
 from gossamer.ops.common.client import Refused, Reply, Unreachable, text_of
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
@@ -31,6 +31,7 @@ def run_call(session: Session, words: Sequence[str]) -> int:
     """Run a command on all nodes. An error counts as an answer too."""
     with session.view() as view:
         session.say(f">>> Calling {' '.join(words)}")
+        tell_skipped(session, view)
         answers: dict[str, object] = {}
         for member in view.members:
             if session.options.only and session.options.only != (
@@ -42,6 +43,11 @@ def run_call(session: Session, words: Sequence[str]) -> int:
             answers[str(member)] = plain(reply)
         session.document["answers"] = answers
         return 0
+
+
+def tell_skipped(session: Session, view: ClusterView) -> None:
+    for node in view.absent:
+        session.complain(f"warning: {place(node.address)} is unreachable and was skipped")
 
 
 def raw_text(reply: Reply) -> str:
@@ -75,6 +81,7 @@ def run_set_timeout(session: Session, timeout_ms: int) -> int:
         )
     with session.view() as view:
         session.say(">>> Reconfiguring node timeout in every cluster node...")
+        tell_skipped(session, view)
         done = 0
         for member in view.members:
             try:
@@ -95,11 +102,13 @@ def run_set_timeout(session: Session, timeout_ms: int) -> int:
 
 
 def run_backup(session: Session, directory: Path) -> int:
-    """Save a snapshot of each primary, and the description of the cluster."""
+    """Save a snapshot of each primary, and the description of the cluster. Fails afterwards if slots are missing."""
     with session.view() as view:
         findings = check(session, view)
         if session.options.dry_run:
             return 0
+        saved = {member.node_id: member.slots() for member in view.primaries()}
+        missing = view.uncovered()
         for member in view.primaries():
             session.say(f">>> Node {member} -> Saving RDB...")
             name = f"{session.product.lower()}-node-{member.address.host}-{member.address.port}-{member.node_id}.rdb"
@@ -111,6 +120,16 @@ def run_backup(session: Session, directory: Path) -> int:
                 file.write(nodes_document(view).encode())
         except OSError as error:
             raise Stop(f"Could not save nodes to: {path}: {error.strerror}") from None
+        if missing:
+            raise Stop(
+                f"[ERR] The backup in {directory} lacks {len(missing)} slots: no reachable node serves them."
+            )
+        try:
+            view.reread()
+        except (Refused, Unreachable) as error:
+            raise Stop(f"[ERR] Cannot check that no slots moved during the backup: {error}") from None
+        if any(member.slots() != saved.get(member.node_id) for member in view.primaries()):
+            raise Stop(f"[ERR] Slots changed owner meanwhile: the backup in {directory} may lack keys.")
         if not findings.is_healthy():
             session.say("[WARNING] The cluster has errors: the backup may lack keys.")
         session.say(f"[OK] Backup created into: {directory}")
