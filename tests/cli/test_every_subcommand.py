@@ -70,6 +70,8 @@ def switch_over(stage, process):
         wait_until(lambda: process.poll() is not None or stage.empty.call("EXISTS", key), 60, key)
 
     wait_for("k1")
+    stage.primary.call("PFADD", "visitors", 1)
+    stage.primary.call("PFCOUNT", "visitors")  # a read command that is replicated
     stage.primary.call("EVAL", "redis.call('RPUSH', 'later', 1) redis.call('DEL', 'k2')", 0)
     wait_for("later")
     process.send_signal(signal.SIGUSR1)

@@ -383,3 +383,16 @@ def test_fields_that_expired_since_the_backup_are_named_and_can_be_recovered(
     assert "drop-all keeps them): h" in succeeds("restore", tmp_path, target)
     succeeds("restore", tmp_path, target, "--ttl", "drop-all")
     assert do(target, "HGET h a") == b"1" and do(target, "HTTL h FIELDS 1 a") == [-1]
+
+
+def test_a_selective_copy_by_scan_reads_only_the_selected_keys(source, target):
+    do(source, "MSET app:1 a other:1 b", "ACL SETUSER app on >secret ~app:* +@all -psync")
+    succeeds("restore", f"app:secret@{at(source)}", target, "--keys", "app:*")
+    assert list(data(target)) == [(0, b"app:1")]
+
+
+def test_a_full_target_is_not_taken_for_one_that_forbids_the_marker(source, target):
+    do(source, "SET a 1")
+    do(target, "CONFIG SET maxmemory 1")
+    output = fails("restore", source, target)
+    assert "OOM" in output and "cannot be resumed" not in output

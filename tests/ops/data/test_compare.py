@@ -80,3 +80,9 @@ def test_a_replica_is_read_itself(pair):
         wait_until(lambda: b"link_status:up" in do(replica, "INFO replication"), 30)
         do(replica, "DEL text")
         assert "text" in fails("compare", pair[0], replica, "--rechecks", 1, status=3)
+
+
+def test_a_server_that_is_compared_with_itself_gets_a_warning(pair):
+    one, other = pair
+    assert "same system" in succeeds("compare", one, f"localhost:{one.port}")
+    assert "same system" not in succeeds("compare", one, other)

@@ -23,7 +23,7 @@ from gossamer.ops.backup.replay import Replayed
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.targets import Access, parse_target, without_passwords
-from gossamer.ops.data.dataset import DataError, Part, Readable, Say
+from gossamer.ops.data.dataset import DataError, Part, Readable, Say, Scope
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.sources import NothingThere, is_server, sources_of
 from gossamer.ops.stores.object_store import is_object_url
@@ -53,9 +53,17 @@ def may_be_store(word: str) -> bool:
 
 
 def parts_of(
-    word: str, access: Access, choice: Choice, say: Say, connect: Connect = Connection
+    word: str,
+    access: Access,
+    choice: Choice,
+    say: Say,
+    connect: Connect = Connection,
+    scope: Scope | None = None,
 ) -> list[Part]:
-    """The parts of the data set. Raises NoBackup only if nothing is there, never because of an error."""
+    """The parts of the data set. Raises NoBackup only if nothing is there, never because of an error.
+
+    A live system that is read by SCAN is not asked for the keys outside `scope`.
+    """
     try:
         if may_be_store(word):
             store, backups = backups_at(word, choice.key, choice.system)
@@ -64,7 +72,9 @@ def parts_of(
             if word.startswith("sftp://"):
                 raise NothingThere(without_passwords(word))
         if is_server(word):
-            parts = LiveSource(parse_target(word, access), connect, say).parts()
+            live = LiveSource(parse_target(word, access), connect, say)
+            live.scope = scope
+            parts = live.parts()
         else:
             sources = sources_of([word], access, connect)
             for source in sources:

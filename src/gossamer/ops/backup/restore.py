@@ -303,7 +303,7 @@ def restore(
 ) -> Ledger | None:
     """Run the restore; a string as the destination is a path. Returns None if there was nothing to do."""
     try:
-        parts = parts_of(word, access, options, say, connect)
+        parts = parts_of(word, access, options, say, connect, options.scope())
     except NoBackup as error:
         if not options.if_backup_exists:
             raise

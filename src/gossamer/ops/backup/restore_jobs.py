@@ -19,7 +19,7 @@ from gossamer.ops.common.progress import Progress, duration_text
 from gossamer.ops.common.targets import Access, Target, parse_target
 from gossamer.ops.data.compare import Comparison, Side, live_side
 from gossamer.ops.data.dataset import DataError, Scope, key_text, loss_lines
-from gossamer.ops.data.destination import CLOCK_TOLERANCE_MS
+from gossamer.ops.data.destination import CLOCK_TOLERANCE_MS, Census
 from gossamer.ops.data.sources import is_server
 from gossamer.ops.stores.stores import StoreError
 from gossamer.rdb.conversion import Losses
@@ -81,6 +81,9 @@ def run_compare(
         source = side(words[0], scope, options)
         choice = replace(options, to_ms=NEWEST_SNAPSHOT) if words[0] in stores else options
         target = side(words[1], scope.in_target(), choice)
+        if source.router and target.router and scope.db == scope.in_target().db:
+            if Census(source.router).processes() & Census(target.router).processes():
+                complain("warning: both sides are the same system")
         if source.router:
             scope = scope.for_one_database({index for part in source.parts for index in part.databases or ()})
         comparison = resources.enter_context(

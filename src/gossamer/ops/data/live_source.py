@@ -26,7 +26,8 @@ T = TypeVar("T")
 def is_forbidden(error: Exception) -> bool:
     """Whether an error says that a command is denied or absent, rather than that it failed."""
     words = ("unknown command", "noperm", "not allowed", "not supported", "unsupported", "disabled")
-    return any(word in str(error).lower() for word in words)
+    is_passing = isinstance(error, Refused) and error.code() in ("OOM", "MISCONF")  # they use these words too
+    return not is_passing and any(word in str(error).lower() for word in words)
 
 
 class LiveSource:
