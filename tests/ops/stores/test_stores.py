@@ -16,6 +16,7 @@ from gossamer.ops.data.sources import SourceError, sources_of
 from gossamer.ops.stores.encryption import SealedReader, SealedWriter, read_key
 from gossamer.ops.stores.object_store import open_store
 from gossamer.ops.stores.stores import PART_BYTES, Absent, Store, StoreError, open_place
+from ops.backup.test_released_stores import STORES
 from support.links import Link
 from support.object_store import s3_server
 from support.servers import free_port, wait_until
@@ -320,3 +321,31 @@ def test_sftp_recovers_from_dropped_connections(sshd: tuple[int, str], tmp_path:
             store.folders()
         link.heal()
         assert store.files() == {"a/one": len(noise)}
+
+
+@pytest.mark.parametrize(
+    "place", ["host:/srv/backups", "ada@host:backups", "s3:/bucket/a", "s3:bucket", "~/backups"]
+)
+def test_a_mistyped_remote_store_does_not_become_a_local_directory(place, tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(StoreError, match="not a store"):
+        open_place(place)
+    open_place(f"./{place}").put("a/one", b"1")
+    assert open_place(place).folders() == ["a"]  # an existing one still opens
+    assert "below the current one" in capsys.readouterr().err
+    assert open_place("backups-2026-01-01T10:00:00").folders() == []
+
+
+def test_a_store_with_a_file_url_is_restored(tmp_path):
+    assert main(["restore", f"file://{STORES}/plain", str(tmp_path / "out.rdb"), "--ttl", "keep"]) == 0
+    assert main(["compare", f"file://{STORES}/plain", str(tmp_path / "out.rdb")]) == 0
+
+
+@ON_S3
+def test_only_an_absent_object_in_an_existing_bucket_counts_as_no_backup(
+    store: Store, tmp_path: Path
+) -> None:
+    store.put("store.gz/20260101-000000/manifest.json", b"{}")
+    wanted = {f"{store.place}/dump.rdb": 0, "s3://misspelled/dump.rdb": 1, f"{store.place}/store.gz": 1}
+    words = [str(tmp_path / "out.rdb"), "--if-backup-exists"]
+    assert {place: main(["restore", place, *words]) for place in wanted} == wanted

@@ -49,7 +49,7 @@ class NoBackup(DataError):
 
 def may_be_store(word: str) -> bool:
     is_remote = is_object_url(word) and not word.partition("?")[0].endswith((".rdb", ".gz", ".zst"))
-    return word.startswith("sftp://") or is_remote or os.path.isdir(word)
+    return word.startswith("sftp://") or is_remote or os.path.isdir(word.removeprefix("file://"))
 
 
 def parts_of(
@@ -64,6 +64,7 @@ def parts_of(
 
     A live system that is read by SCAN is not asked for the keys outside `scope`.
     """
+    word = word.removeprefix("file://")
     try:
         if may_be_store(word):
             store, backups = backups_at(word, choice.key, choice.system)
@@ -84,6 +85,9 @@ def parts_of(
     except (NothingThere, Absent) as error:
         if "://" not in word:
             open_place(word).folders()  # raises if the path only looks absent: a broken link, no permission
+        elif is_object_url(word) and not may_be_store(word) and not word.startswith("http"):
+            if open_place(word.partition("?")[0]).folders():  # raises if the bucket is absent
+                raise DataError(f"{word} is no object; if it is a store, add a / at the end") from None
         if os.path.isfile(os.path.join(word, MANIFEST)):
             raise DataError(f"{word} is a renamed backup: give it the name in its {MANIFEST} again") from None
         raise NoBackup(f"no backup: {error}") from None

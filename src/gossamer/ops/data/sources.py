@@ -197,7 +197,7 @@ def sources_of(
 
 def is_server(word: str) -> bool:
     """Whether an argument names a live system, as opposed to files, objects or a store."""
-    if is_object_url(word) or word.startswith("sftp://"):
+    if is_object_url(word) or word.startswith(("sftp://", "file://")):
         return False
     if "://" in word or word.startswith("@"):
         return True

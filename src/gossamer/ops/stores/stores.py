@@ -21,8 +21,9 @@ from types import TracebackType
 from typing import Any, Final, Protocol
 from urllib.parse import unquote, urlsplit
 
+from gossamer.ops.common.console import complain
 from gossamer.ops.common.guard import check_change
-from gossamer.ops.common.targets import PlaceError
+from gossamer.ops.common.targets import PlaceError, without_passwords
 from gossamer.ops.common.whole_file import INCOMPLETE, WholeFile, sync_directory
 from gossamer.ops.data.dataset import Readable
 from gossamer.ops.stores.object_store import (
@@ -36,6 +37,8 @@ from gossamer.ops.stores.object_store import (
 from gossamer.ops.stores.sftp import ABSENT, RMDIR, SftpClient, SftpFailure
 
 SMALL_BYTES: Final = 1 << 18  # an upload that even a slow link completes within the read timeout
+# Places as scp and restic write them, a URL that lost a slash, and a ~ that no shell has expanded.
+NOT_LOCAL: Final = re.compile(r"[\w.-]+:(/(?!/)|~)|[\w.-]+@[\w.-]+:|(s3|gs|az|azure|sftp):|~/")
 CLAIMED: Final = "begun"
 
 
@@ -441,5 +444,11 @@ def open_place(text: str) -> Store:
             return Store(text.rstrip("/"), Objects(text))
         if "://" in text and not text.startswith("file://"):
             raise ValueError(f"no store is known by {text.partition('://')[0]}://")
+        if NOT_LOCAL.match(text) and not os.path.isabs(text):
+            if not os.path.isdir(text):
+                raise ValueError(
+                    "not a store: write s3://..., sftp://..., a full path, or ./ before a local name"
+                )
+            complain(f"warning: {without_passwords(text)} is a directory below the current one")
         return Store(text.rstrip("/") or "/", Folder(text.removeprefix("file://")))
     raise AssertionError
