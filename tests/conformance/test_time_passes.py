@@ -113,10 +113,10 @@ def test_a_pause_holds_back_and_ends(compat: str, mode: str, targets: Pair) -> N
             other = target.connect()
             try:
                 other.call("SET", "k", "old")
-                paused = client.call("CLIENT", "PAUSE", "300", mode).raw
                 started = time.monotonic()
+                paused = client.call("CLIENT", "PAUSE", "300", mode).raw
                 reply = other.call("SET", "k", "new", "GET").raw
-                assert 0.2 < time.monotonic() - started < 3
+                assert 0.29 < time.monotonic() - started < 3
                 return [paused, reply]
             finally:
                 other.close()
