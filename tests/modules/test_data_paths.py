@@ -225,6 +225,8 @@ def test_a_copy_into_a_cluster_names_the_rules_that_would_stop(two):
 def test_slots_move_with_their_values_and_queries_are_never_partial():
     with ClusterOfProcesses(["gossamer"], 2, compat="valkey:9.1") as cluster:
         first, last = cluster.nodes
+        for node in cluster.nodes:  # each pauses once, to import the libraries of the modules
+            do(node, "CONFIG SET cluster-node-timeout 60000")
         do(first, *KEYS, *VECTOR_SET, "TS.CREATE {b}sums", "TS.CREATERULE {b}ts {b}sums AGGREGATION sum 10")
         wanted = values(first)
         for query in (INDEXES[1], "FT.SEARCH docs *", "TS.QUERYINDEX room=one", "TS.MGET FILTER room=one"):

@@ -206,6 +206,7 @@ def test_ours_and_theirs_watch_over_tls(tmp_path: Path) -> None:
             pytest.skip(str(absent))
         for kind in (OURS, THEIRS):
             own = [f"monitor {NAME} 127.0.0.1 {ports[0]} 2", f"down-after-milliseconds {NAME} 500"]
+            own.append(f"failover-timeout {NAME} 10000")  # after a split vote they wait twice as long
             made.add_sentinel(kind, [*tls, f"tls-port {free_port()}", *(f"sentinel {line}" for line in own)])
         made.wait_ready()
         made.servers[0].crash()

@@ -39,7 +39,8 @@ def do(server, *commands):
     """Send commands on one connection; none may fail. Returns the last reply."""
     with server.client(timeout_s=60) as client:
         replies = client.pipeline([each.split() if isinstance(each, str) else each for each in commands])
-    assert not [reply for reply in replies if reply.is_error]
+    errors = [reply for reply in replies if reply.is_error]
+    assert not errors, errors
     return replies[-1].plain()
 
 

@@ -149,7 +149,7 @@ class SentinelGroup:
         return True
 
     def wait_switch(
-        self, old_port: int, sentinels: Sequence[SentinelProcess] = (), timeout_s: float = 30.0
+        self, old_port: int, sentinels: Sequence[SentinelProcess] = (), timeout_s: float = 120.0
     ) -> int:
         """Until these Sentinels (all of them) name one primary that is not the old one; its port."""
         asked = sentinels or self.sentinels

@@ -102,3 +102,14 @@ def test_a_move_waits_for_new_replicas_that_load_slowly() -> None:
         status, output, errors = run(["move", places(old)[0], "--to", *places(new), "--yes"])
         assert (status, errors) == (0, ""), output
         assert [new.call(index, "DBSIZE") for index in range(6)].count(b":500\r\n") == 2
+
+
+def test_a_move_asks_for_no_election_that_would_be_lost() -> None:
+    slow_gossip = [*QUICK, "--cluster-node-timeout", "15000"]
+    with (
+        ClusterOfProcesses(["redis-server"], 2, arguments=QUICK) as old,
+        ClusterOfProcesses(["redis-server"], 2, arguments=slow_gossip, join=False) as new,
+    ):
+        status, output, errors = run(["move", places(old)[0], "--to", *places(new), "--yes"])
+        assert (status, errors) == (0, ""), output
+        assert [node.log.read_text().count("Manual failover user request") for node in new.nodes] == [1, 1]

@@ -10,6 +10,7 @@ import shlex
 import subprocess
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 from gossamer.ops.cluster.check import check
@@ -94,12 +95,37 @@ def step_down(session: Session, view: ClusterView, member: Member) -> None:
     hand_over(session, view, member, heir)
 
 
+def uninformed_voters(view: ClusterView, heir: Member) -> list[Member]:
+    """The primaries that would refuse their vote, because they have not heard whose replica the heir is."""
+    view.reread()
+    return [
+        voter
+        for voter in view.primaries()
+        if voter.me.slots
+        and not any(node.node_id == heir.node_id and node.primary == heir.me.primary for node in voter.known)
+    ]
+
+
+def can_be_elected(view: ClusterView, heir: Member) -> bool:
+    """Whether all primaries would get the heir's request and grant it. A MEET replaces a link for a moment."""
+    if uninformed_voters(view, heir):
+        return False
+    heir.read()
+    voters = {voter.node_id for voter in view.primaries() if voter.me.slots}
+    return not any(
+        "handshake" in node.flags or (node.node_id in voters and not node.is_connected) for node in heir.known
+    )
+
+
 def hand_over(
     session: Session, view: ClusterView, member: Member, heir: Member, without_primary: bool = False
 ) -> None:
     """Make a replica the primary. `without_primary`: what the old primary had not sent yet is lost."""
     if not without_primary:
         refuse_diverged(heir)
+        with suppress(Refused):  # reported below if it lasts
+            # A lost election pauses writes for seconds, and Redis repeats it only after four node timeouts.
+            wait_for(lambda: can_be_elected(view, heir), MANUAL_FAILOVER_S)  # else a majority may do
     asked_s = -MANUAL_FAILOVER_S
     problem = ""
 
