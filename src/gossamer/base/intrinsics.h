@@ -16,6 +16,11 @@
 #endif
 #define COPIED_MAX_BYTES 65536
 
+/* CPython's trashcan defers freeing deeply nested objects by linking their garbage collector headers. mypyc uses it for
+ * `acyclic` classes too, which have no such header. Naming no deallocator bypasses it for those. */
+#undef CPy_TRASHCAN_BEGIN
+#define CPy_TRASHCAN_BEGIN(op, dealloc) Py_TRASHCAN_BEGIN(op, (PyType_IS_GC(Py_TYPE(op)) ? (destructor)dealloc : NULL))
+
 typedef struct { char *at; int64_t size; } ByteView;
 
 /* An object of another type has the size -1, so no range is within it. */

@@ -8,7 +8,7 @@ Functions that change a node return the node that replaces it; a branch is chang
 from typing import Final, TypeAlias, final
 
 from librt.strings import BytesWriter
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.intrinsics import cut, spliced, write_span
 from gossamer.datatypes.value import resident_bytes
@@ -47,11 +47,8 @@ BOOLEAN: Final = 116
 NULL: Final = 110
 
 
+@mypyc_attr(acyclic=True)
 class Branch:
-    """Not `acyclic`, although it is. CPython defers freeing deeply nested objects through their header for the
-    collector, and mypyc lets it do so even for `acyclic` classes, which have none: that corrupts the heap.
-    """
-
     def __init__(self) -> None:
         self.size: i64 = _BRANCH_BYTES  # resident bytes, with all descendants
         self.charged: i64 = 0  # the size that its parent has counted
@@ -64,6 +61,7 @@ Node: TypeAlias = bytes | Branch
 
 
 @final
+@mypyc_attr(acyclic=True)
 class ObjectBranch(Branch):
     def __init__(self) -> None:
         super().__init__()
@@ -108,6 +106,7 @@ class ObjectBranch(Branch):
 
 
 @final
+@mypyc_attr(acyclic=True)
 class ArrayBranch(Branch):
     """A page is a short run of elements as the text of an array, or one element that is a branch."""
 

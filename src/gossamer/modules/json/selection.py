@@ -40,11 +40,9 @@ _KEPT_PATTERNS: Final = 16
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Match:
-    """A value and its place: the member `name` of its parent or, if that is empty, the element `index`.
-
-    Matches nest as deeply as documents, so like Branch the class must not be `acyclic`.
-    """
+    """A value and its place: the member `name` of its parent or, if that is empty, the element `index`."""
 
     def __init__(self, node: Node, parent: "Match | None", name: bytes, index: i64) -> None:
         self.node: Node = node
