@@ -126,6 +126,16 @@ def test_a_group_reads_each_entry_once() -> None:
     assert server.line("XPENDING s g") == [3, b"1-1", b"3-1", [[b"c", b"2"], [b"d", b"1"]]]
 
 
+@pytest.mark.parametrize("ending", ["STREAMS s 0", "STREAMS s >", "NOACK STREAMS s >"])
+def test_redis_8_8_propagates_a_consumer_that_gets_no_entry(ending: str) -> None:
+    server = with_group(Compat("redis:8.8"))
+    server.line("XREADGROUP GROUP g c STREAMS s >")
+    server.line(f"XREADGROUP GROUP g idle {ending}")
+    assert told(server) == ["XGROUP CREATECONSUMER s g idle"]
+    server.line(f"XREADGROUP GROUP g idle {ending}")
+    assert told(server) == []
+
+
 def test_what_a_group_is_told_without_acknowledgement() -> None:
     server = with_group()
     server.line("XREADGROUP GROUP g c NOACK STREAMS s >")

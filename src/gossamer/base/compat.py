@@ -140,6 +140,7 @@ class Compat:
         self.stream_reference_modes: bool =     row(".   .   .   .   x   .   .", at)
         self.stream_idempotence: bool =         row(".   .   .   .   x   .   .", at)
         self.stream_nacks: bool =               row(".   .   .   .   x   .   .", at)
+        self.propagates_idle_consumer: bool =   row(".   .   .   .   x   .   .", at)
         self.caps_entries_read: bool =          row(".   .   .   .   x   .   .", at)
         self.lag_counts_skipped: bool =         row(".   x   x   x   x   .   x", at)
         self.lag_of_trimmed_stream: bool =      row(".   x   x   x   x   .   .", at)

@@ -304,11 +304,14 @@ def serve(session: Session, each: Wanted, stream: Stream, options: ReadOptions) 
         return counted(count, entries)
     reads_news: bool = each.stream_id == _NEW
     consumer: Consumer | None = None
+    consumers_before: i64 = len(group.consumers)
     if session.limits.compat.since_72:
         consumer = find_consumer(session, each.key, group, options)
     claims: bool = reads_news and options.min_idle_ms >= 0
     claimable = find_claimable(session, stream, group, options) if claims else _NO_IDS
     if reads_news and not claimable and not has_news(session, stream, group.last_id):
+        if len(group.consumers) > consumers_before:
+            propagate_idle_consumer(session, each.key, options)
         session.db.store(each.key, stream)
         return None
     if consumer is None:
@@ -323,8 +326,17 @@ def serve(session: Session, each: Wanted, stream: Stream, options: ReadOptions) 
         count = read_history(
             session, stream, group, consumer, next_id(each.stream_id), options.count, entries
         )
+        if len(group.consumers) > consumers_before:
+            propagate_idle_consumer(session, each.key, options)
     note_change(session, each.key, stream, 1)
     return counted(count, entries)
+
+
+def propagate_idle_consumer(session: Session, key: bytes, options: ReadOptions) -> None:
+    """Propagate a new consumer that got no entry, and so no XCLAIM. With NOACK, find_consumer() has done it."""
+    group_name = options.group_name
+    if session.limits.compat.propagates_idle_consumer and options.acknowledges and group_name is not None:
+        session.propagate([b"XGROUP", b"CREATECONSUMER", key, group_name, options.consumer_name])
 
 
 def find_claimable(
