@@ -173,3 +173,15 @@ def test_a_client_keeps_the_server_of_a_directory_that_was_created_again(tmp_pat
         with gossamer.open(path):
             second = server_id(old)
         assert server_id(old) == second
+
+
+def test_the_server_of_a_moved_directory_leaves_its_successor_alone(tmp_path):
+    path, moved = tmp_path / "data", tmp_path / "moved"
+    old = gossamer.open(path)
+    path.rename(moved)
+    with gossamer.open(path) as new:
+        new.set("a", 1)
+        old.close()
+        wait_until(lambda: not is_served(moved), 60, "the end of the first server")
+        with gossamer.open(path) as third:
+            assert third.get("a") == b"1"

@@ -26,12 +26,15 @@ def take_over(server: Server) -> None:
         raise LoadingFailed(f"Can't use {directory.path}, a directory of gossamer.open(): {problem}.")
 
     def listen() -> None:
-        try:  # by a relative path, which is always short enough; its directory keeps other users out
-            sock = listen_unix(os.path.relpath(directory.socket_path), 0o666, settings.tcp_backlog)
+        path = os.path.relpath(
+            directory.socket_path
+        )  # always short enough, and still ours if the directory moves
+        try:  # its directory keeps other users out
+            sock = listen_unix(path, 0o666, settings.tcp_backlog)
         except ListenError as refusal:
             raise LoadingFailed(str(refusal)) from None
         server.listening.add(sock, False)
-        server.listening.unix_path = server.listening.unix_path or directory.socket_path  # removed at the end
+        server.listening.unix_path = server.listening.unix_path or path  # removed at the end
         directory.starting.release()
 
     server.persistence.when_loaded.append(listen)
