@@ -169,7 +169,7 @@ def test_commands_without_lines_are_covered_by_the_next_line() -> None:
     sums.add(PING + PING)
     data += sums.line()
     assert scan(data).checksum_lines == 2
-    with pytest.raises(CorruptError, match=r"Check sum is wrong: bytes 56 to 84 are damaged") as caught:
+    with pytest.raises(CorruptError, match=r"Checksum is wrong: bytes 56 to 84 are damaged") as caught:
         scan(data[:60] + b"$4\r\nPONG" + data[68:])
     assert caught.value.offset == 56
 
@@ -178,9 +178,9 @@ def test_a_piece_that_is_missing_or_stands_twice_is_damage() -> None:
     data = record(8192, 150, checksums=True).data()
     ends = [end for kind, _, _, end in items(data, 9000) if kind == CHECKSUM]
     first, second = ends[0], ends[1]
-    with pytest.raises(CorruptError, match="Check sum line belongs at offset"):
+    with pytest.raises(CorruptError, match="Checksum line belongs at offset"):
         scan(data[:first] + data[second:])
-    with pytest.raises(CorruptError, match="Check sum line belongs at offset"):
+    with pytest.raises(CorruptError, match="Checksum line belongs at offset"):
         scan(data[:second] + data[first:])
 
 

@@ -369,7 +369,7 @@ def test_damage_under_a_check_sum_is_refused_though_the_format_is_good() -> None
     sums.add(SET_A)
     good = SET_A + sums.line() + SET_B
     loader = files(first=good.replace(b"$1\r\na\r\n", b"$1\r\nq\r\n"))
-    with pytest.raises(AofLoadError, match="Check sum is wrong: bytes 0 to 27 are damaged at offset 0"):
+    with pytest.raises(AofLoadError, match="Checksum is wrong: bytes 0 to 27 are damaged at offset 0"):
         loader.load()
 
 

@@ -107,7 +107,7 @@ def test_idle_time_and_frequency_reach_the_access_field() -> None:
 
 
 def test_a_key_that_stands_twice_is_refused() -> None:
-    with pytest.raises(CorruptError, match="twice"):
+    with pytest.raises(CorruptError, match="Duplicate key"):
         loaded(small((0, b"k", -1, -1, -1), (0, b"k", -1, -1, -1)), new_keyspace())
 
 

@@ -262,7 +262,7 @@ def build_state(rows: list[list[bytes]], epochs: dict[bytes, i64], now_ms: i64) 
     for number, fields in enumerate(rows, 1):
         node = node_of(fields, number, now_ms)
         if node.node_id in nodes:
-            raise damaged(number, "a node stands twice")
+            raise damaged(number, "a node is listed twice")
         nodes[node.node_id] = node
         if node.flags & MYSELF:
             if myself is not None:

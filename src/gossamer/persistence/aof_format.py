@@ -137,7 +137,7 @@ class AofScanner:
         self.complete_end: i64 = start_offset
         self.unit_start: i64 = -1  # of a MULTI without its EXEC
         self.unit_sums: ChecksumState | None = None
-        # Check sums
+        # Checksums
         self.sums: ChecksumState = ChecksumState(start_offset)
         self.item_sums: ChecksumState | None = None  # at the item's begin, once `sums` went past it
         self.checksum_lines: i64 = 0
@@ -208,9 +208,7 @@ class AofScanner:
             self._look_for_line(self.buffer, self.origin, start if start > 0 else 0)
             self._check_torn_annotation()
         if self.line_behind >= 0:
-            reason = (
-                f"Check sum line at offset {self.line_behind} stands inside an item: damage since offset "
-            )
+            reason = f"Checksum line at offset {self.line_behind} is inside an item: damage since offset "
             raise CorruptError(f"{reason}{self.sums.covered_from}, in the item", int(self.offset))
 
     def complete_sums(self) -> ChecksumState:
@@ -313,7 +311,7 @@ class AofScanner:
             self.timestamp_s = int(line[4:-2])
             kind = TIMESTAMP
         elif has_checksum_shape(line, DAMAGED_MAX_BYTES):
-            raise self._fail("Check sum line is damaged", start)
+            raise self._fail("Checksum line is damaged", start)
         self.position = end + 1
         if self.unit_start < 0:
             self.complete_end = self.end_offset
@@ -324,7 +322,7 @@ class AofScanner:
     def _check_sum(self, line: bytes) -> None:
         """Hold a checksum line against what belongs there."""
         if not has_checksum_shape(line, 0):
-            raise self._fail("Check sum line is damaged", self.position)
+            raise self._fail("Checksum line is damaged", self.position)
         sums = self.sums
         self._sum_up_to(self.offset)
         covered_from = sums.covered_from
@@ -334,9 +332,9 @@ class AofScanner:
             if line[:24] != expected[:24]:
                 stated = int(line[7:23], 16)
                 raise self._fail(
-                    f"Check sum line belongs at offset {stated}: {span} are damaged", self.position
+                    f"Checksum line belongs at offset {stated}: {span} are damaged", self.position
                 )
-            raise CorruptError(f"Check sum is wrong: {span} are damaged", int(covered_from))
+            raise CorruptError(f"Checksum is wrong: {span} are damaged", int(covered_from))
         sums.line()
         self.checksum_lines += 1
 
@@ -364,7 +362,7 @@ class AofScanner:
             return
         rest = self.buffer[self.position :]
         if has_checksum_shape(rest[:CHECKSUM_LINE_BYTES], DAMAGED_MAX_BYTES):
-            raise self._fail("Check sum line is damaged", self.position)
+            raise self._fail("Checksum line is damaged", self.position)
         if rest.startswith(CHECKSUM_MARK) and not self._sums_at_item().expected_line().startswith(rest):
             raise self._fail("Torn checksum line does not belong here", self.position)
 

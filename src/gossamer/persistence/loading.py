@@ -94,7 +94,7 @@ class KeyspaceTarget(LoadTarget):
                 databases[numbers[at]], keys[i], self.values[i], numbers[at + 1], numbers[at + 2]
             )
             if not new and not self.keeps_old:
-                raise CorruptError("Key stands twice in its database", int(numbers[at + 3]))
+                raise CorruptError("Duplicate key in a database", int(numbers[at + 3]))
             at += NUMBERS
         self.keys = []
         self.values = []

@@ -75,7 +75,7 @@ def _read_quicklist_2(source: Input, limits: Limits) -> List:
         elif container != QUICKLIST_NODE_PLAIN:
             raise source.fail_at("List has a node of an unknown kind", offset)
         elif not data:
-            raise source.fail_at("List has a node of its own for an empty element", offset)
+            raise source.fail_at("List has a plain node with an empty element", offset)
         containers.append(int(container))
         nodes.append(data)
     return List.from_nodes(containers, nodes, limits)

@@ -152,7 +152,7 @@ def _read_group(source: Input, stream: Stream, value_type: i64) -> None:
     else:
         entries_read = stream.estimate_entries_read(last_id)
     if name in stream.groups:
-        raise source.fail("Stream group stands twice")
+        raise source.fail("Duplicate stream group")
     group = stream.add_group(name, last_id, entries_read)
     pending = source.count(ID_BYTES + 9)
     while pending > 0:
@@ -160,7 +160,7 @@ def _read_group(source: Input, stream: Stream, value_type: i64) -> None:
         delivery_time_ms = source.int64()
         owed = PendingEntry(delivery_time_ms, signed64(source.unsigned()), NOBODY)
         if not group.pending.put(owed.row(stream_id)):
-            raise source.fail("Stream pending entry stands twice")
+            raise source.fail("Duplicate pending entry in a stream")
         pending -= 1
     assigned: i64 = 0
     consumers = source.count(10)
@@ -182,7 +182,7 @@ def _read_consumer(source: Input, group: ConsumerGroup, value_type: i64) -> i64:
     """Read one consumer; answer how many pending entries are its own."""
     name = source.string()
     if name in group.consumers:
-        raise source.fail("Stream consumer stands twice")
+        raise source.fail("Duplicate stream consumer")
     seen_time_ms = source.int64()
     active_time_ms = seen_time_ms
     if value_type >= TYPE_STREAM_LISTPACKS_3:

@@ -286,7 +286,7 @@ class PrimaryLink:
     def ask_for_stream(self) -> None:
         stream = self.replicas.stream
         if not self.knows_history:
-            self.log.notice("Full resync requested: no history to go on from")
+            self.log.notice("Full resync requested: no replication history to resume")
             self.send_request(ASKED_PSYNC, [b"PSYNC", b"?", b"-1"])
             return
         offset: i64 = stream.offset() + 1

@@ -82,7 +82,7 @@ class Probe(OutgoingHandler):
         elif not (isinstance(reply, ErrorReply) and reply.message.startswith(b"ERR unknown command")):
             self.commands.add(request)
             if request == NO_SUCH_COMMAND:
-                self.on_lost("it tells nothing before authentication")
+                self.on_lost("it requires authentication")
 
     def on_lost(self, reason: str) -> None:
         if not self.is_over:

@@ -40,13 +40,13 @@ from gossamer.server.takeover import take_over
 HELP: Final = """Usage: gossamer serve [file.conf] [--directive value ...] [-]
 
 Starts a server. It takes the configuration files and directives of redis-server; `-` as the first or the
-last word reads directives from standard input. A word that begins with -- is a directive, and the words up to
-the next one are its values.
+last argument reads directives from standard input. An argument that begins with -- is a directive, and the
+arguments up to the next one are its values.
 
   gossamer serve                                    port 6379, data in the current directory
   gossamer serve /etc/redis/redis.conf --port 7000
   gossamer serve --save 60 1000 --save 300 10 --appendonly yes
-  gossamer serve --compat valkey:8.0                redis:7.0, :7.2 (the default), :7.4, :8.0 or valkey:8.0
+  gossamer serve --compat valkey:8.0                redis:7.0, :7.2 (the default), :7.4, :8.0, :8.8; valkey:8.0, :9.1
   echo 'maxmemory 100mb' | gossamer serve -
   gossamer serve sentinel.conf --sentinel           a Sentinel, as gossamer sentinel is
 

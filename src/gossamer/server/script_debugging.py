@@ -64,7 +64,7 @@ class SocketDebuggerDoor(DebuggerDoor):
         process_id = os.fork()
         if process_id:
             self.children.append(process_id)
-            self.log.notice(f"Lua debugging session started in a process of its own, pid {process_id}")
+            self.log.notice(f"Lua debugging session started in a child process, pid {process_id}")
             return False
         end_with(parent_id)
         close_sockets(connection.descriptor)

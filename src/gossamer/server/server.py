@@ -327,7 +327,7 @@ class Server:
     def restart(self, gracefully: bool, delay_ms: int) -> None:
         """Start the process once more (DEBUG RESTART, CRASH-AND-RECOVER); returns only where that fails."""
         launch = self.launch
-        problem = launch.problem() if launch is not None else "this server is not a process of its own"
+        problem = launch.problem() if launch is not None else "this server runs inside another program"
         if gracefully and not problem:
             if self.config.config_file:
                 try:

@@ -105,7 +105,7 @@ def test_a_wrong_check_sum_costs_its_batch_and_what_follows():
     damaged[data.index(b"k", second)] ^= 1
     fault = findings_of(bytes(damaged)).fault
     assert fault is not None
-    assert fault.reason == f"Check sum is wrong: bytes {second} to {second + len(pieces[2])} are damaged"
+    assert fault.reason == f"Checksum is wrong: bytes {second} to {second + len(pieces[2])} are damaged"
     assert (fault.keep_bytes, fault.keep_commands) == (second, 1)
     assert (fault.found_commands, fault.found_offset) == (3, second + len(pieces[2]) + 42)
     assert fault.lost_commands == 5

@@ -273,7 +273,7 @@ def test_a_wrong_check_sum_is_named_with_its_range(case: Case):
     damaged[second + len(SET) - 3] ^= 1
     case.put(LAST, bytes(damaged))
     assert not case.check()
-    assert f"Check sum is wrong: bytes {second} to {second + 3 * len(SET)} are damaged" in case.said
+    assert f"Checksum is wrong: bytes {second} to {second + 3 * len(SET)} are damaged" in case.said
     assert "survives a cut: 1 command," in case.said
     assert "--keep-unverified keeps them" in case.said
     assert case.check(FIX_YES)

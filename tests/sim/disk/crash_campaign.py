@@ -57,21 +57,21 @@ def crash_states(states: int, seed: int, names: tuple[str, ...]) -> list[str]:
 
 
 def files_with_holes(states: int, seed: int) -> list[str]:
-    """Print the table; what check sums let pass."""
+    """Print the table; what checksums let pass."""
     print(
         f"\n{'blocks of zeros in the tail':<28}{'states':>11}{'whole':>11}{'refused':>11}{'wrong data':>11}"
     )
     problems: list[str] = []
     for checksums in (False, True):
         tally = holes(checksums, states, seed)
-        name = "with check sums" if checksums else "without check sums"
+        name = "with checksums" if checksums else "without checksums"
         print(f"{name:<28}{len(tally.states):>11,}{tally.whole:>11,}{tally.refused:>11,}{tally.wrong:>11,}")
         if tally.unsummed:
             print(
-                f"in {tally.unsummed} of these the zeros stand in the last batch, whose check sum was torn off"
+                f"in {tally.unsummed} of these the zeros stand in the last batch, whose checksum was torn off"
             )
         if checksums and tally.wrong > tally.unsummed:
-            problems.append(f"check sums let {tally.wrong - tally.unsummed} states with holes pass")
+            problems.append(f"checksums let {tally.wrong - tally.unsummed} states with holes pass")
     return problems
 
 

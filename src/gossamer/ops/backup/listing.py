@@ -36,7 +36,7 @@ class Listed:
         if self.damage:
             words.append("DAMAGED")
         if self.window is not None:
-            words.append(f"any second from {window_text(self.window)}")
+            words.append(f"restorable from {window_text(self.window)}")
         return "  ".join(words)
 
     def document(self) -> dict[str, object]:

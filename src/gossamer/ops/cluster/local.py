@@ -52,7 +52,7 @@ def run_up(session: Session, directory: Path, shards: int, first_port: int, serv
     status = run_create(session) if is_lone(session, addresses[0]) else wait_until_ok(session)
     nodes = " ".join(map(str, addresses[:shards]))
     session.say(
-        f"[OK] Up: {nodes}\nconnect:  redis-cli -c -p {ports[0]}\nstop:     gossamer cluster down --dir {directory}"
+        f"[OK] Up: {nodes}\nconnect:  gossamer cli -c -p {ports[0]}\nstop:     gossamer cluster down --dir {directory}"
     )
     return status
 

@@ -29,7 +29,7 @@ from gossamer.ops.cluster.create import (
 from gossamer.ops.cluster.members import connect_new, forget_everywhere, reset_removed, stay_away
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import Journal
-from gossamer.ops.cluster.rolling import hand_over, uninformed_voters, refuse_diverged
+from gossamer.ops.cluster.rolling import hand_over, refuse_diverged, uninformed_voters
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.view import POLL_S, ClusterView, Member, NoCluster, join_member, place
 from gossamer.ops.common.client import Refused, Unreachable

@@ -158,7 +158,7 @@ def unpack_zstd(file: RawFile) -> Readable:
     try:
         import zstandard
     except ImportError:
-        raise SourceError(str(ExtraMissing("a file packed by zstd"))) from None
+        raise SourceError(str(ExtraMissing("a zstd-compressed file"))) from None
     reader: Readable = zstandard.ZstdDecompressor().stream_reader(file, read_across_frames=True)
     return reader
 

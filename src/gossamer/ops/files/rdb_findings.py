@@ -171,7 +171,7 @@ def damage_of(file: BinaryIO, findings: RdbFindings, reader: Reader, error: Corr
         doing = "while comparing the checksum at the end"
         at_checksum = True
     elif findings.keys == 0:
-        doing = "while reading what stands before the first key"
+        doing = "while reading the records before the first key"
     else:
         doing = f"behind key {shown(findings.last_key)}, while reading what comes next"
     return RdbDamage(

@@ -27,7 +27,7 @@ ROLE_LETTER: Final = "X"
 HELP: Final = """Usage: gossamer sentinel sentinel.conf [--directive value ...]
    or: gossamer serve sentinel.conf --sentinel [--directive value ...]
 
-Starts a Sentinel: it watches servers, and puts a replica in the place of a primary that is down. It takes the
+Starts a Sentinel: it monitors servers, and promotes a replica when a primary is down. It takes the
 file and the options of redis-sentinel, and keeps what it learns in that file, which it must be able to write.
 
   gossamer sentinel /etc/redis/sentinel.conf
