@@ -26,9 +26,8 @@ def take_over(server: Server) -> None:
         raise LoadingFailed(f"Can't use {directory.path}, a directory of gossamer.open(): {problem}.")
 
     def listen() -> None:
-        path = os.path.relpath(
-            directory.socket_path
-        )  # always short enough, and still ours if the directory moves
+        # A relative path is always short enough, and stays this server's if the directory is moved.
+        path = os.path.relpath(directory.socket_path)
         try:  # its directory keeps other users out
             sock = listen_unix(path, 0o666, settings.tcp_backlog)
         except ListenError as refusal:
