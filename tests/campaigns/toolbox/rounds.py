@@ -286,7 +286,9 @@ class Round:
             run = self.disturbed(self.resolved(words))
             if run is not None and run.succeeds():
                 return
-            if run is None and words[0] == "restore" and content(self.target.primaries()) == self.wanted:
+            may_be_done = run is None and words[0] == "restore"
+            may_be_done &= self.plan.restriction != "eviction"  # there, reading the target would evict keys
+            if may_be_done and content(self.target.primaries()) == self.wanted:
                 return  # killed after its last write: a second run rightly finds the target occupied
         self.require(self.start_tool(*words))
 
