@@ -73,6 +73,7 @@ def test_a_replica_gets_everything_and_goes_on_after_a_cut(
         writer.call("EVAL", "redis.call('SET', 'b', '2') return redis.call('INCR', 'b')", "0")
         writer.call("SET", "short", "1", "PX", "1")
         writer.call("SPOP", "none")
+        wait_until(lambda: writer.call("EXISTS", "short").value == 0)  # else it may go between the digests
         agree(writer, reader)
         assert writer.call("WAIT", "1", "5000").value == 1
         full = int(stat(writer, b"sync_full"))

@@ -93,8 +93,11 @@ class Option:
             self.reject(arguments, f"with {conflicts[0]}")
         elif self.only_with and arguments.given.isdisjoint(self.only_with):
             self.reject(arguments, f"without {' or '.join(self.only_with)}")
-        elif self.settings.get("metavar") in ("FILE", "DIRECTORY") and getattr(arguments, self.dest) == "":
+        elif self.needs_path() and getattr(arguments, self.dest) == "":
             arguments.warn(f"{self.name} has no effect with an empty name")
+
+    def needs_path(self) -> bool:
+        return self.settings.get("metavar") in ("FILE", "DIRECTORY") and self.settings.get("nargs") != "?"
 
     def reject(self, arguments: Arguments, where: str) -> None:
         """The option has no effect `where`: warn if that is harmless, else raise UsageError."""
