@@ -98,3 +98,13 @@ def test_ranges_are_those_of_the_single_slots(share: float) -> None:
     for slot in slots:
         bitmap[slot >> 3] |= 1 << (slot & 7)
     assert ranges_in(bytes(bitmap)) == ranges_of(slots)
+
+
+def test_slots_that_were_given_up_are_saved_as_numbers_which_every_release_skips() -> None:
+    state = cluster(REDIS_72)
+    state.not_claimed = {100, 101, 102, 199}
+    text = file_text(state)
+    assert text.endswith(b" unclaimed-100 102 unclaimed-199 199\n")
+    assert read_file(text, NOW_MS).not_claimed == state.not_claimed
+    with pytest.raises(ConfigError, match="unclaimed slot"):
+        read_file(text.replace(b"199 199", b"199 16384"), NOW_MS)

@@ -31,7 +31,7 @@ def test_no_world_breaks_a_rule() -> None:
     assert elections > SEEDS // 3  # worlds in which nothing is decided would prove nothing
 
 
-@pytest.mark.parametrize("seed", [3158, 4572, 6083, 7080])
+@pytest.mark.parametrize("seed", [3158, 4572, 6083, 7080, 9387])
 def test_a_world_that_once_broke_a_rule(seed: int) -> None:
     assert Run(seed).violations == []
 

@@ -341,6 +341,7 @@ class Cluster:
             quorum.hear_mark(core, sender, message.voters)
         epochs.hear(core, message.current_epoch)
         if message.config_epoch > sender.config_epoch:
+            ownership.note_given_up(self.state, message, sender)
             sender.config_epoch = message.config_epoch
             core.unsaved = True
         sender.offset = message.offset
@@ -386,7 +387,10 @@ class Cluster:
             membership.read_address(core, link, message, sender)
         roles.read_role(core, message, sender)
         succession.read_heartbeat(core, message, sender)
+        not_claimed = self.state.not_claimed.copy()
         ownership.read_claim(core, message, sender)
+        if self.state.not_claimed != not_claimed:
+            core.unsaved = True
         epochs.resolve_collision(core, sender, message.slots)
         gossip.read_gossip(core, message, sender)
         gossip.read_extensions(core, message, sender)

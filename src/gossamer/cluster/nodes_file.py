@@ -5,7 +5,7 @@ read the file afterwards: Redis 7.2 and Valkey do not start if they find an unkn
 everything behind the first comma as the hostname.
 
     ID ip:port@bus[,hostname[,shard-id=...]...] flags primary|- ping pong epoch connected 0-99 200 [5->-ID] [7-<-ID]
-    vars currentEpoch 6 lastVoteEpoch 5 [term 4] [replaced-ID EPOCH]...
+    vars currentEpoch 6 lastVoteEpoch 5 [term 4] [replaced-ID EPOCH]... [unclaimed-FIRST-SLOT LAST-SLOT]...
          [unheardClaim FORMER-EPOCH,SLOTS-IN-HEX,SOURCE-ID...] [handover RECORD]... [imported SOURCE-ID,SLOTS-IN-HEX]...
 
 Redis and Valkey skip a variable that they do not know; earlier Gossamer releases do if its value is a number.
@@ -142,6 +142,8 @@ def file_text(state: State) -> bytes:
     for node in state.order:
         if node.replaced_epoch:
             lines[-1] += b" replaced-%b %d" % (node.node_id, node.replaced_epoch)
+    for first, last in ranges_in(bitmap_of([int(slot) for slot in state.not_claimed])):
+        lines[-1] += b" unclaimed-%d %d" % (first, last)
     claim = state.unheard
     if claim is not None:
         words = [b"%d" % claim.former_epoch, claim.slots.hex().encode(), *sorted(claim.sources)]
@@ -282,7 +284,23 @@ def build_state(rows: list[list[bytes]], epochs: dict[bytes, i64], now_ms: i64) 
     for node in state.order:
         node.replaced_epoch = epochs.get(b"replaced-" + node.node_id, 0)
         state.current_epoch = max(state.current_epoch, node.config_epoch)
+    read_unclaimed(state, epochs)
     return state
+
+
+def read_unclaimed(state: State, variables: dict[bytes, i64]) -> None:
+    """The slots that the node on whose line they are has stopped claiming."""
+    for name, last in variables.items():
+        kind, _, first = name.partition(b"-")
+        if kind == b"unclaimed":
+            if not first.isdigit() or len(first) > 5 or last >= SLOT_COUNT:
+                raise ConfigError(
+                    "Unrecoverable error: corrupted cluster config file: an unclaimed slot is invalid"
+                )
+            for slot in range(int(first), int(last) + 1):
+                owner = state.owners[slot]
+                if owner is not None and owner is not state.myself:
+                    state.not_claimed.add(slot)
 
 
 def node_of(fields: list[bytes], number: int, now_ms: i64) -> Node:

@@ -21,7 +21,7 @@ from gossamer.base.event_log import LOG_VERBOSE, LOG_WARNING
 from gossamer.cluster import epochs, gossip, imported, left_keys, roles, succession
 from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node, State, bitmap_of, common, without
-from gossamer.cluster.wire import NO_SLOTS, REFUSES_CLAIM, UPDATE, Message, slots_of
+from gossamer.cluster.wire import NO_ID, NO_SLOTS, REFUSES_CLAIM, UPDATE, Message, slots_of
 
 OCTETS: Final = 2048
 
@@ -47,6 +47,16 @@ def read_claim(core: Core, message: Message, sender: Node) -> None:
                 send_update(core, sender, owner, REFUSES_CLAIM)
     if primary.slots != message.slots:
         answer_old_claim(core, message, sender)
+
+
+def note_given_up(state: State, message: Message, sender: Node) -> None:
+    """A packet of any kind raises its sender's config epoch. That must not cover slots which it has given up.
+
+    An UPDATE with them would make their real owner delete its keys.
+    """
+    if message.primary == NO_ID:
+        for slot in slots_of(without(sender.slots, message.slots)):
+            state.not_claimed.add(slot)
 
 
 def adopt_released(core: Core, message: Message, source: Node) -> None:

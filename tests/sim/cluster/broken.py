@@ -390,6 +390,12 @@ BY_SCENE: Final[dict[Scene, dict[str, Patch]]] = {
     handover_scenes.a_handover_in_a_minority: {
         "claims slots without a majority": (rounds, "needs_quorum", answers(False)),
     },
+    handover_scenes.a_bystander_restarts: {
+        "does not save which slots were given up": omits(rb"unclaimed-\d+ "),
+    },
+    handover_scenes.a_bystander_hears_only_the_epoch: {
+        "extends a new epoch to slots that were given up": (ownership, "note_given_up", nothing),
+    },
     succession_scenes.the_successor_restarts: {
         "does not save who was replaced": omits(rb"replaced-\w+ "),
         "does not outrank a replaced primary": (succession, "defend", nothing),

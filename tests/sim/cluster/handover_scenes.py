@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from gossamer.cluster import ownership
+from gossamer.cluster import epochs, gossip, ownership
 from gossamer.cluster.migration.record import CLAIMED, Handover
-from gossamer.cluster.wire import PONG
+from gossamer.cluster.wire import PONG, PUBLISH
 from sim.cluster.handovers import hand_over
 from sim.cluster.scenes import FAILOVER_MS, SLOT, TIMEOUT_MS, Stage, scene
 from sim.cluster.world import Process
@@ -187,3 +187,43 @@ def a_handover_in_a_minority(stage: Stage) -> None:
     stage.expect(not nodes[1].state.myself.owns(SLOT), "majority", "n1 claims the slot without a majority")
     stage.heal()
     expect_no_loss(stage)
+
+
+def outrank_target_unseen(stage: Stage, *unseen: int) -> list[Process]:
+    """The slot moves while n5 does not hear these nodes. Then the source outranks the target, unheard by it."""
+    nodes = stage.begin()
+    stage.cut(nodes[5], *[nodes[index] for index in unseen])
+    start_handover(stage)
+    wait_for(stage, lambda: not nodes[0].state.handovers and not nodes[1].state.handovers)
+    stage.cut(nodes[1], nodes[0], nodes[3])
+    epochs.take_without_vote(nodes[0].machine.core)
+    gossip.announce(nodes[0].machine.core)
+    stage.wait(TIMEOUT_MS)
+    return nodes
+
+
+def let_the_target_speak_first(stage: Stage, nodes: list[Process]) -> None:
+    stage.heal()
+    for process in (nodes[1], nodes[5]):
+        stage.cut(process, nodes[0], nodes[3])
+    stage.wait(2 * TIMEOUT_MS)
+    stage.heal()
+    expect_no_loss(stage)
+
+
+@scene
+def a_bystander_restarts(stage: Stage) -> None:
+    """It knows only that the source has given the slot up. It must not tell the target otherwise."""
+    nodes = outrank_target_unseen(stage, 1, 4)
+    restart(nodes[5])
+    let_the_target_speak_first(stage, nodes)
+
+
+@scene
+def a_bystander_hears_only_the_epoch(stage: Stage) -> None:
+    """The source's new epoch reaches it in a packet that is no heartbeat."""
+    nodes = outrank_target_unseen(stage, 0, 1, 3, 4)
+    source = stage.world.node_of(nodes[0], nodes[5])
+    assert source is not None
+    nodes[5].machine.read_head(nodes[0].machine.core.new_message(PUBLISH), source)
+    let_the_target_speak_first(stage, nodes)
