@@ -288,11 +288,11 @@ def sentinel(place: Place) -> None:
         pod.start()
     place.wait(lambda: all(pod.is_ready() for pod in [*servers, *sentinels]), "ready")
 
-    def ask(*words: str) -> str:
-        return sentinels[0].say("-p", "26379", "sentinel", *words)
+    def ask(*words: str, of: Pod = sentinels[0]) -> str:
+        return of.say("-p", "26379", "sentinel", *words)
 
-    def primary() -> str:
-        return ask("get-master-addr-by-name", "mymaster").partition("\n")[0]
+    def primary(of: Pod = sentinels[0]) -> str:
+        return ask("get-master-addr-by-name", "mymaster", of=of).partition("\n")[0]
 
     def is_whole() -> bool:
         fields = ask("master", "mymaster").split("\n")
@@ -304,7 +304,8 @@ def sentinel(place: Place) -> None:
     first = next(pod for pod in servers if primary() == f"{pod.name}.redis-nodes.default.svc")
     assert first.say("set", "k", "kept") == "OK"
     first.delete()
-    assert primary() != f"{first.name}.redis-nodes.default.svc"
+    assert any(primary(pod) != f"{first.name}.redis-nodes.default.svc" for pod in sentinels)
+    place.wait(lambda: len(set(map(primary, sentinels))) == 1, "all Sentinels know the new primary")
     promoted, identity = primary(), ask("myid")
 
     # While no Sentinel answers, the first pod must not take itself for the primary again.

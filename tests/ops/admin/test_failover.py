@@ -6,7 +6,9 @@ from typing import Any
 from gossamer.ops.admin.failover import send_with_retry
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.targets import Access, Address
-from support.servers import start_gossamer
+from support.data_path import succeeds
+from support.sentinels import NAME, SentinelGroup
+from support.servers import start_gossamer, wait_until
 
 
 def test_the_old_primary_is_told_although_a_sentinel_closes_the_connection() -> None:
@@ -24,3 +26,16 @@ def test_the_old_primary_is_told_although_a_sentinel_closes_the_connection() -> 
         target: Any = SimpleNamespace(access=Access())
         send_with_retry(session, target, Address("127.0.0.1", server.port), "SET", "told", 1)
         assert sentinel.call("GET", "told").plain() == b"1"
+
+
+def test_it_waits_until_the_sentinel_has_found_a_new_replica() -> None:
+    with SentinelGroup(["gossamer"], ["gossamer"], quorum=1, down_after_ms=30_000, quick=False) as made:
+        sentinel = made.sentinels[0]
+        wait_until(
+            lambda: sentinel.state("SENTINEL", "MASTER", NAME)["runid"] != ""
+        )  # its next INFO is in 10 s
+        replica = made.add_server("gossamer")
+        with made.servers[0].client() as client:
+            wait_until(lambda: b"state=online" in client.call("INFO", "replication").raw)
+        succeeds("failover", f"sentinel://127.0.0.1:{sentinel.port}/{NAME}", "--yes")
+        assert sentinel.primary_port() == replica.port

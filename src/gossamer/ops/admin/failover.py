@@ -22,7 +22,7 @@ from gossamer.ops.cluster.rolling import hand_over
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.view import Member, wait_for
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, pairs, text_of
-from gossamer.ops.common.discovery import Node, Shard, address_in, as_list, divergence_in
+from gossamer.ops.common.discovery import Node, Shard, address_in, as_list, divergence_in, replicas_in
 from gossamer.ops.common.targets import Address, Target
 
 HELLO_CHANNEL: Final = "__sentinel__:hello"
@@ -256,6 +256,15 @@ def sentinel_of(session: Session, target: Target, primary: Server) -> Target | N
     return replace(target, seeds=(Address(host, int(port)),), sentinel_name=name)
 
 
+def misses_replicas(session: Session, target: Target, place: Address) -> bool:
+    """Whether the Sentinel knows none of the primary's replicas yet: it asks for them only every ten seconds."""
+    with open_system(target, session.connect) as opened:
+        primary = opened.find(place)
+        if primary is None or opened.system.shards[0].replicas:
+            return False
+        return bool(list(replicas_in(primary.info("replication"))))
+
+
 def by_sentinels(session: Session, target: Target, wish: Wish) -> int:
     name = target.sentinel_name
     with session.connect(target.seeds[0], target.access) as sentinel:
@@ -267,6 +276,7 @@ def by_sentinels(session: Session, target: Target, wish: Wish) -> int:
             session.complain(
                 "warning: --force has no effect: the Sentinels replace a dead primary by themselves"
             )
+        wait_for(lambda: not misses_replicas(session, target, before), session.options.wait_s)
         with open_system(target, session.connect) as opened:
             heir = chosen(opened, opened.system.shards[0], wish).node.address
             priorities = {
