@@ -120,7 +120,7 @@ def getbit(session: Session, argv: list[bytes]) -> None:
     at: i64 = offset >> 3
     bit: i64 = 0
     if db.find_read(argv[1]) and at < db.found_string_length():
-        byte: i64 = db.found_string_cut(at, at + 1)[0]
+        byte: i64 = byte_found(db, at)
         bit = (byte >> (7 - (offset & 7))) & 1
     session.reply.integer(bit)
 
@@ -221,7 +221,7 @@ def bitcount(session: Session, argv: list[bytes]) -> None:
 
 def byte_found(db: Database, at: i64) -> i64:
     """One byte of the string found last."""
-    return i64(db.found_string_cut(at, at + 1)[0])
+    return db.found_string_number(at, 1)
 
 
 def count_found(db: Database, start: i64, stop: i64) -> i64:

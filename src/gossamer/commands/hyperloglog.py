@@ -18,21 +18,24 @@ from gossamer.datatypes.hyperloglog import (
     EMPTY,
     HEADER_BYTES,
     REGISTERS,
+    STALE,
+    STALE_AT,
     CorruptedHyperLogLog,
-    cardinality_bytes,
     dense_of,
     dense_raise,
     describe_runs,
     estimate,
     is_dense,
     is_hyperloglog,
-    mark_stale,
     marked_stale,
+    number_bytes,
     opened,
     place_of,
+    raised_word,
     registers_of,
     sparse_raise,
     unite,
+    word_position,
 )
 from gossamer.datatypes.value import KIND_STRING_RAW
 from gossamer.keyspace.database import KEEP_EXPIRE, NO_EXPIRE, Database
@@ -42,7 +45,7 @@ _NOT_ONE: Final = b"WRONGTYPE Key is not a valid HyperLogLog string value."
 _CORRUPTED: Final = b"INVALIDOBJ Corrupted HLL object detected"
 _NO_SUCH_KEY: Final = b"ERR The specified key does not exist"
 _NOT_SPARSE: Final = b"ERR HLL encoding is not sparse"
-_DENSE_HEAD: Final = b"HYLL\x00"
+_DENSE_HEAD: Final = 0x4C4C5948  # "HYLL" and the encoding 0, little-endian
 _NO_REGISTERS: Final = bytes(REGISTERS)
 _SELF_TEST_ELEMENTS: Final = 5000
 
@@ -56,16 +59,9 @@ def check_found(db: Database) -> bytes:
     return head
 
 
-def found_dense(db: Database) -> BytesWriter | None:
-    """The string found last, to be changed in place, if it is a dense HyperLogLog in a buffer: the quick case."""
-    buffer = db.found_buffer_if_held()
-    if buffer is None:
-        return None
-    if buffer.registers is None:
-        if buffer.length() != DENSE_BYTES or not buffer.data.startswith(_DENSE_HEAD):
-            return None
-        return buffer.open_registers()
-    return buffer.registers
+def is_found_dense(db: Database) -> bool:
+    """Whether the string found last is a dense HyperLogLog."""
+    return db.found_string_length() == DENSE_BYTES and db.found_string_number(0, 5) == _DENSE_HEAD
 
 
 def found_whole(db: Database) -> bytes:
@@ -97,19 +93,14 @@ def pfadd(session: Session, argv: list[bytes]) -> None:
     db = session.db
     key = argv[1]
     raised: i64 = 0
-    found = db.find_write(key)
-    dense = found_dense(db) if found else None
-    if not found:
+    if not db.find_write(key):
         data, raised = added_to_sparse(session, EMPTY, argv)
         raised += 1
         db.insert_string(key, KIND_STRING_RAW, marked_stale(data), NO_EXPIRE)
-    elif dense is not None or is_dense(check_found(db)):
-        if dense is None:
-            dense = db.buffer_found(key).open_registers()
-        raised = add_to_dense(dense, argv, 2)
-        if raised > 0:
-            mark_stale(dense)
+    elif is_found_dense(db):
+        raised = add_to_found(db, argv)
     else:
+        check_found(db)
         db.make_found_raw(key)
         data, raised = added_to_sparse(session, found_whole(db), argv)
         if raised > 0:
@@ -117,6 +108,22 @@ def pfadd(session: Session, argv: list[bytes]) -> None:
     if raised > 0:
         session.changed(key, NOTIFY_STRING, b"pfadd", raised)
     session.reply.integer(1 if raised > 0 else 0)
+
+
+def add_to_found(db: Database, argv: list[bytes]) -> i64:
+    """Add the elements from argv[2] on to the dense string found last; answer how many raised a register."""
+    raised: i64 = 0
+    for i in range(2, len(argv)):
+        place: i64 = place_of(argv[i])
+        position = word_position(place >> 6)
+        old = db.found_string_number(position, 2)
+        new = raised_word(old, place >> 6, place & 63)
+        if new != old:
+            db.overwrite_found(argv[1], position, number_bytes(2, new))
+            raised += 1
+    if raised > 0:
+        db.overwrite_found(argv[1], STALE_AT, number_bytes(1, db.found_string_number(STALE_AT, 1) | STALE))
+    return raised
 
 
 def add_to_dense(data: BytesWriter, argv: list[bytes], first: i64) -> i64:
@@ -178,7 +185,7 @@ def pfcount(session: Session, argv: list[bytes]) -> None:
         session.reply.integer(cached)
         return
     cardinality: i64 = estimate(found_registers(db))
-    db.overwrite_found(key, CARDINALITY_AT, cardinality_bytes(cardinality))
+    db.overwrite_found(key, CARDINALITY_AT, number_bytes(8, cardinality))
     session.changed(key, 0, b"")
     session.reply.integer(cardinality)
 

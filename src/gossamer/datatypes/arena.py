@@ -98,6 +98,16 @@ class Arena:
         at: i64 = place >> OFFSET_SHIFT & OFFSET_MASK
         return cut(self.pages[place >> 32], at + start, at + end)
 
+    def number(self, handle: i64, at: i64, width: i64) -> i64:
+        """The number at an offset that is within a value."""
+        place = self.place(handle)
+        return load(self.pages[place >> 32], (place >> OFFSET_SHIFT & OFFSET_MASK) + at, width)
+
+    def overwrite(self, handle: i64, at: i64, piece: bytes) -> None:
+        """Overwrite a range that is within a value."""
+        place = self.place(handle)
+        copy_span(self.pages[place >> 32], (place >> OFFSET_SHIFT & OFFSET_MASK) + at, piece, 0, len(piece))
+
     def write(self, handle: i64, out: BytesWriter) -> None:
         """Append a value to a buffer."""
         place = self.place(handle)

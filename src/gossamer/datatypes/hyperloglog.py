@@ -20,11 +20,12 @@ its end.
 import math
 from typing import Final
 
-from librt.strings import BytesWriter, write_i64_le
+from librt.strings import BytesWriter
 from librt.vecs import vec
 from mypy_extensions import i64, u8
 
 from gossamer.base.errors import GossamerError
+from gossamer.base.intrinsics import write_number
 from gossamer.base.murmur import murmur64
 from gossamer.base.numbers import INT64_MIN
 
@@ -101,10 +102,10 @@ def marked_stale(data: bytes) -> bytes:
     return out.getvalue()
 
 
-def cardinality_bytes(cardinality: i64) -> bytes:
-    """The field of the header that holds a cardinality."""
+def number_bytes(width: i64, number: i64) -> bytes:
+    """A number that is not negative, little-endian."""
     out = BytesWriter()
-    write_i64_le(out, cardinality)
+    write_number(out, width, number)
     return out.getvalue()
 
 
@@ -203,21 +204,25 @@ def opened(data: bytes) -> BytesWriter:
     return dense
 
 
+def word_position(register: i64) -> i64:
+    """The offset of two bytes of a dense string that contain a register."""
+    return min(HEADER_BYTES + (register * 6 >> 3), i64(DENSE_BYTES - 2))
+
+
+def raised_word(word: i64, register: i64, rank: i64) -> i64:
+    """Those two bytes, as a little-endian number, with the register raised to `rank`."""
+    shift: i64 = register * 6 - 8 * (word_position(register) - HEADER_BYTES)
+    return word + (max(rank - (word >> shift & 63), i64(0)) << shift)
+
+
 def dense_raise(data: BytesWriter, register: i64, rank: i64) -> bool:
     """Raise a register of a dense string to `rank` in place; False where it is as high already."""
-    position: i64 = HEADER_BYTES + (register * 6 >> 3)
-    shift: i64 = (register * 6) & 7
-    word: i64 = i64(data[position])
-    if shift > 2:
-        word |= i64(data[position + 1]) << 8
-    if (word >> shift) & 63 >= rank:
-        return False
-    mask: i64 = 63
-    word = (word & ~(mask << shift)) | (rank << shift)
-    data[position] = u8(word & 0xFF)
-    if shift > 2:
-        data[position + 1] = u8(word >> 8)
-    return True
+    position = word_position(register)
+    word: i64 = i64(data[position]) | i64(data[position + 1]) << 8
+    raised = raised_word(word, register, rank)
+    data[position] = u8(raised & 0xFF)
+    data[position + 1] = u8(raised >> 8)
+    return raised != word
 
 
 def mark_stale(data: BytesWriter) -> None:

@@ -1,4 +1,4 @@
-"""A long string that is changed in place: the form that APPEND and SETRANGE give a string once it is long.
+"""A long string that is changed in place: the form that APPEND and SETRANGE give a long string that grows.
 
 Every other string is plain `bytes`. If a long one were copied whenever a few bytes are added, the time would
 grow with the square of its length. So from BUFFER_MIN_BYTES on such a string is held as a StringBuffer until
@@ -7,7 +7,6 @@ it is set anew. The keyspace hides this: commands see `bytes`.
 
 from typing import Final, final
 
-from librt.strings import BytesWriter
 from mypy_extensions import i64
 
 from gossamer.base.intrinsics import copy_span, cut
@@ -24,9 +23,6 @@ class StringBuffer(Value):
     def __init__(self, content: bytes) -> None:
         super().__init__()
         self.data: bytearray = bytearray(content)
-        # Used in place of `data` while the string is a dense HyperLogLog that only PFADD and its kin change:
-        # compiled code reads and writes these bytes without making objects.
-        self.registers: BytesWriter | None = None
 
     def type_name(self) -> bytes:
         return b"string"
@@ -35,8 +31,7 @@ class StringBuffer(Value):
         return b"raw"
 
     def length(self) -> i64:
-        registers = self.registers
-        return len(self.data) if registers is None else len(registers)
+        return len(self.data)
 
     def memory_bytes(self) -> i64:
         return OBJECT_BYTES + _BYTEARRAY_BYTES + self.length() * 9 // 8
@@ -46,37 +41,18 @@ class StringBuffer(Value):
 
     def value(self) -> bytes:
         """The whole string."""
-        registers = self.registers
-        return bytes(self.data) if registers is None else registers.getvalue()
+        return bytes(self.data)
 
     def cut(self, start: i64, stop: i64) -> bytes:
         """The bytes from start to before stop."""
-        if self.registers is not None:
-            return self.value()[start:stop]
         stop = min(stop, i64(len(self.data)))
         return cut(self.data, start, stop) if start < stop else b""
 
-    def open_registers(self) -> BytesWriter:
-        """The string, which is a dense HyperLogLog, in the form that PFADD and its kin change."""
-        registers = BytesWriter()
-        registers.write(self.data)
-        self.registers = registers
-        self.data = bytearray()
-        return registers
-
-    def close_registers(self) -> None:
-        """Return to the form of any other string."""
-        if self.registers is not None:
-            self.data = bytearray(self.value())
-            self.registers = None
-
     def append(self, tail: bytes) -> None:
-        self.close_registers()
         self.data += tail
 
     def overwrite(self, offset: i64, piece: bytes) -> None:
         """Write piece at offset; a gap behind the old end is filled with zero bytes."""
-        self.close_registers()
         size: i64 = len(self.data)
         if offset + i64(len(piece)) <= size:
             copy_span(self.data, offset, piece, 0, len(piece))

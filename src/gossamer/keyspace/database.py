@@ -17,10 +17,10 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
-from gossamer.base.intrinsics import lent
+from gossamer.base.intrinsics import lent, load
 from gossamer.base.limits import POLICY_WRITES_TOUCH
 from gossamer.base.numbers import parse_int64, parse_int64_within
-from gossamer.datatypes.buckets import META_KIND, META_OBJECT, META_OUTSIDE
+from gossamer.datatypes.buckets import META_ARENA, META_KIND, META_OBJECT, META_OUTSIDE
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.lists import List
 from gossamer.datatypes.sets import Set
@@ -198,10 +198,6 @@ class Database(Storage):
                 return held
         raise CommandError(WRONGTYPE)
 
-    def found_buffer_if_held(self) -> StringBuffer | None:
-        """That of the string found last, None where its bytes stand in the table; raises WRONGTYPE."""
-        return self.found_buffer() if self.table.at_meta & META_KIND > KIND_LAST_STRING else None
-
     def found_integer(self) -> tuple[bool, i64]:
         """Whether the string found last is an integer, and that integer; raises WRONGTYPE."""
         table = self.table
@@ -223,6 +219,17 @@ class Database(Storage):
         if self.table.at_meta & META_KIND > KIND_LAST_STRING:
             return self.found_buffer().cut(start, stop)
         return self.table.found_part(start, stop)
+
+    def found_string_number(self, at: i64, width: i64) -> i64:
+        """The little-endian number in a range that is within the string found last; raises WRONGTYPE."""
+        table = self.table
+        if table.at_meta & META_KIND > KIND_LAST_STRING:
+            return load(self.found_buffer().data, at, width)
+        if table.at_meta & META_ARENA:
+            return table.own_arena().number(table.found_reference(), at, width)
+        if table.at_meta & META_OBJECT:
+            return load(table.outside.strings[table.found_reference()], at, width)
+        return load(table.buckets[table.at_bucket], table.at_payload + at, width)
 
     def found_plain_string(self) -> bytes | None:
         """The string found last; None where it is long and changed in place. Raises WRONGTYPE."""
@@ -315,6 +322,12 @@ class Database(Storage):
         """Write piece into the string found last, at offset; answer its new length. Raises WRONGTYPE."""
         size: i64 = self.found_string_length()
         end: i64 = offset + i64(len(piece))
+        table = self.table
+        if end <= size and table.at_meta & META_ARENA:
+            table.own_arena().overwrite(table.found_reference(), offset, piece)
+            self.keep_access()
+            table.set_found_head(KIND_STRING_RAW | META_ARENA, table.at_expire)
+            return size
         if size < BUFFER_MIN_BYTES and end < BUFFER_MIN_BYTES:
             value = overwritten(self.table.found_payload(), offset, piece)
             self.replace_found_string(key, KIND_STRING_RAW, value, self.table.at_expire)
