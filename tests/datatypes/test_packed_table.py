@@ -20,7 +20,7 @@ from gossamer.datatypes.packed_table import (
     NEVER,
     SLOT_BYTES,
     PackedTable,
-    resident_bytes,
+    heap_bytes,
 )
 
 
@@ -49,8 +49,8 @@ def read(table: PackedTable, key: bytes) -> Entry | None:
 
 def own_account(table: PackedTable) -> int:
     """bytes_used, added up from nothing."""
-    total = EMPTY_BYTES - resident_bytes(0)
-    total += sum(resident_bytes(len(bucket)) for bucket in table.buckets) + 8 * (len(table.buckets) - 1)
+    total = EMPTY_BYTES - heap_bytes(0)
+    total += sum(heap_bytes(len(bucket)) for bucket in table.buckets) + 8 * (len(table.buckets) - 1)
     if table.outside.count:
         total += OUTSIDE_BYTES + sum(held_bytes(held) for held in table.outside.objects if held is not None)
     if table.extra:

@@ -15,6 +15,7 @@
 #define INTRINSIC static inline
 #endif
 #define COPIED_MAX_BYTES 65536
+#define SMALL_OBJECT_BYTES 512 /* CPython leaves larger ones to malloc */
 
 /* CPython's trashcan defers freeing deeply nested objects by linking their garbage collector headers. mypyc uses it for
  * `acyclic` classes too, which have no such header. Naming no deallocator bypasses it for those. */
@@ -25,9 +26,8 @@ typedef struct { char *at; int64_t size; } ByteView;
 
 /* An object of another type has the size -1, so no range is within it. */
 INTRINSIC ByteView view_of(PyObject *o) {
-    if (likely(PyBytes_CheckExact(o))) return (ByteView){PyBytes_AS_STRING(o), Py_SIZE(o)};
+    if (likely(PyBytes_Check(o))) return (ByteView){PyBytes_AS_STRING(o), Py_SIZE(o)};
     if (PyByteArray_CheckExact(o)) return (ByteView){PyByteArray_AS_STRING(o), Py_SIZE(o)};
-    if (PyBytes_Check(o)) return (ByteView){PyBytes_AS_STRING(o), Py_SIZE(o)};
     if (CPyBytesWriter_Check(o)) return (ByteView){((BytesWriterObject *)o)->buf, ((BytesWriterObject *)o)->len};
     return (ByteView){NULL, -1};
 }
@@ -141,9 +141,32 @@ INTRINSIC char intrinsic_copy_span(PyObject *target, int64_t at, PyObject *data,
     return 1;
 }
 
-static inline PyObject *join_around(ByteView v, int64_t start, int64_t end, ByteView piece) {
+/* Bytes from malloc, to be filled. Short ones are of a subclass, which differs only in how it is freed. */
+static inline PyObject *new_in_heap(Py_ssize_t size) {
+    static PyTypeObject type = {PyVarObject_HEAD_INIT(NULL, 0).tp_name = "gossamer.heap_bytes", .tp_free = PyMem_RawFree,
+                                .tp_base = &PyBytes_Type, .tp_flags = Py_TPFLAGS_DISALLOW_INSTANTIATION};
+    Py_ssize_t whole = offsetof(PyBytesObject, ob_sval) + size + 1;
+    if (size == 0 || whole > SMALL_OBJECT_BYTES) return PyBytes_FromStringAndSize(NULL, size);
+    if (unlikely(!(type.tp_flags & Py_TPFLAGS_READY)) && PyType_Ready(&type) < 0) return NULL;
+    PyBytesObject *result = PyMem_RawMalloc(whole);
+    if (result == NULL) return PyErr_NoMemory();
+    result->ob_shash = -1;
+    result->ob_sval[size] = 0;
+    return (PyObject *)PyObject_InitVar((PyVarObject *)result, &type, size);
+}
+
+INTRINSIC PyObject *intrinsic_heap_copy(PyObject *data) {
+    PyObject *result = new_in_heap(Py_SIZE(data));
+    if (result != NULL) memcpy(PyBytes_AS_STRING(result), PyBytes_AS_STRING(data), Py_SIZE(data));
+    return result;
+}
+
+INTRINSIC int64_t intrinsic_address_of(PyObject *data) { return (intptr_t)view_of(data).at; }
+
+static inline PyObject *join_around(ByteView v, int64_t start, int64_t end, ByteView piece, int in_heap) {
     if (is_outside(v.size, start, end - start) || is_outside(piece.size, 0, 0)) return NULL;
-    PyObject *result = PyBytes_FromStringAndSize(NULL, v.size - (end - start) + piece.size);
+    Py_ssize_t size = v.size - (end - start) + piece.size;
+    PyObject *result = in_heap ? new_in_heap(size) : PyBytes_FromStringAndSize(NULL, size);
     if (result == NULL) return NULL;
     memcpy(PyBytes_AS_STRING(result), v.at, start);
     memcpy(PyBytes_AS_STRING(result) + start, piece.at, piece.size);
@@ -154,7 +177,7 @@ static inline PyObject *join_around(ByteView v, int64_t start, int64_t end, Byte
 INTRINSIC PyObject *intrinsic_spliced(PyObject *data, int64_t start, int64_t end, PyObject *piece, int64_t width,
                                       int64_t head) {
     if (is_outside(Py_MIN(start, 8), 0, width)) return NULL;
-    PyObject *result = join_around(view_of(data), start, end, view_of(piece));
+    PyObject *result = join_around(view_of(data), start, end, view_of(piece), 0);
     if (result != NULL) put_number(PyBytes_AS_STRING(result), width, head);
     return result;
 }
@@ -162,13 +185,13 @@ INTRINSIC PyObject *intrinsic_spliced(PyObject *data, int64_t start, int64_t end
 INTRINSIC char splice_view(PyObject *items, int64_t index, int64_t start, int64_t end, ByteView piece) {
     if (is_outside(Py_SIZE(items), index, 1)) return 2;
     PyObject *item = PyList_GET_ITEM(items, index);
-    if (piece.size == end - start && Py_REFCNT(item) == 1 && PyBytes_CheckExact(item)) {
+    if (piece.size == end - start && Py_REFCNT(item) == 1 && PyBytes_Check(item)) {
         if (is_outside(Py_SIZE(item), start, piece.size)) return 2;
         memmove(PyBytes_AS_STRING(item) + start, piece.at, piece.size);
         ((PyBytesObject *)item)->ob_shash = -1;
         return 1;
     }
-    item = join_around(view_of(item), start, end, piece);
+    item = join_around(view_of(item), start, end, piece, 1);
     return item == NULL || PyList_SetItem(items, index, item) < 0 ? 2 : 1;
 }
 

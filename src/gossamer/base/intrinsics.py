@@ -91,10 +91,25 @@ def spliced(data: bytes, start: i64, end: i64, piece: bytes | BytesWriter, width
     return b"".join((int.to_bytes(head, width, "little"), data[width:start], middle, data[end:]))
 
 
+def heap_copy(data: bytes) -> bytes:
+    """A new copy, to be stored. Compiled code takes it from `malloc` however short it is.
+
+    CPython's own allocator keeps an arena of 1 MiB for as long as one object in it lives, and would mix the data with
+    objects whose reference counts change.
+    """
+    return bytes(memoryview(data))
+
+
+def address_of(data: bytes | bytearray) -> i64:
+    """Where the content is in memory; interpreted code knows only where the object is."""
+    return id(data)
+
+
 def splice_item(items: list[bytes], index: i64, start: i64, end: i64, piece: bytes | BytesWriter) -> None:
     """Put `piece` in place of a range of a list item.
 
     Compiled code overwrites the item if the size stays and the list has the only reference, so no holder sees a change.
+    Otherwise the new item is allocated as by heap_copy().
     """
     data = items[index]
     items[index] = data[:start] + (piece if isinstance(piece, bytes) else piece.getvalue()) + data[end:]

@@ -129,9 +129,12 @@ class Array(Value):
             twin.put(walk.index, walk.value)
         return twin
 
-    def hand_over(self, lists: list[list[Any]]) -> None:
+    def add_blocks(self, lists: list[list[Any]]) -> None:
         for part in self.slices.values():
             lists.append(part.values)
+
+    def hand_over(self, lists: list[list[Any]]) -> None:
+        self.add_blocks(lists)
         self.slices = {}
 
     def end(self) -> int:

@@ -122,6 +122,10 @@ class Hash(Value):
             return OBJECT_BYTES + BYTES_OVERHEAD + len(self.pairs)
         return 2 * OBJECT_BYTES + table.bytes_used
 
+    def add_blocks(self, lists: list[list[Any]]) -> None:
+        if self.table is not None:
+            self.table.add_blocks(lists)
+
     def hand_over(self, lists: list[list[Any]]) -> None:
         if self.table is not None:
             self.table.hand_over(lists)

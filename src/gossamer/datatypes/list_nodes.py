@@ -7,10 +7,11 @@ from mypy_extensions import i64, mypyc_attr
 from gossamer.base.intrinsics import detached
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
+from gossamer.datatypes.value import SMALL_MAX_BYTES
 
 OPEN_MAX: Final = 64
-OPEN_MAX_OF_SMALL: Final = 32
-SMALL_NODE_BYTES: Final = 2048
+OPEN_MIN: Final = 4
+OPEN_SHARE: Final = 16  # open elements take at most this fraction of a list
 SAFETY_LIMIT_BYTES: Final = 8192  # of a node that is limited by count
 COUNT_LIMIT_MAX: Final = 32767
 ENTRY_OVERHEAD_BYTES: Final = 8  # what a new entry is expected to take beside its content
@@ -21,6 +22,7 @@ ZIPLIST_OVERHEAD_BYTES: Final = 11
 NODE_BYTES: Final = 64 + 8 + 48
 OPEN_ELEMENT_BYTES: Final = 8 + 48
 QUICKLIST_BYTES: Final = 96 + 3 * 72
+_LONG_BYTES: Final = OPEN_MAX * OPEN_SHARE * (SMALL_MAX_BYTES + OPEN_ELEMENT_BYTES)
 
 
 def limit_bytes(limits: Limits) -> i64:
@@ -59,9 +61,15 @@ class Node:
         self.raw: bool = raw
 
 
-def most_open(node: Node) -> i64:
-    """How many elements may stand open at an end: fewer in a small node, where they weigh more."""
-    return OPEN_MAX if node.size >= SMALL_NODE_BYTES else OPEN_MAX_OF_SMALL
+def most_open(length: i64, size: i64) -> i64:
+    """How many elements may stand open at an end of a list of that length and size.
+
+    Short elements are objects of CPython's allocator, which cannot be defragmented, so a short list gets few.
+    """
+    if size >= length * SMALL_MAX_BYTES or size >= _LONG_BYTES:
+        return OPEN_MAX
+    most: i64 = size // (OPEN_SHARE * (size // length + OPEN_ELEMENT_BYTES))
+    return min(max(most, i64(OPEN_MIN)), i64(OPEN_MAX))
 
 
 def packed_node(lp: bytes) -> Node:

@@ -12,7 +12,7 @@ Invariants: a list in the packed form is not `grown`; since 7.2 a list that is n
 node, and the rules of a quicklist do not limit how full that node is.
 """
 
-from typing import Final, final
+from typing import Any, Final, final
 
 from mypy_extensions import i64, mypyc_attr
 
@@ -24,7 +24,7 @@ from gossamer.datatypes.quicklist import Quicklist
 from gossamer.datatypes.value import BYTES_OVERHEAD, KIND_LIST_LISTPACK, KIND_OBJECT, OBJECT_BYTES, Value
 from gossamer.resp.writer import ReplyWriter
 
-PACKED_MAX_BYTES: Final = 4000  # below the smallest limit of a node
+PACKED_MAX_BYTES: Final = 8192  # the default limit of a node
 ENTRY_OVERHEAD_MAX_BYTES: Final = 10
 
 PLAIN: Final = 1  # containers of a node in RDB
@@ -110,6 +110,10 @@ class List(Value):
             return OBJECT_BYTES + BYTES_OVERHEAD + len(self.lp)
         return OBJECT_BYTES + quick.memory_bytes()
 
+    def add_blocks(self, lists: list[list[Any]]) -> None:
+        if self.quick is not None:
+            lists.append(self.quick.nodes)
+
     def copy(self) -> "List":
         """An independent list of the same elements."""
         result = List(self.limits, self.lp)
@@ -149,15 +153,14 @@ class List(Value):
         else:
             size = quick.nodes_bytes
             count = quick.length
+        most_bytes: i64 = size + added_bytes + ENTRY_OVERHEAD_MAX_BYTES * added
         if self.limits.compat.since_72:
             if exceeds(self.limits, size + added_bytes, count + added):
                 self.grown = True
                 return self.open()
-        elif quick is None:
-            most: i64 = limit_count(self.limits)
-            if most >= 0 and count + added > most:
-                return self.open()
-        if quick is None and size + added_bytes + ENTRY_OVERHEAD_MAX_BYTES * added > PACKED_MAX_BYTES:
+        elif exceeds(self.limits, most_bytes, count + added):
+            return self.open()
+        if most_bytes > PACKED_MAX_BYTES:
             return self.open()
         return quick
 

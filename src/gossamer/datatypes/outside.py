@@ -7,7 +7,7 @@ from librt.vecs import append, pop, vec
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.intrinsics import detached, lent, write_span
-from gossamer.datatypes.value import resident_bytes
+from gossamer.datatypes.value import heap_bytes
 
 SLOT_BYTES: Final = 8
 OUTSIDE_BYTES: Final = 160  # of the object and its list
@@ -15,7 +15,7 @@ OUTSIDE_BYTES: Final = 160  # of the object and its list
 
 def held_bytes(held: object) -> i64:
     """What a table is charged for an object; the owner of a Value accounts for its content."""
-    return SLOT_BYTES + resident_bytes(len(held)) if isinstance(held, bytes) else SLOT_BYTES
+    return SLOT_BYTES + heap_bytes(len(held)) if isinstance(held, bytes) else SLOT_BYTES
 
 
 @final
@@ -37,6 +37,12 @@ class Outside:
             return number
         self.objects.append(held)
         return self.count - 1
+
+    def replace(self, number: i64, held: object) -> i64:
+        """Give a number another object; returns by how much the charge grows."""
+        growth: i64 = held_bytes(held) - held_bytes(self.objects[number])
+        self.objects[number] = held
+        return growth
 
     def remove(self, number: i64) -> None:
         self.objects[number] = None

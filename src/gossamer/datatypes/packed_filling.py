@@ -11,7 +11,7 @@ from gossamer.datatypes.buckets import (
     TAG_SHIFT,
 )
 from gossamer.datatypes.packed_table import ENTRIES_PER_BUCKET, KEY_EMBED_MAX_BYTES, PackedTable
-from gossamer.datatypes.value import resident_bytes
+from gossamer.datatypes.value import heap_bytes, in_heap
 
 
 def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
@@ -29,7 +29,7 @@ def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
     table.mask = mask - 1
     table.split = count - mask
     table.buckets = [b""] * count
-    table.bytes_used += (resident_bytes(0) + 8) * (count - 1)
+    table.bytes_used += (heap_bytes(0) + 8) * (count - 1)
     # The keys of each bucket as a chain of their numbers, which ascend.
     first = vec[i64]([-1] * count)
     hashes = vec[i64]([0] * size)
@@ -64,7 +64,7 @@ def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
             out.write(keys[last])
             write_i64_le(out, read_i64_le(words, 8 * last))
             last = following[last]
-        table.set_bucket(index, out.getvalue())
+        table.set_bucket(index, in_heap(out.getvalue()))
     table.count = size - len(long_keys)
     for number in long_keys:
         table.put(keys[number], words[8 * number : 8 * number + 8])

@@ -30,7 +30,6 @@ from gossamer.base.intrinsics import (
     load,
     same_bytes,
     splice_item,
-    spliced,
     store_in_item,
     write_number,
     write_span,
@@ -55,13 +54,14 @@ from gossamer.datatypes.buckets import (
     reference_bytes,
 )
 from gossamer.datatypes.outside import OUTSIDE_BYTES, SLOT_BYTES, Outside, held_bytes
-from gossamer.datatypes.value import resident_bytes
+from gossamer.datatypes.value import KIND_LAST_STRING, heap_bytes, in_heap
 
 ENTRIES_PER_BUCKET: Final = 8
 MIN_ENTRIES_PER_BUCKET: Final = 3
 KEY_EMBED_MAX_BYTES: Final = 254
 PAYLOAD_EMBED_MAX_BYTES: Final = 512
 ARENA_FROM_BYTES: Final = 97
+ARENA_COLLECTION_MAX_BYTES: Final = 2047  # a command copies what is in the arena, and shares an object
 ACCESS_BYTES: Final = 3  # the extra bytes of a database's table; other tables have none
 NEVER: Final = i64(0x7FFFFFFFFFFFFFFF)
 EMPTY_BYTES: Final = 384  # of a table without entries: the object, its list, one bucket
@@ -224,15 +224,16 @@ class PackedTable:
         self.insert(key, 0, payload, 0)
         return True
 
-    def placement(self, size: i64) -> i64:
+    def placement(self, kind: i64, size: i64) -> i64:
         """Where a payload belongs: META_ARENA, META_OBJECT, or 0 for the bucket."""
-        if self.extra == ACCESS_BYTES and ARENA_FROM_BYTES <= size <= VALUE_MAX_BYTES:
-            return META_ARENA
+        if self.extra == ACCESS_BYTES and size >= ARENA_FROM_BYTES:
+            if size <= (i64(VALUE_MAX_BYTES) if kind <= KIND_LAST_STRING else ARENA_COLLECTION_MAX_BYTES):
+                return META_ARENA
         return META_OBJECT if size > PAYLOAD_EMBED_MAX_BYTES else 0
 
     def insert(self, key: bytes, kind: i64, payload: bytes, expire_ms: i64) -> None:
         """Add a key that find() has just not found. Its extra bytes are `new_extra`."""
-        where = self.placement(len(payload))
+        where = self.placement(kind, len(payload))
         if where:
             self.insert_entry(key, kind | where, b"", self.keep(where, payload), expire_ms)
         else:
@@ -270,16 +271,19 @@ class PackedTable:
             write_number(out, REFERENCE_BYTES, reference)
         else:
             out.write(payload)
-        self.set_bucket(index, spliced(self.buckets[index], self.at_slot, self.at_slot, out, 0, 0))
+        splice_item(self.buckets, index, self.at_slot, self.at_slot, out)
+        self.note_growth(index, len(out))
         self.count += 1
         if self.count > len(self.buckets) * ENTRIES_PER_BUCKET:
             self.grow()
 
     def replace_found(self, kind: i64, payload: bytes, expire_ms: i64) -> None:
         """Give the entry found last a new kind, payload, expire time, and the extra bytes `new_extra`."""
-        where = self.placement(len(payload))
+        where = self.placement(kind, len(payload))
         if where & self.at_meta & META_ARENA:
             self.bytes_used += self.own_arena().replace(self.found_reference(), payload)
+        elif where & self.at_meta:
+            self.bytes_used += self.outside.replace(self.found_reference(), payload)
         elif where:
             self.set_found_reference(self.keep(where, payload))
         else:
@@ -316,8 +320,7 @@ class PackedTable:
         splice_item(self.buckets, index, start, end, piece)
         growth: i64 = len(piece) - (end - start)
         if growth != 0:
-            size: i64 = len(self.buckets[index])
-            self.bytes_used += resident_bytes(size) - resident_bytes(size - growth)
+            self.note_growth(index, growth)
             self.at_end += growth
             store_in_item(self.buckets, index, self.at_slot + 1, 2, self.at_end - self.at_entry)
 
@@ -356,7 +359,9 @@ class PackedTable:
         if self.at_meta & META_KEY_OBJECT:
             self.release(reference_before(self.buckets[index], self.at_payload))
         between = cut(self.buckets[index], self.at_slot + DIRECTORY_SLOT_BYTES, self.at_entry)
-        self.set_bucket(index, spliced(self.buckets[index], self.at_slot, self.at_end, between, 0, 0))
+        splice_item(self.buckets, index, self.at_slot, self.at_end, between)
+        self.note_growth(index, self.at_entry - self.at_end - DIRECTORY_SLOT_BYTES)
+        self.at_key = None
         self.count -= 1
         if self.at_expire != 0:
             self.expires_count -= 1
@@ -397,14 +402,17 @@ class PackedTable:
         self.buckets = [b""] * int(buckets)
         self.mask = mask
         self.split = buckets - mask - 1
-        self.bytes_used += (buckets - 1) * (resident_bytes(0) + 8)
+        self.bytes_used += (buckets - 1) * (heap_bytes(0) + 8)
         self.at_key = None
 
-    def hand_over(self, lists: list[list[Any]]) -> None:
-        """Append the long lists of the table, and become empty: the lists are then freed piece by piece."""
+    def add_blocks(self, lists: list[list[Any]]) -> None:
         lists.append(self.buckets)
         if self.outside.count > 0:
             lists.append(self.outside.objects)
+
+    def hand_over(self, lists: list[list[Any]]) -> None:
+        """Append the long lists of the table, and become empty: the lists are then freed piece by piece."""
+        self.add_blocks(lists)
         if self.arena is not None:
             self.arena.hand_over(lists)
         self.clear()
@@ -445,10 +453,14 @@ class PackedTable:
 
     # -- growing and shrinking ----------------------------------------------------------------------------
 
+    def note_growth(self, index: i64, growth: i64) -> None:
+        size: i64 = len(self.buckets[index])
+        self.bytes_used += heap_bytes(size) - heap_bytes(size - growth)
+
     def set_bucket(self, index: i64, data: bytes) -> None:
         old: i64 = len(self.buckets[index])
         size: i64 = len(data)
-        self.bytes_used += resident_bytes(size) - resident_bytes(old)
+        self.bytes_used += heap_bytes(size) - heap_bytes(old)
         self.buckets[index] = data
         self.at_key = None
 
@@ -480,10 +492,10 @@ class PackedTable:
             end: i64 = entry + entry_bytes(bucket, slot)
             write_span(target, bucket, entry, end)
             entry = end
-        self.bytes_used += resident_bytes(0) + 8
+        self.bytes_used += heap_bytes(0) + 8
         self.buckets.append(b"")
-        self.set_bucket(self.split, stay.getvalue())
-        self.set_bucket(i64(len(self.buckets)) - 1, leave.getvalue())
+        self.set_bucket(self.split, in_heap(stay.getvalue()))
+        self.set_bucket(i64(len(self.buckets)) - 1, in_heap(leave.getvalue()))
         if self.tracks_expires:
             self.earliest = vec_append(self.earliest, self.earliest[self.split])
             self.bytes_used += SLOT_BYTES
@@ -499,9 +511,9 @@ class PackedTable:
             self.split = self.mask + 1
         self.split -= 1
         last = self.buckets.pop()
-        self.bytes_used -= resident_bytes(len(last)) + 8
+        self.bytes_used -= heap_bytes(len(last)) + 8
         if last:
-            self.set_bucket(self.split, merged(self.buckets[self.split], last))
+            self.set_bucket(self.split, in_heap(merged(self.buckets[self.split], last)))
         if self.tracks_expires:
             self.earliest, moved = vec_pop(self.earliest)
             self.bytes_used -= SLOT_BYTES

@@ -203,7 +203,7 @@ class Quicklist:
         self.nodes_bytes += entry
         self.length += 1
         self.front.append(element)
-        open_max: i64 = most_open(node)
+        open_max: i64 = most_open(self.length, self.nodes_bytes)
         if len(self.front) >= open_max:
             self.seal_front(open_max // 4)
 
@@ -228,7 +228,7 @@ class Quicklist:
         self.nodes_bytes += entry
         self.length += 1
         self.back.append(element)
-        open_max: i64 = most_open(node)
+        open_max: i64 = most_open(self.length, self.nodes_bytes)
         if len(self.back) >= open_max:
             self.seal_back(open_max // 4)
 
@@ -281,7 +281,7 @@ class Quicklist:
         taken: list[bytes] = []
         pos: i64 = listpack.HEADER_BYTES
         n: i64 = 0
-        most: i64 = most_open(node) // 2
+        most: i64 = most_open(self.length, self.nodes_bytes) // 2
         while n < most and pos < end:
             taken.append(listpack.element_at(lp, pos))
             pos += listpack.entry_bytes(lp, pos)
@@ -303,7 +303,7 @@ class Quicklist:
         taken: list[bytes] = []
         pos: i64 = len(lp) - 1
         n: i64 = 0
-        most: i64 = most_open(node) // 2
+        most: i64 = most_open(self.length, self.nodes_bytes) // 2
         while n < most and pos > listpack.HEADER_BYTES:
             pos = listpack.previous_position(lp, pos)
             taken.append(listpack.element_at(lp, pos))

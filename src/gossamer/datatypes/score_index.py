@@ -25,6 +25,7 @@ from librt.vecs import append, pop, vec
 from mypy_extensions import i64, mypyc_attr, u8
 
 from gossamer.base.intrinsics import detached, lent, spliced
+from gossamer.datatypes.value import in_heap
 
 __all__: Final = [
     "AFTER_MEMBER",
@@ -154,7 +155,7 @@ class Page:
 
     def add_chunk(self, at: i64, chunk: bytes, count: i64) -> None:
         """Put a chunk before the chunk that stands at `at` now."""
-        self.chunks.insert(at, chunk)
+        self.chunks.insert(at, in_heap(chunk))
         scores = append(self.scores, 0.0)
         counts = append(self.counts, u8(0))
         i: i64 = len(scores) - 1
@@ -170,7 +171,7 @@ class Page:
 
     def set_chunk(self, at: i64, chunk: bytes, count: i64) -> None:
         self.total += count - i64(self.counts[at])
-        self.chunks[at] = chunk
+        self.chunks[at] = in_heap(chunk)
         self.scores[at] = read_f64_le(chunk, 0)
         self.counts[at] = u8(count)
 
@@ -285,7 +286,7 @@ class ScoreIndex:
         size: i64 = len(chunk)
         count = i64(page.counts[at])
         if count < MAX_CHUNK_ENTRIES and size + entry_bytes <= MAX_CHUNK_BYTES:
-            page.chunks[at] = with_entry(chunk, position, score, member)
+            page.chunks[at] = in_heap(with_entry(chunk, position, score, member))
             page.counts[at] = u8(count + 1)
             page.total += 1
             if position == 0:

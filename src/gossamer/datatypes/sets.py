@@ -143,6 +143,10 @@ class Set(Value):
             return OBJECT_BYTES + BYTES_OVERHEAD + len(self.data)
         return OBJECT_BYTES + table.bytes_used
 
+    def add_blocks(self, lists: list[list[Any]]) -> None:
+        if self.table is not None:
+            self.table.add_blocks(lists)
+
     def hand_over(self, lists: list[list[Any]]) -> None:
         if self.table is not None:
             self.table.hand_over(lists)

@@ -146,6 +146,11 @@ class Stream(Value):
             pieces += 1 + group.pending.count
         return pieces
 
+    def add_blocks(self, lists: list[list[Any]]) -> None:
+        lists.append(self.nodes)
+        for group in self.groups.values():
+            lists.append(group.pending.chunks)
+
     def hand_over(self, lists: list[list[Any]]) -> None:
         lists.append(self.nodes)
         lists.append(self.node_ids)

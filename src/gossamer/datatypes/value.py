@@ -7,6 +7,8 @@ from typing import Any, Final
 
 from mypy_extensions import i64, mypyc_attr
 
+from gossamer.base.intrinsics import heap_copy
+
 # How a value stands in a database entry (the low four bits of its meta byte).
 KIND_STRING: Final = 0  # plain bytes; the encoding follows from the content
 KIND_STRING_EMBSTR: Final = 1  # plain bytes that INCRBYFLOAT wrote: never reported as int
@@ -31,6 +33,7 @@ KIND_LAST_STRING: Final = KIND_STRING_RAW
 # Fixed costs, in bytes, of CPython objects as the allocator rounds them; used by memory_bytes().
 OBJECT_BYTES: Final = 64  # a native instance with its fields
 BYTES_OVERHEAD: Final = 33 + 7  # header of a bytes object and the mean of the rounding to 16
+SMALL_MAX_BYTES: Final = 512 - 33  # a longer `bytes` comes from malloc by itself
 
 # The bounds of the compact form: a command searches and copies all of it.
 COMPACT_MAX_ENTRIES: Final = 64
@@ -51,6 +54,16 @@ def all_fit_compact(entries: i64, elements: list[bytes]) -> bool:
 def resident_bytes(length: i64) -> i64:
     """Resident bytes of a `bytes` object of that length, as the allocator rounds them."""
     return (length + 33 + 15) & -16
+
+
+def heap_bytes(length: i64) -> i64:
+    """resident_bytes() of what comes from malloc."""
+    return resident_bytes(length + 8)
+
+
+def in_heap(data: bytes) -> bytes:
+    """The same content from malloc, where stored data belongs."""
+    return data if len(data) > SMALL_MAX_BYTES else heap_copy(data)
 
 
 @mypyc_attr(acyclic=True)
@@ -89,6 +102,12 @@ class Value:
     def free_effort(self) -> i64:
         """How many pieces there are to free, as the real servers count them; 0 for a value in one piece."""
         return 0 if self.packed() is not None else self.length()
+
+    def add_blocks(self, lists: list[list[Any]]) -> None:
+        """Append the lists that hold the content of a large value, for defragmentation.
+
+        Between two commands any `bytes` in them may be replaced by an equal one.
+        """
 
     def hand_over(self, lists: list[list[Any]]) -> None:
         """Append the long lists of a large value, and drop them here: they are then freed piece by piece.

@@ -180,6 +180,12 @@ class ZSet(Value):
             return OBJECT_BYTES + BYTES_OVERHEAD + len(self.pairs)
         return 3 * OBJECT_BYTES + table.bytes_used + self.index.memory_bytes()
 
+    def add_blocks(self, lists: list[list[Any]]) -> None:
+        if self.table is not None:
+            self.table.add_blocks(lists)
+            for page in self.index.pages:
+                lists.append(page.chunks)
+
     def hand_over(self, lists: list[list[Any]]) -> None:
         if self.table is not None:
             self.table.hand_over(lists)

@@ -28,7 +28,7 @@ BATCH_KEYS: Final = 32
 PREFETCH_MIN_BYTES: Final[i64] = 1 << 19 if compiled() else 1 << 61
 OBJECT_WEIGHT_BYTES: Final = 1024  # what a value that is an object counts towards that size
 TABLE_BYTES: Final = 240
-OBJECT_HEAD_BYTES: Final = 96
+OBJECT_HEAD_BYTES: Final = 192
 DIRECTORY_BYTES: Final = 72  # with the header of the bucket's object
 
 

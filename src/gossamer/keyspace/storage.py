@@ -111,6 +111,8 @@ class Storage:
                 return held.value()
             assert isinstance(held, Value)
             return held
+        if table.at_meta & META_OBJECT and not self.state.has_child:
+            return decode_packed(kind, table.outside.strings[table.found_reference()], self.state)
         return decode_packed(kind, table.found_payload(), self.state)
 
     def found_type_name(self) -> bytes:
