@@ -7,6 +7,7 @@ import pytest
 
 from gossamer.base.clock import ManualClock
 from gossamer.base.limits import POLICIES
+from gossamer.keyspace.defrag import MOVING, Defragmenter
 from gossamer.keyspace.expiry import ExpireCycle
 from gossamer.persistence.aof_content import write_commands
 from gossamer.resp.parser import RequestParser
@@ -110,6 +111,80 @@ def test_keys_that_were_copied_moved_and_restored_never_change_together(by_slot:
     assert {key: rewritten.content(key) for key in rewritten.db.keys()} == model
     server("DEL", *model)
     assert server.db.values_bytes == 0 and not any(server.db.table.arena.pages)
+
+
+def everything(server: Server) -> dict:
+    keys = server.db.keys()
+    return {key: (server.content(key), server("PEXPIRETIME", key)) for key in keys}
+
+
+@pytest.mark.parametrize("by_slot", [False, True])
+def test_defragmentation_between_commands_changes_no_data(by_slot: bool) -> None:
+    servers = [Server(by_slot), Server(by_slot)]
+    defragmenter = Defragmenter(servers[0].engine.keyspace)
+    passes = 0
+    for seed in range(250):
+        for server in servers:
+            rng = random.Random(seed)
+            for _ in range(20):
+                key, name, value = (
+                    rng.randrange(6),
+                    rng.randrange(600),
+                    rng.randbytes(rng.choice([5, 90, 700])),
+                )
+                server("SET", name, value * rng.choice([1, 1, 60]), "EX", 1000 + name)
+                server("HSET", f"h{key}", name, value)
+                server("HSET", f"packed{name}", key, value)
+                server("SADD", f"s{key}", value)
+                server("ZADD", f"z{key}", name, value)
+                server(rng.choice(["LPUSH", "RPUSH"]), f"l{key}", value)
+                server("XADD", f"x{key}", "MAXLEN", 200, "*", "f", value)
+                server("DEL", rng.randrange(600), f"packed{rng.randrange(600)}")
+            if seed % 50 == 49:
+                server(*rng.choice([("DEL", "h0", "z0", "l0", "x0"), ("RENAME", "s0", "s1"), ("FLUSHALL",)]))
+            server.engine.state.lazyfree.free_step()
+        if not defragmenter.step():
+            passes += 1
+            defragmenter.start(0)
+        if seed % 50 == 48:
+            assert everything(servers[0]) == everything(servers[1])
+            assert servers[0].db.used_bytes() == servers[1].db.used_bytes()
+    assert passes > 2 and servers[0].engine.state.defrag_hits > 100
+
+
+def test_defragmentation_holds_nothing_after_a_flush_in_mid_pass() -> None:
+    server = Server()
+    for number in range(20_000):
+        server("SET", number, LONG)
+    defragmenter = Defragmenter(server.engine.keyspace)
+    defragmenter.start(0)
+    while defragmenter.phase != MOVING:
+        defragmenter.step()
+    defragmenter.step()
+    server("FLUSHALL")
+    server("SET", "new", LONG)
+    while server.engine.state.lazyfree.free_step() | defragmenter.step():
+        pass
+    assert (defragmenter.lists, defragmenter.kept) == ([], [])
+    assert everything(server) == {b"new": (LONG, -1)}
+
+
+@pytest.mark.parametrize("size", [10, 97, 2047, 2048, 32767, 32768])
+def test_a_string_is_overwritten_without_touching_its_neighbours_or_copies(size: int) -> None:
+    server = Server()
+    value = random.Random(size).randbytes(size)
+    server("MSET", "before", value, "k", value, "after", value)
+    server("EXPIRE", "k", 100)
+    server("COPY", "k", "copy")
+    assert server("SETRANGE", "k", size - 3, "end") == server("SETRANGE", "k", 0, "\0") == size
+    assert (server("SETBIT", "k", 7, 1), server("GETBIT", "k", 8 * size - 3)) == (0, 1)
+    assert server("MGET", "before", "k", "after", "copy") == [
+        value,
+        b"\1" + value[1:-3] + b"end",
+        value,
+        value,
+    ]
+    assert (server("TTL", "k"), server("OBJECT", "ENCODING", "k")) == (100, b"raw")
 
 
 @pytest.mark.parametrize(

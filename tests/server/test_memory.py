@@ -70,6 +70,45 @@ def test_data_is_counted_shared_with_a_child_and_returned(shape: str) -> None:
         wait_until(lambda: resident() - empty < 0.2 * growth, 60, "the return of memory")
 
 
+SPARSE = {
+    "short strings": (
+        lambda n, value: ("MSET", *(word for i in range(100) for word in (100 * n + i, value[:70]))),
+        lambda n: ("DEL", *range(100 * n + 25, 100 * n + 100)),
+    ),
+    "sets": (
+        lambda n, value: ("SADD", n % 600, *(b"%d" % (100 * n + i) + value[:70] for i in range(100))),
+        lambda n: ("DEL", n % 600) if n % 4 else ("PING",),
+    ),
+    "hashes of a few KB": (
+        lambda n, value: ("HSET", n, "a", value * 10, "b", value * 10),
+        lambda n: ("HDEL", n, "a", "b") if n % 2 else ("HSET", n, "a", "short"),
+    ),
+}
+
+
+@pytest.mark.skipif(
+    sys.platform != "linux" or "ASAN_OPTIONS" in os.environ or not compiled(),
+    reason="measures Linux and its allocator, which interpreted code leaves to CPython",
+)
+@pytest.mark.parametrize("shape", SPARSE)
+def test_holes_that_deleted_data_leaves_are_returned(shape: str) -> None:
+    write, remove = SPARSE[shape]
+    value = random.Random(0).randbytes(400)
+    with start_gossamer("redis:7.2") as server, server.client(timeout_s=120) as client:
+
+        def waste() -> int:
+            return kernel_figure(server.pid, "Anonymous") - figure(client, "used_memory") - empty
+
+        empty = kernel_figure(server.pid, "Anonymous")
+        for request in (lambda n: write(n, value), remove):
+            for first in range(0, KEYS, 40):
+                replies = client.pipeline([request(number) for number in range(first, first + 40)])
+                assert not any(reply.is_error for reply in replies)
+        freed = figure(client, "used_memory_peak") - figure(client, "used_memory")
+        assert freed > 60 << 20
+        wait_until(lambda: waste() < 0.2 * freed, 120, "the return of memory")
+
+
 def test_long_replies_keep_their_place_and_content_while_the_key_changes() -> None:
     values = [random.Random(size).randbytes(size) for size in (32767, 32768, 100_000, 6_000_000, 6_000_000)]
     lines = (b"GET k", b"SETRANGE k 0 changed", b"PING")

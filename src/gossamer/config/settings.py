@@ -21,6 +21,7 @@ class Settings:
         self.acl_pubsub_default: bytes = b""
         self.aclfile: bytes = b""
         self.acllog_max_len: int = 0
+        self.active_defrag_cycle_max: int = 0
         self.active_expire_effort: int = 0
         self.always_show_logo: bool = False
         self.aof_checksum_enabled: bool = False

@@ -95,6 +95,7 @@ def reset_statistics(engine: Engine) -> None:
     state.expired_stale_percent = 0.0
     state.expired_time_cap_reached = 0
     state.evicted_keys = 0
+    state.defrag_hits = state.defrag_misses = state.defrag_us = 0
     state.lazyfree.freed_objects = 0
     for command in engine.commands.by_name.values():
         reset_command(command)

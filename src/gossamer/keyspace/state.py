@@ -65,6 +65,10 @@ class KeyspaceState:
         self.expired_stale_percent: float = 0.0
         self.expired_time_cap_reached: i64 = 0
         self.evicted_keys: i64 = 0
+        self.defrag_share: i64 = 0  # per cent of the time that a running defragmentation may take
+        self.defrag_hits: i64 = 0  # blocks that it moved
+        self.defrag_misses: i64 = 0  # and that it left
+        self.defrag_us: i64 = 0
         self.payloads_sanitized: i64 = 0
         self.may_need_newer_rdb: bool = False  # once a value needed more than RDB 12: snapshots then look
         self.routed_key: bytes | None = None  # the key whose hash slot was asked for last, and that slot

@@ -127,7 +127,6 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
     try:
         server = Server(config, log, host=host)
         server.launch = launch
-        server.allocator.owns_process = True
         server.reception.raise_descriptor_limit()
         server.listen()
     except (ListenError, ConfigError, UsersRefused) as refusal:
@@ -137,6 +136,7 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
         return 1
     release_start_code()
     server.memory.note_startup(resident_bytes())
+    server.allocator.own_process(server.loop.add_timer)
     log.server_started()
     server.processes.title = ProcessTitle(config)
     server.processes.title.begin()

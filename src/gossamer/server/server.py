@@ -188,7 +188,7 @@ class Server:
         self.launch: Launch | None = None  # of a server that is a process of its own
         self.tell_supervisor: Callable[[str], bool] = nobody
         self.cron.tasks.append(self.persistence.on_cron)
-        self.allocator: Allocator = Allocator(self.memory)
+        self.allocator: Allocator = Allocator(self.memory, config.settings)
         self.cron.tasks.append(self.allocator.on_cron)
         self.replication: Replication = Replication(
             self.engine,

@@ -207,6 +207,10 @@ class EngineFacts:
         facts[b"expired_stale_perc"] = f"{state.expired_stale_percent:.2f}".encode()
         facts[b"expired_time_cap_reached_count"] = state.expired_time_cap_reached
         facts[b"evicted_keys"] = state.evicted_keys
+        facts[b"active_defrag_running"] = state.defrag_share
+        facts[b"active_defrag_hits"] = state.defrag_hits
+        facts[b"active_defrag_misses"] = state.defrag_misses
+        facts[b"total_active_defrag_time"] = state.defrag_us // 1000
         facts[b"dump_payload_sanitizations"] = state.payloads_sanitized
         facts[b"evicted_clients"] = statistics.evicted_clients
         facts[b"total_forks"] = statistics.forks

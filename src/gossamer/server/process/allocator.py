@@ -1,4 +1,4 @@
-"""Returns freed memory to the operating system.
+"""Returns freed memory to the operating system, and decides when the heap is defragmented.
 
 glibc keeps freed blocks until `malloc_trim` is called; the allocators of musl and macOS return them by themselves.
 """
@@ -10,12 +10,23 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
+from gossamer.config.settings import Settings
 from gossamer.engine.memory import MemoryAccount
+from gossamer.keyspace.defrag import Defragmenter
 from gossamer.server.process.system import resident_bytes
 
 WORTHWHILE_BYTES: Final = 2 << 20
 PAUSE_FACTOR: Final = 50  # trimming takes at most this fraction of the server's time
 PAUSE_MAX_US: Final = 5_000_000
+SLICE_MAX_US: Final = 3000  # of defragmentation
+BUSY_MS: Final = 10  # between two looks at resident memory while clients write under `maxmemory`
+IDLE_MS: Final = 100
+EVICTING_US: Final = 1_000_000  # for so long after an eviction the server counts as full
+FULL_FACTOR: Final = 3  # and defragments so much faster
+
+
+def is_worthwhile(gain: i64, used: i64) -> bool:
+    return gain > WORTHWHILE_BYTES + used // 32
 
 
 def find_trim() -> Callable[[int], object]:
@@ -40,35 +51,102 @@ def empty_free_lists() -> None:
 
 @final
 class Allocator:
-    """Trims the heap when `used_memory` has fallen or resident memory has outgrown it, and on MEMORY PURGE."""
+    """Trims the heap when `used_memory` has fallen or resident memory has outgrown it, and on MEMORY PURGE.
 
-    def __init__(self, memory: MemoryAccount) -> None:
+    The excess is resident memory minus `used_memory`. Where trimming does not bring it down, defragmentation follows.
+    """
+
+    def __init__(self, memory: MemoryAccount, settings: Settings) -> None:
         self.memory: MemoryAccount = memory
+        self.settings: Settings = settings
         self.trim: Callable[[int], object] | None = None
         self.highest_bytes: i64 = 0  # of `used_memory`, since everything freed was last returned
         self.next_us: i64 = 0
-        self.least_excess: i64 = -1  # of resident memory over `used_memory`, since then
-        self.checked_second: i64 = 0
         self.owns_process: bool = False  # an embedded server leaves the garbage collector alone
+        self.defragmenter: Defragmenter = Defragmenter(memory.engine.keyspace)
+        self.least_excess: i64 = 0  # since a pass last gained little
+        self.trimmed_excess: i64 = 0  # after the last trim
+        self.next_attempt_us: i64 = 0  # to reduce the excess, unless keys are being evicted
+        self.pass_excess: i64 = 0  # when the running pass began
+        self.pass_us: i64 = 0  # that it has taken
+        self.slice_ended_us: i64 = 0
+        self.seen_changes: i64 = 0
+        self.seen_evictions: i64 = 0
+        self.evicted_us: i64 = -EVICTING_US  # when an eviction was last seen
+
+    def own_process(self, add_timer: Callable[[i64, Callable[[], int]], None]) -> None:
+        """The server is alone in its process, so resident memory is its own to watch."""
+        self.owns_process = True
+        self.least_excess = self.excess()
+        add_timer(IDLE_MS, self.watch)
+
+    def excess(self) -> i64:
+        return i64(resident_bytes()) - self.memory.used_bytes()
 
     def on_cron(self, now_ms: i64) -> None:
         used: i64 = self.memory.used_bytes()
         if used > self.highest_bytes:
             self.highest_bytes = used
-        if now_ms * 1000 < self.next_us:
-            return
-        if self.highest_bytes - used > WORTHWHILE_BYTES + used // 32 or self.has_outgrown(used, now_ms):
+        if now_ms * 1000 >= self.next_us and is_worthwhile(self.highest_bytes - used, used):
             self.return_pages()
 
-    def has_outgrown(self, used: i64, now_ms: i64) -> bool:
-        """Values that grow leave their old pages free, though `used_memory` never falls. Checked once a second."""
-        if not self.owns_process or now_ms // 1000 == self.checked_second:
-            return False
-        self.checked_second = now_ms // 1000
-        excess: i64 = max(i64(resident_bytes()) - used, i64(0))
-        if self.least_excess < 0 or excess < self.least_excess:
-            self.least_excess = excess
-        return excess - self.least_excess > WORTHWHILE_BYTES + used // 16
+    def watch(self) -> int:
+        """A timer: returns the ms until the next turn. Moving blocks would copy the pages that a child shares."""
+        engine = self.memory.engine
+        state = engine.state
+        if state.has_child or state.lazyfree.pending() > 0 or engine.debug.cron_paused:
+            return IDLE_MS
+        now_us: i64 = engine.clock.now_us()
+        if state.evicted_keys != self.seen_evictions:
+            self.seen_evictions = state.evicted_keys
+            self.evicted_us = now_us
+        is_full: bool = now_us < self.evicted_us + EVICTING_US
+        used: i64 = self.memory.used_bytes()
+        excess = self.excess()
+        if state.defrag_share > 0:
+            if is_full and is_worthwhile(excess - self.trimmed_excess, used):
+                self.return_pages()
+            self.defragment(now_us, is_full)
+            return 1
+        self.least_excess = min(self.least_excess, excess)
+        if is_worthwhile(excess - self.least_excess, used) and (is_full or now_us >= self.next_attempt_us):
+            self.return_pages()
+            self.slice_ended_us = engine.clock.now_us()
+            self.next_attempt_us = max(self.next_us, self.slice_ended_us + 1_000_000)
+            if is_worthwhile(2 * (self.trimmed_excess - self.least_excess), used):
+                self.defragmenter.start(self.memory.peak_bytes + excess)
+                self.pass_excess = self.trimmed_excess
+                self.pass_us = 0
+                self.defragment(self.slice_ended_us, is_full)
+                return 1
+        is_busy: bool = state.dirty != self.seen_changes and engine.limits.maxmemory_bytes > 0
+        self.seen_changes = state.dirty
+        return BUSY_MS if is_busy else IDLE_MS
+
+    def defragment(self, started_us: i64, is_full: bool) -> None:
+        """One slice, in proportion to the time since the last."""
+        clock = self.memory.engine.clock
+        state = self.memory.engine.state
+        share: i64 = min(self.settings.active_defrag_cycle_max * (FULL_FACTOR if is_full else 1), 99)
+        slice_us: i64 = min((started_us - self.slice_ended_us) * share // (100 - share), i64(SLICE_MAX_US))
+        more = self.defragmenter.step()
+        while more and clock.now_us() < started_us + slice_us:
+            more = self.defragmenter.step()
+        if not more:
+            self.return_pages()
+        self.slice_ended_us = clock.now_us()
+        self.pass_us += self.slice_ended_us - started_us
+        state.defrag_us += self.slice_ended_us - started_us
+        state.defrag_share = share if more else 0
+        if not more:
+            self.end_pass()
+
+    def end_pass(self) -> None:
+        """Another pass may follow one that gained much. What a pass cannot reduce is accepted."""
+        self.next_attempt_us = self.slice_ended_us
+        if not is_worthwhile(4 * (self.pass_excess - self.trimmed_excess), self.memory.used_bytes()):
+            self.least_excess = self.trimmed_excess
+            self.next_attempt_us += PAUSE_FACTOR * self.pass_us
 
     def purge(self) -> None:
         """Free what waits to be freed, and return it now."""
@@ -84,7 +162,7 @@ class Allocator:
         if self.owns_process:
             empty_free_lists()
         self.trim(0)
-        self.least_excess = max(i64(resident_bytes()) - self.memory.used_bytes(), i64(0))
+        self.trimmed_excess = self.excess()
         now_us: i64 = engine.clock.now_us()
         if engine.state.lazyfree.pending() == 0:
             self.highest_bytes = self.memory.used_bytes()

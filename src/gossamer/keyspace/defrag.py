@@ -1,0 +1,186 @@
+"""Defragmentation: moves stored bytes out of sparsely used regions of the heap, whose pages can then be returned.
+
+A pass walks the data twice. The first walk adds up how much of each region is in use, and the emptiest regions become
+sources. The second replaces each block in a source by a copy. The allocator cannot be told where to put it, so a copy
+that lands in a source is kept to fill that hole, as are the originals, and all are freed at the end.
+
+Commands run between the steps. They may make a pass miss blocks or meet them twice, which does no harm: a step only
+replaces bytes by equal ones.
+"""
+
+from typing import Any, Final, final
+
+from librt.vecs import append, pop, vec
+from mypy_extensions import i64
+
+from gossamer.base.intrinsics import address_of, heap_copy, prefetch_item
+from gossamer.datatypes.list_nodes import Node
+from gossamer.datatypes.value import Value, heap_bytes
+from gossamer.keyspace.keyspace import Keyspace
+
+REGION_SHIFT: Final = 16
+REGION_BYTES: Final = 1 << REGION_SHIFT
+REGIONS_MIN: Final = 1 << 14
+MOVED_MAX_BYTES: Final = 32 * 1024  # a larger block shares only its first and last page
+GRADE_SHIFT: Final = 8  # regions are compared in steps of 256 bytes in use
+SOURCE_GRADE_MAX: Final = (REGION_BYTES >> GRADE_SHIFT) * 7 // 8
+FRESH_BYTES: Final = 1 << 20  # so much may be moved although there is no hole for it
+BLOCKS_PER_STEP: Final = 256
+LOOK_AHEAD: Final = 8
+FROM_THE_END: Final = i64(1 << 60)
+
+IDLE: Final = 0
+COUNTING: Final = 1
+MOVING: Final = 2
+FREEING: Final = 3
+
+
+@final
+class Defragmenter:
+    """start(), then step() until it returns False."""
+
+    def __init__(self, keyspace: Keyspace) -> None:
+        self.keyspace: Keyspace = keyspace
+        self.phase: i64 = IDLE
+        self.lists: list[list[Any]] = []  # still to be walked, each from its end
+        self.left: vec[i64] = vec[i64]()  # how many items of each
+        self.in_use: vec[i64] = vec[i64]()  # bytes by region; regions that are far apart may share an item
+        self.source_bytes: i64 = 0  # a region with no more than this in use is a source
+        self.moved_bytes: i64 = 0
+        self.kept: list[bytes] = []
+
+    def start(self, span_bytes: i64) -> None:
+        """Begin a pass over a heap that has been up to that large."""
+        regions: i64 = REGIONS_MIN
+        while regions << REGION_SHIFT < 2 * span_bytes:
+            regions *= 2
+        self.in_use = vec[i64]([0] * regions)
+        self.moved_bytes = 0
+        self.begin_walk(COUNTING)
+
+    def step(self) -> bool:
+        """Do some microseconds of work; False when the pass is over."""
+        if self.lists:
+            self.walk()
+        elif self.phase == COUNTING:
+            self.choose_sources()
+            self.begin_walk(MOVING)
+        elif self.kept:
+            self.phase = FREEING
+            del self.kept[-BLOCKS_PER_STEP:]
+        else:
+            self.phase = IDLE
+            self.in_use = vec[i64]()
+        return self.phase != IDLE
+
+    def begin_walk(self, phase: i64) -> None:
+        self.phase = phase
+        for database in self.keyspace.databases:
+            tables = database.tables()
+            for table in tables:
+                table.add_blocks(self.lists)
+            if database.timed_hashes.hashes is not None:
+                database.timed_hashes.hashes.add_blocks(self.lists)
+            arena = tables[0].arena if tables else None  # they share it
+            if arena is not None and phase == COUNTING:
+                self.lists.append(arena.pages)
+
+    def walk(self) -> None:
+        work: i64 = BLOCKS_PER_STEP
+        while work > 0 and self.lists:
+            while len(self.left) < len(self.lists):
+                self.left = append(self.left, FROM_THE_END)
+            depth: i64 = len(self.lists)
+            items = self.lists[depth - 1]
+            left: i64 = min(self.left[depth - 1], i64(len(items)))
+            work -= 1
+            if left == 0:
+                self.lists.pop()
+                self.left, left = pop(self.left)
+                continue
+            while left > 0 and work >= 0 and len(self.lists) == depth:
+                prefetch_item(items, left - LOOK_AHEAD, 24)
+                if self.visit(items, left - 1):
+                    left -= 1
+                work -= 1
+            self.left[depth - 1] = left
+
+    def visit(self, items: list[Any], index: i64) -> bool:
+        """Count or move an item; False where that has to be tried again."""
+        item = items[index]
+        if isinstance(item, bytes):
+            if self.must_move(item):
+                copy = heap_copy(item)
+                if not self.accepts(copy, item):
+                    return False
+                items[index] = copy
+        elif isinstance(item, Node):
+            if self.must_move(item.data):
+                copy = heap_copy(item.data)
+                if not self.accepts(copy, item.data):
+                    return False
+                item.data = copy
+        elif isinstance(item, Value):
+            item.add_blocks(self.lists)
+        elif isinstance(item, bytearray):
+            self.count(address_of(item), len(item))
+        return True
+
+    # -- counting -----------------------------------------------------------------------------------------
+
+    def region_of(self, address: i64) -> i64:
+        return address >> REGION_SHIFT & (len(self.in_use) - 1)
+
+    def count(self, address: i64, size: i64) -> None:
+        """Regions that a block covers entirely are left out: they are neither sources nor have holes."""
+        head: i64 = min(size, REGION_BYTES - (address & (REGION_BYTES - 1)))
+        self.in_use[self.region_of(address)] += head
+        if head < size:
+            self.in_use[self.region_of(address + size)] += (address + size) & (REGION_BYTES - 1)
+
+    def choose_sources(self) -> None:
+        """The emptiest regions, as many as fit well into the holes of the others."""
+        regions = vec[i64]([0] * (SOURCE_GRADE_MAX + 1))
+        holes: i64 = 0
+        for used in self.in_use:
+            if 0 < used < REGION_BYTES:
+                holes += REGION_BYTES - used
+                if used >> GRADE_SHIFT <= SOURCE_GRADE_MAX:
+                    regions[used >> GRADE_SHIFT] += 1
+        moving: i64 = 0
+        self.source_bytes = 0
+        for grade in range(i64(SOURCE_GRADE_MAX + 1)):
+            most: i64 = ((grade + 1) << GRADE_SHIFT) - 1
+            moving += regions[grade] * most
+            holes -= regions[grade] * (REGION_BYTES - most)
+            if moving > FRESH_BYTES + holes * 2 // 3:
+                return
+            self.source_bytes = most
+
+    # -- moving -------------------------------------------------------------------------------------------
+
+    def is_in_source(self, block: bytes) -> bool:
+        return 0 < self.in_use[self.region_of(address_of(block))] <= self.source_bytes
+
+    def must_move(self, block: bytes) -> bool:
+        """In the first walk, count a block; in the second, tell whether it is to be moved."""
+        size: i64 = len(block)
+        if size <= 1:
+            return False  # CPython has one object for each of these
+        if self.phase == COUNTING:
+            self.count(address_of(block), heap_bytes(size))
+            return False
+        if size <= MOVED_MAX_BYTES and self.is_in_source(block):
+            return True
+        self.keyspace.state.defrag_misses += 1
+        return False
+
+    def accepts(self, copy: bytes, original: bytes) -> bool:
+        """Whether a copy is to replace its original. The other one stays allocated until the end."""
+        if self.is_in_source(copy):
+            self.kept.append(copy)
+            return False
+        self.kept.append(original)
+        self.moved_bytes += heap_bytes(len(copy))
+        self.keyspace.state.defrag_hits += 1
+        return True
