@@ -154,17 +154,18 @@ def run_footprint(
         missed += misses
     if not rows:
         return []
-    growth = {name: footprint.growth_under_limit_mb(name, command) for name, command in commands.items()}
-    sizes = " / ".join(f"{size:.0f}" for size in growth.values())
-    limited = f"Under `maxmemory 100mb`, hashes of 6 x 200 B make resident memory grow by {sizes} MiB."
-    print(limited)
-    if growth[SUBJECT] >= footprint.LIMITED_MOST_MB:
-        missed.append(limited)
+    limited = []
+    for data, phases in footprint.LIMITED.items():
+        growth = {
+            name: footprint.growth_under_limit_mb(name, each, phases) for name, each in commands.items()
+        }
+        limited.append([data, " / ".join(f"{size:.0f}" for size in growth.values())])
+        print(*limited[-1], flush=True)
+        if growth[SUBJECT] >= footprint.LIMITED_MOST_MB:
+            missed.append(f"{data}: {growth[SUBJECT]:.0f} MiB under maxmemory 100mb")
     if output is not None:
-        table = report.table(footprint.HEADER, rows)
-        report.replace_section(
-            output, "footprint", [report.provenance(servers, "one run"), "", *table, "", limited]
-        )
+        tables = [*report.table(footprint.HEADER, rows), "", *report.table(footprint.LIMITED_HEADER, limited)]
+        report.replace_section(output, "footprint", [report.provenance(servers, "one run"), "", *tables])
     return missed
 
 

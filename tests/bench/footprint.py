@@ -17,6 +17,7 @@ from support.servers import wait_until
 from support.wire import WireClient
 
 HEADER = ["data", "keys", "bytes per key", "used_memory", "BGSAVE", "AOF rewrite", "full sync", "returned"]
+LIMITED_HEADER = ["under `maxmemory 100mb`, allkeys-lru", "peak resident growth, MiB"]
 ACCOUNT_TOLERANCE = 0.15
 FORK_MOST = 0.10
 RETURNED_LEAST = 0.80
@@ -54,6 +55,7 @@ SHAPES = (
     string(100, 1_000_000, DELETE),
     string(400, 400_000, FLUSH),
     string(2000, 100_000, EXPIRE),
+    string(5000, 50_000, FLUSH),
     string(10_000, 20_000, DELETE),
     Shape("session hash", 300_000, f"HSET {EACH} {SESSION}", f"HGETALL {ANY}", EXPIRE, 1, True),
     Shape("job hash", 200_000, f"HSET {EACH} {JOB}", f"HGETALL {ANY}", DELETE, 1, True),
@@ -74,6 +76,10 @@ SHAPES = (
     ),
     Shape("hash, 200 x 20 B", 12_000, several("HSET", 200, f"field# {text(20)}"), f"HGETALL {ANY}"),
     Shape("set, 2 x 80 B", 500_000, several("SADD", 2, f"#{text(79)}"), f"SMEMBERS {ANY}"),
+    Shape(
+        "set, 200 x 36 B", 20_000, several("SADD", 50, f"{NUMBER}#{text(22)}"), f"SMEMBERS {ANY}", DELETE, 4
+    ),
+    Shape("set, 600 x 14 B", 15_000, several("SADD", 50, f"{NUMBER}#"), f"SMEMBERS {ANY}", FLUSH, 12),
     Shape("sorted set, 2 x 80 B", 500_000, several("ZADD", 2, f"# #{text(79)}"), f"ZRANGE {ANY} 0 -1"),
     Shape(
         "sorted set, 1,000 x 40 B",
@@ -85,6 +91,7 @@ SHAPES = (
     ),
     Shape("list, 20 x 100 B", 70_000, several("RPUSH", 20, text(100)), f"LRANGE {ANY} 0 -1"),
     Shape("list, 60 x 100 B", 15_000, several("RPUSH", 20, text(100)), f"LRANGE {ANY} 0 -1", FLUSH, 3),
+    Shape("list, 200 x 50 B", 15_000, several("RPUSH", 20, text(50)), f"LRANGE {ANY} 0 -1", FLUSH, 10),
     Shape("list, 500 x 100 B", 3000, several("RPUSH", 50, text(100)), f"LRANGE {ANY} 0 -1", DELETE, 10),
     Shape("stream, 500 x 300 B", 1000, f"XADD {EACH} * body {text(300)}", f"XRANGE {ANY} - +", FLUSH, 500),
     Shape("stream, 5 x 300 B", 50_000, f"XADD {EACH} * body {text(300)}", f"XRANGE {ANY} - +", FLUSH, 5),
@@ -106,9 +113,18 @@ SHAPES = (
         5,
         afterwards=GROUP,
     ),
+    Shape("HyperLogLog, dense", 15_000, several("PFADD", 2000, "#"), f"PFCOUNT {ANY}"),
     Shape("array, 5 x 100 B", 200_000, several("ARINSERT", 5, text(100)), f"ARGET {ANY} 2", on_valkey=False),
     Shape("array, 500 x 100 B", 2500, several("ARINSERT", 500, text(100)), f"ARGET {ANY} 2", on_valkey=False),
 )
+DRIFT = ((60, 1_500_000), (2000, 70_000), (20_000, 7000), (50_000, 3000), (300, 400_000))  # bytes, keys
+LIMITED = {
+    "hashes of 6 x 200 B": [(LONG_HASH, 240_000)],
+    "strings of 60 B, then 2, 20 and 50 KB, then 300 B": [
+        (f"SET {EACH} {text(size)}", keys) for size, keys in DRIFT
+    ],
+    "hashes of those sizes": [(several("HSET", 6, f"# {text(size // 6)}"), keys) for size, keys in DRIFT],
+}
 
 
 def kernel_figure(pid: int | str, name: str) -> int:
@@ -220,10 +236,15 @@ def measure(commands: dict[str, list[str]], shape: Shape) -> tuple[list[str], li
     return cells, [f"{shape.name}: {what}" for what, is_missed in bounds.items() if is_missed], servers
 
 
-def growth_under_limit_mb(name: str, command: Sequence[str]) -> float:
-    """Resident growth under `maxmemory 100mb`, after three times as much in hashes with long values."""
-    with BenchmarkServer(name, command, evicting("100mb").split()) as server:
+def growth_under_limit_mb(name: str, command: Sequence[str], phases: Sequence[tuple[str, int]]) -> float:
+    """Peak resident growth under `maxmemory 100mb` while each request in turn is sent for so many new keys."""
+    with BenchmarkServer(name, command, evicting("100mb").split()) as server, ThreadPoolExecutor(1) as pool:
         server.start()
-        empty = server.resident_bytes()
-        fill(server, [LONG_HASH], 240_000)
-        return (server.resident_bytes() - empty) / 2**20
+        empty = peak = server.resident_bytes()
+        for number, (request, keys) in enumerate(phases):
+            filling = pool.submit(fill, server, [request.replace("application", f"generation{number}")], keys)
+            while not filling.done():
+                time.sleep(0.01)
+                peak = max(peak, server.resident_bytes())
+            filling.result()
+        return (peak - empty) / 2**20

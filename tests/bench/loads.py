@@ -59,6 +59,7 @@ LOADS = (
     Load("GET 200 B, allkeys-lru", [f"GET {ANY}"], strings(200), directives=evicting("2gb")),
     Load("SET 1 KB, evicting", strings(1000, ANY), strings(1000), 10**7, evicting("200mb"), 250_000),
     Load("MGET of 20, 100 B", ["MGET" + f" {ANY}" * 20], strings(100)),
+    Load("SET and GET 10 KB", [*strings(10_000, ANY), f"GET {ANY}"], strings(10_000), 20_000),
     Load("GET 100 KB", [f"GET {ANY}"], strings(100_000), 2000),
     Load(
         "cache, mixed sizes, skewed, LFU",
@@ -82,6 +83,12 @@ LOADS = (
         100_000,
     ),
     Load(
+        "hashes with an 8 KB value",
+        [f"HGET {ANY} status", f"HINCRBY {ANY} attempts 1"],
+        [f"HSET {EACH} status queued attempts 1 data {text(8000)}"],
+        20_000,
+    ),
+    Load(
         "rate limiter in MULTI",
         ["MULTI", f"INCR {HOT}", f"EXPIRE {SAME} 60", "EXEC"],
         [f"SET {EACH} 1 EX 600"],
@@ -92,6 +99,12 @@ LOADS = (
         [f"LPUSH queue {text(300)}", f"LMOVE queue {OWN} RIGHT LEFT", f"LREM {OWN} 1 {text(300)}"],
         [f"LPUSH queue {text(300)}"],
         100_000,
+    ),
+    Load(
+        "capped lists",
+        [f"LPUSH {ANY} {text(120)}", f"LTRIM {SAME} 0 49", f"LRANGE {ANY} 0 9"],
+        [f"LPUSH {EACH}" + f" {text(120)}" * 50],
+        20_000,
     ),
     Load(
         "stream groups",
