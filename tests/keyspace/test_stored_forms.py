@@ -169,6 +169,28 @@ def test_defragmentation_holds_nothing_after_a_flush_in_mid_pass() -> None:
     assert everything(server) == {b"new": (LONG, -1)}
 
 
+@pytest.mark.parametrize("size", [1, 60, 500, 8000, 20_000])
+def test_a_field_is_overwritten_in_one_hash_only(size: int) -> None:
+    server = Server()
+    fields = {b"n": b"125", b"data": b"x" * size, b"status": b"queued"}
+    server("HSET", "k", *(word for pair in fields.items() for word in pair))
+    server("EXPIRE", "k", 100)
+    server("COPY", "k", "copy")
+    assert [server("HINCRBY", "k", "n", 1) for _ in range(4)] == [126, 127, 128, 129]
+    assert server("HSET", "k", "status", "failed") == server("HSET", "k", "data", b"y" * size) == 0
+    assert server.content(b"k") == {b"n": b"129", b"data": b"y" * size, b"status": b"failed"}
+    assert server.content(b"copy") == fields
+    assert server("TTL", "k") == 100
+
+
+def test_a_value_of_the_same_size_obeys_a_lowered_threshold() -> None:
+    server = Server()
+    server("HSET", "k", "f", "x" * 40)
+    server.engine.limits.hash_max_listpack_value = 10
+    server("HSET", "k", "f", "y" * 40)
+    assert server("OBJECT", "ENCODING", "k") == b"hashtable"
+
+
 @pytest.mark.parametrize("size", [10, 97, 2047, 2048, 32767, 32768])
 def test_a_string_is_overwritten_without_touching_its_neighbours_or_copies(size: int) -> None:
     server = Server()

@@ -100,7 +100,7 @@ def heap_copy(data: bytes) -> bytes:
     return bytes(memoryview(data))
 
 
-def address_of(data: bytes | bytearray) -> i64:
+def address_of(data: bytes | bytearray | BytesWriter) -> i64:
     """Where the content is in memory; interpreted code knows only where the object is."""
     return id(data)
 

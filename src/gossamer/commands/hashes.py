@@ -16,6 +16,7 @@ from gossamer.base.numbers import (
     NotFinite,
     add_long_double,
     format_int,
+    format_int_with,
     is_infinite_long_double,
 )
 from gossamer.commands.arguments import integer_argument, integer_argument_or, negatable_argument
@@ -59,6 +60,17 @@ def set_fields(session: Session, argv: list[bytes], name: bytes) -> i64:
         raise CommandError(wrong_arity(name))
     key = argv[1]
     value = session.db.lookup_hash(key, True)
+    added: i64 = 0
+    if value is None or size > 4 or not session.db.overwrite_field(key, value, argv[2], argv[3]):
+        added = store_pairs(session, value, argv)
+    session.changed(key, NOTIFY_HASH, b"hset", (size - 2) >> 1)  # every pair counts as a change
+    if session.state.notify_mask & NOTIFY_SUBKEYS:
+        session.notify_fields(b"hset", key, argv[2::2])
+    return added
+
+
+def store_pairs(session: Session, value: Hash | None, argv: list[bytes]) -> i64:
+    size: i64 = len(argv)
     before: bytes | None = None
     if value is None:
         value = Hash(session.limits)
@@ -73,10 +85,7 @@ def set_fields(session: Session, argv: list[bytes], name: bytes) -> i64:
             added += 1
         index += 2
     if before is None or value.packed() is not before:
-        session.db.store(key, value)
-    session.changed(key, NOTIFY_HASH, b"hset", (size - 2) >> 1)  # every pair counts as a change
-    if session.state.notify_mask & NOTIFY_SUBKEYS:
-        session.notify_fields(b"hset", key, argv[2::2])
+        session.db.store(argv[1], value)
     return added
 
 
@@ -165,8 +174,10 @@ def hincrby(session: Session, argv: list[bytes]) -> None:
     if (increment < 0 and old < lowest - increment) or (increment > 0 and old > highest - increment):
         raise CommandError(OVERFLOW)
     total: i64 = old + increment
-    value.set_keeping_time(field, format_int(total))
-    session.db.store(key, value)
+    text = format_int_with(session.state.scratch, total)
+    if not session.db.overwrite_field(key, value, field, text):
+        value.set_keeping_time(field, text)
+        session.db.store(key, value)
     field_changed(session, key, b"hincrby", field)
     session.reply.integer(total)
 

@@ -29,7 +29,7 @@ PAGE_SHARE: Final = 32  # a new page adds this fraction to its class, so a small
 PAGES_PER_LIST: Final = 512  # when they are handed over
 PREFETCH_MAX_BYTES: Final = 512  # the processor sees by itself that a longer copy goes on
 FEW_HANDLES: Final = 256  # an arena that never had more keeps its lists when it becomes empty
-SPARE_CELL_MAX_BYTES: Final = 1024  # a page of one larger cell is not kept as a spare
+SPARE_CELL_MAX_BYTES: Final = 2080  # a page of one larger cell is not kept as a spare
 _NO_PAGE: Final = bytearray()
 _NEW_PLACES: Final = bytes(16 * PLACE_BYTES)
 

@@ -151,6 +151,19 @@ class Hash(Value):
             self.located = field if self.located_at >= 0 else None
         return self.located_at
 
+    def place_for(self, field: bytes, value: bytes) -> i64:
+        """The position of a field's value in `pairs` if set() would change nothing but its bytes; else -1."""
+        position = self.locate(field)
+        longest: i64 = self.limits.hash_max_listpack_value
+        if position < 0 or (not self.compact and (len(field) > longest or len(value) > longest)):
+            return -1
+        position += listpack.entry_bytes(self.pairs, position)
+        return (
+            position
+            if listpack.entry_bytes(self.pairs, position) == listpack.encoded_size(value)
+            else i64(-1)
+        )
+
     def get(self, field: bytes) -> bytes | None:
         """The value of a field."""
         table = self.table

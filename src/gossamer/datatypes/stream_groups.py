@@ -26,7 +26,7 @@ RELEASED_BYTES: Final = BYTES_OVERHEAD + ID_BYTES + 56
 
 GROUP_ROW_BYTES: Final = ID_BYTES + 3 * 8
 # The objects behind a group and behind a consumer, with their share of the dictionaries.
-GROUP_BYTES: Final = 3 * OBJECT_BYTES + BYTES_OVERHEAD + 4 * 64 + 100
+GROUP_BYTES: Final = 3 * OBJECT_BYTES + BYTES_OVERHEAD + 4 * 64 + 200
 CONSUMER_BYTES: Final = 2 * OBJECT_BYTES + BYTES_OVERHEAD + 2 * 64 + 200
 
 

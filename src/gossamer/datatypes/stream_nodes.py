@@ -28,6 +28,7 @@ from gossamer.datatypes.stream_ids import id_milliseconds, id_sequence, make_id,
 
 ENTRY_DELETED: Final = 1
 ENTRY_SAME_FIELDS: Final = 2
+INLINE_BYTES: Final = 256  # a BytesWriter holds so much within its object
 
 _TWO_TO_64: Final = 1 << 64
 _UNBOXED_MAX: Final = (1 << 61) - 1
@@ -293,7 +294,7 @@ class OpenNode:
 
     def buffer_bytes(self) -> i64:
         """What `body` has allocated: it doubles."""
-        size: i64 = 256
+        size: i64 = INLINE_BYTES
         while size < len(self.body):
             size *= 2
         return size

@@ -51,7 +51,7 @@ from gossamer.datatypes.value import BYTES_OVERHEAD, OBJECT_BYTES, Value
 
 NODE_BYTES_MAX: Final = 1 << 30  # of a node, and of the fields and values of one entry
 NODE_OVERHEAD_BYTES: Final = 2 * BYTES_OVERHEAD + ID_BYTES + 16
-OPEN_NODE_BYTES: Final = 2 * OBJECT_BYTES + 400
+OPEN_NODE_BYTES: Final = 2 * OBJECT_BYTES + 560
 COPIED_NODE_MAX_BYTES: Final = 16384
 STEPS_FROM_END: Final = 8
 STREAM_BYTES: Final = 4 * OBJECT_BYTES + 3 * 64 + 3 * (BYTES_OVERHEAD + ID_BYTES)
@@ -148,6 +148,7 @@ class Stream(Value):
 
     def add_blocks(self, lists: list[list[Any]]) -> None:
         lists.append(self.nodes)
+        lists.append([self.open_node])
         for group in self.groups.values():
             lists.append(group.pending.chunks)
 

@@ -20,6 +20,7 @@ from gossamer.base.errors import CommandError
 from gossamer.base.intrinsics import lent, load
 from gossamer.base.limits import POLICY_WRITES_TOUCH
 from gossamer.base.numbers import parse_int64, parse_int64_within
+from gossamer.datatypes import listpack
 from gossamer.datatypes.buckets import META_ARENA, META_KIND, META_OBJECT, META_OUTSIDE
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.lists import List
@@ -323,10 +324,10 @@ class Database(Storage):
         size: i64 = self.found_string_length()
         end: i64 = offset + i64(len(piece))
         table = self.table
-        if end <= size and table.at_meta & META_ARENA:
-            table.own_arena().overwrite(table.found_reference(), offset, piece)
+        if end <= size and not table.at_meta & META_OBJECT:
+            self.overwrite_found_payload(offset, piece)
             self.keep_access()
-            table.set_found_head(KIND_STRING_RAW | META_ARENA, table.at_expire)
+            table.set_found_head(KIND_STRING_RAW | table.at_meta & META_ARENA, table.at_expire)
             return size
         if size < BUFFER_MIN_BYTES and end < BUFFER_MIN_BYTES:
             value = overwritten(self.table.found_payload(), offset, piece)
@@ -350,6 +351,25 @@ class Database(Storage):
     def store(self, key: bytes, value: Value) -> None:
         """Write a created or changed Value; an expire time that the key has is kept."""
         self.store_with_expire(key, value, KEEP_EXPIRE)
+
+    def overwrite_field(self, key: bytes, value: Hash, field: bytes, text: bytes) -> bool:
+        """Set a field of a packed hash where it is stored; False, and nothing done, unless its size stays the same.
+
+        After True, `value` is outdated and must not be used.
+        """
+        if value.table is not None or value.ref >= 0 or self.table.at_key is not key:
+            return False
+        position = value.place_for(field, text)
+        if position < 0:
+            return False
+        entry = self.state.scratch
+        entry.truncate(0)
+        listpack.write_element(entry, text)
+        value.pairs = listpack.EMPTY  # a second reference would force a copy
+        self.overwrite_found_payload(position, entry.getvalue())
+        self.keep_access()
+        self.table.set_found_head(self.table.at_meta, self.table.at_expire)
+        return True
 
     def store_with_expire(self, key: bytes, value: Value, expire_ms: i64) -> None:
         """Write a Value with an expire time (Unix ms), NO_EXPIRE or KEEP_EXPIRE."""

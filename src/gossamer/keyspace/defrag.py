@@ -10,11 +10,13 @@ replaces bytes by equal ones.
 
 from typing import Any, Final, final
 
+from librt.strings import BytesWriter
 from librt.vecs import append, pop, vec
 from mypy_extensions import i64
 
 from gossamer.base.intrinsics import address_of, heap_copy, prefetch_item
 from gossamer.datatypes.list_nodes import Node
+from gossamer.datatypes.stream_nodes import INLINE_BYTES, OpenNode
 from gossamer.datatypes.value import Value, heap_bytes
 from gossamer.keyspace.keyspace import Keyspace
 
@@ -46,8 +48,7 @@ class Defragmenter:
         self.left: vec[i64] = vec[i64]()  # how many items of each
         self.in_use: vec[i64] = vec[i64]()  # bytes by region; regions that are far apart may share an item
         self.source_bytes: i64 = 0  # a region with no more than this in use is a source
-        self.moved_bytes: i64 = 0
-        self.kept: list[bytes] = []
+        self.kept: list[object] = []
 
     def start(self, span_bytes: i64) -> None:
         """Begin a pass over a heap that has been up to that large."""
@@ -55,7 +56,6 @@ class Defragmenter:
         while regions << REGION_SHIFT < 2 * span_bytes:
             regions *= 2
         self.in_use = vec[i64]([0] * regions)
-        self.moved_bytes = 0
         self.begin_walk(COUNTING)
 
     def step(self) -> bool:
@@ -109,17 +109,26 @@ class Defragmenter:
         """Count or move an item; False where that has to be tried again."""
         item = items[index]
         if isinstance(item, bytes):
-            if self.must_move(item):
+            if self.must_move(address_of(item), len(item)):
                 copy = heap_copy(item)
-                if not self.accepts(copy, item):
+                if not self.accepts(address_of(copy), copy, item):
                     return False
                 items[index] = copy
         elif isinstance(item, Node):
-            if self.must_move(item.data):
+            if self.must_move(address_of(item.data), len(item.data)):
                 copy = heap_copy(item.data)
-                if not self.accepts(copy, item.data):
+                if not self.accepts(address_of(copy), copy, item.data):
                     return False
                 item.data = copy
+        elif isinstance(item, OpenNode):
+            if item.buffer_bytes() > INLINE_BYTES and self.must_move(
+                address_of(item.body), item.buffer_bytes()
+            ):
+                body = BytesWriter()
+                body.write(item.body.getvalue())
+                if not self.accepts(address_of(body), body, item.body):
+                    return False
+                item.body = body
         elif isinstance(item, Value):
             item.add_blocks(self.lists)
         elif isinstance(item, bytearray):
@@ -159,28 +168,26 @@ class Defragmenter:
 
     # -- moving -------------------------------------------------------------------------------------------
 
-    def is_in_source(self, block: bytes) -> bool:
-        return 0 < self.in_use[self.region_of(address_of(block))] <= self.source_bytes
+    def is_in_source(self, address: i64) -> bool:
+        return 0 < self.in_use[self.region_of(address)] <= self.source_bytes
 
-    def must_move(self, block: bytes) -> bool:
+    def must_move(self, address: i64, size: i64) -> bool:
         """In the first walk, count a block; in the second, tell whether it is to be moved."""
-        size: i64 = len(block)
         if size <= 1:
             return False  # CPython has one object for each of these
         if self.phase == COUNTING:
-            self.count(address_of(block), heap_bytes(size))
+            self.count(address, heap_bytes(size))
             return False
-        if size <= MOVED_MAX_BYTES and self.is_in_source(block):
+        if size <= MOVED_MAX_BYTES and self.is_in_source(address):
             return True
         self.keyspace.state.defrag_misses += 1
         return False
 
-    def accepts(self, copy: bytes, original: bytes) -> bool:
-        """Whether a copy is to replace its original. The other one stays allocated until the end."""
-        if self.is_in_source(copy):
+    def accepts(self, address: i64, copy: object, original: object) -> bool:
+        """Whether a copy at that address is to replace its original. The other one stays allocated until the end."""
+        if self.is_in_source(address):
             self.kept.append(copy)
             return False
         self.kept.append(original)
-        self.moved_bytes += heap_bytes(len(copy))
         self.keyspace.state.defrag_hits += 1
         return True

@@ -13,6 +13,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.crc16 import key_slot
+from gossamer.base.intrinsics import splice_item
 from gossamer.datatypes.arena import charged_bytes
 from gossamer.datatypes.buckets import (
     DIRECTORY_SLOT_BYTES,
@@ -142,6 +143,17 @@ class Storage:
             held = table.found_object()
             size += held_bytes(held) + (held.memory_bytes() if isinstance(held, Value) else 0)
         return size
+
+    def overwrite_found_payload(self, at: i64, piece: bytes) -> None:
+        """Overwrite a range that is within the string or packed value found last."""
+        table = self.table
+        if table.at_meta & META_ARENA:
+            table.own_arena().overwrite(table.found_reference(), at, piece)
+        elif table.at_meta & META_OBJECT:
+            number = table.found_reference()
+            splice_item(table.outside.strings, number, at, at + len(piece), piece)
+        else:
+            table.splice_found(table.at_payload + at, table.at_payload + at + len(piece), piece)
 
     def insert_value(self, key: bytes, value: Value, expire_ms: i64) -> None:
         """Add a value that is not held, under a key that was just not found."""
