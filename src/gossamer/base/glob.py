@@ -51,6 +51,10 @@ def match(pattern: bytes, data: bytes, nocase: bool) -> bool:
                 star_at = at
                 star_position = position
                 continue
+            if element == data[position] and element != _CLASS_OPEN and element != _BACKSLASH:
+                at += 1
+                position += 1
+                continue
             following = _after_element(pattern, at, data[position], nocase)
         if following >= 0:
             at = following

@@ -211,7 +211,7 @@ def bitcount(session: Session, argv: list[bytes]) -> None:
     if wanted.start > wanted.end:
         session.reply.integer(0)
         return
-    total: i64 = count_found(db, wanted.start, wanted.end + 1)
+    total: i64 = db.found_string_ones(wanted.start, wanted.end + 1)
     if wanted.first_mask:
         total -= count_bits(_BYTE[byte_found(db, wanted.start) & wanted.first_mask], 0, 1)
     if wanted.last_mask:
@@ -222,19 +222,6 @@ def bitcount(session: Session, argv: list[bytes]) -> None:
 def byte_found(db: Database, at: i64) -> i64:
     """One byte of the string found last."""
     return db.found_string_number(at, 1)
-
-
-def count_found(db: Database, start: i64, stop: i64) -> i64:
-    """The set bits in a part of the string found last."""
-    plain = db.found_plain_string()
-    if plain is not None:
-        return count_bits(plain, start, stop)
-    total: i64 = 0
-    while start < stop:
-        until: i64 = start + _CHUNK_BYTES if start + _CHUNK_BYTES < stop else stop
-        total += count_bits(db.found_string_cut(start, until), 0, until - start)
-        start = until
-    return total
 
 
 def find_found(db: Database, start: i64, stop: i64, bit: i64) -> i64:

@@ -17,7 +17,16 @@ from typing import Any, Final, final
 from librt.strings import BytesWriter
 from mypy_extensions import i64
 
-from gossamer.base.intrinsics import copy_span, cut, load, prefetch_item, prefetch_span, store, write_span
+from gossamer.base.intrinsics import (
+    copy_span,
+    count_ones,
+    cut,
+    load,
+    prefetch_item,
+    prefetch_span,
+    store,
+    write_span,
+)
 
 VALUE_MAX_BYTES: Final = 0x7FFF  # also the mask of the length in a place
 HANDLE_BYTES: Final = 4
@@ -29,7 +38,7 @@ PAGE_SHARE: Final = 32  # a new page adds this fraction to its class, so a small
 PAGES_PER_LIST: Final = 512  # when they are handed over
 PREFETCH_MAX_BYTES: Final = 512  # the processor sees by itself that a longer copy goes on
 FEW_HANDLES: Final = 256  # an arena that never had more keeps its lists when it becomes empty
-SPARE_CELL_MAX_BYTES: Final = 2080  # a page of one larger cell is not kept as a spare
+SPARE_CELL_MAX_BYTES: Final = 1040  # a page of one larger cell is not kept as a spare
 _NO_PAGE: Final = bytearray()
 _NEW_PLACES: Final = bytes(16 * PLACE_BYTES)
 
@@ -102,6 +111,12 @@ class Arena:
         """The number at an offset that is within a value."""
         place = self.place(handle)
         return load(self.pages[place >> 32], (place >> OFFSET_SHIFT & OFFSET_MASK) + at, width)
+
+    def ones(self, handle: i64, start: i64, end: i64) -> i64:
+        """The set bits in a range that is within a value."""
+        place = self.place(handle)
+        at: i64 = place >> OFFSET_SHIFT & OFFSET_MASK
+        return count_ones(self.pages[place >> 32], at + start, at + end)
 
     def overwrite(self, handle: i64, at: i64, piece: bytes) -> None:
         """Overwrite a range that is within a value."""

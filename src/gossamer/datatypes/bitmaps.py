@@ -141,10 +141,18 @@ def invert(data: bytes) -> bytes:
 # -- fields: values go up to 64 bits, so they are plain ints ------------------------------------------------
 
 
+def big_endian(piece: bytes) -> int:
+    """int.from_bytes(), which compiled code would call by name."""
+    whole = 0
+    for i in range(len(piece)):
+        whole = whole << 8 | piece[i]
+    return whole
+
+
 def field_in(piece: bytes, offset: i64, bits: i64, signed: bool) -> int:
     """The field at bit `offset` of `piece`, which ends with the byte in which the field ends."""
     after: i64 = 8 * len(piece) - offset - bits
-    value = (int.from_bytes(piece, "big") >> int(after)) & ((1 << int(bits)) - 1)
+    value = (big_endian(piece) >> int(after)) & ((1 << int(bits)) - 1)
     if signed and value >> int(bits - 1):
         value -= 1 << int(bits)
     return value
@@ -154,9 +162,12 @@ def piece_with_field(piece: bytes, offset: i64, bits: i64, value: int) -> bytes:
     """`piece`, as field_in takes it, with the low `bits` of `value` in the field."""
     after = int(8 * len(piece) - offset - bits)
     mask = (1 << int(bits)) - 1
-    whole = int.from_bytes(piece, "big")
+    whole = big_endian(piece)
     whole = whole & ~(mask << after) | (value & mask) << after
-    return whole.to_bytes(len(piece), "big")
+    out = BytesWriter()
+    for shift in range(8 * len(piece) - 8, -8, -8):
+        out.append(u8(whole >> shift & 0xFF))
+    return out.getvalue()
 
 
 def fitted(value: int, bits: i64, signed: bool, saturates: bool) -> int:

@@ -17,7 +17,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
-from gossamer.base.intrinsics import lent, load
+from gossamer.base.intrinsics import count_ones, lent, load
 from gossamer.base.limits import POLICY_WRITES_TOUCH
 from gossamer.base.numbers import parse_int64, parse_int64_within
 from gossamer.datatypes import listpack
@@ -231,6 +231,15 @@ class Database(Storage):
         if table.at_meta & META_OBJECT:
             return load(table.outside.strings[table.found_reference()], at, width)
         return load(table.buckets[table.at_bucket], table.at_payload + at, width)
+
+    def found_string_ones(self, start: i64, stop: i64) -> i64:
+        """The set bits in a range that is within the string found last; raises WRONGTYPE."""
+        table = self.table
+        if table.at_meta & META_KIND > KIND_LAST_STRING:
+            return count_ones(self.found_buffer().data, start, stop)
+        if table.at_meta & META_ARENA:
+            return table.own_arena().ones(table.found_reference(), start, stop)
+        return count_ones(table.found_payload(), start, stop)
 
     def found_plain_string(self) -> bytes | None:
         """The string found last; None where it is long and changed in place. Raises WRONGTYPE."""
