@@ -8,7 +8,7 @@ from gossamer.base.build import compiled
 from gossamer.base.clock import ManualClock
 from gossamer.base.compat import REDIS_88
 from gossamer.config.config import Config
-from gossamer.keyspace import entries
+from gossamer.keyspace import entries, storage
 from gossamer.server.assembly import assemble_engine
 
 STREAMS = """XADD K * f #; XADD K #-# f v; XADD K #-# f v; XADD K ACKED MAXLEN ~ 1 * f v; XGROUP CREATE K G 0 MKSTREAM
@@ -53,9 +53,19 @@ def run(writes, reads, check=lambda engine: None):
     ids=["streams", "streams of several nodes", "arrays"],
 )
 def test_replies_are_those_of_values_that_are_never_packed(monkeypatch, packer, writes, reads):
+    monkeypatch.setattr(storage, "FEW_STREAMS", 0)
     packed = run(writes, reads)
     monkeypatch.setattr(entries, packer, lambda value: None)
     assert packed == run(writes, reads)
+
+
+def test_held_streams_are_counted():
+    def check(engine):
+        for database in engine.keyspace.databases[:2]:
+            values = [database.found_value() for key in database.keys() if database.locate(key)]
+            assert database.held_streams == sum(getattr(value, "ref", -1) >= 0 for value in values)
+
+    run(STREAMS, [], check)
 
 
 def test_packed_arrays_are_counted():

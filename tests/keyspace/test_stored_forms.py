@@ -9,6 +9,7 @@ from gossamer.base.clock import ManualClock
 from gossamer.base.limits import POLICIES
 from gossamer.keyspace.defrag import MOVING, Defragmenter
 from gossamer.keyspace.expiry import ExpireCycle
+from gossamer.keyspace.storage import FEW_STREAMS
 from gossamer.persistence.aof_content import write_commands
 from gossamer.resp.parser import RequestParser
 from gossamer.server.assembly import assemble_engine
@@ -191,7 +192,7 @@ def test_a_value_of_the_same_size_obeys_a_lowered_threshold() -> None:
     assert server("OBJECT", "ENCODING", "k") == b"hashtable"
 
 
-@pytest.mark.parametrize("size", [10, 97, 2047, 2048, 32767, 32768])
+@pytest.mark.parametrize("size", [10, 96, 97, 2047, 2048, 32767, 32768])
 def test_a_string_is_overwritten_without_touching_its_neighbours_or_copies(size: int) -> None:
     server = Server()
     value = random.Random(size).randbytes(size)
@@ -278,6 +279,35 @@ def test_a_stream_of_several_nodes_is_packed_unless_it_is_large_or_busy(
     server("RESTORE", "k", 0, server("DUMP", "k"), "REPLACE")
     assert (server.db.values_bytes == 0) == is_packed
     assert server.content(b"k") == model[-most:]
+
+
+def test_streams_with_groups_are_packed_once_they_are_many() -> None:
+    server = Server()
+    keys = range(FEW_STREAMS + 20)
+    for key in keys:
+        server("XGROUP", "CREATE", key, "g", 0, "MKSTREAM")
+        server("XADD", key, "1-1", "f", "v")
+        server("XREADGROUP", "GROUP", "g", "c", "STREAMS", key, ">")
+    assert server.db.held_streams == server.db.table.outside.count == FEW_STREAMS
+    assert all(server("XPENDING", key, "g") == [1, b"1-1", b"1-1", [[b"c", b"1"]]] for key in keys)
+
+
+@pytest.mark.parametrize("by_slot", [False, True])
+def test_scan_hides_due_keys_at_every_stage_of_the_expire_cycle(by_slot: bool) -> None:
+    rng = random.Random(5)
+    server, model = Server(by_slot), {}
+    cycle = ExpireCycle(server.engine.keyspace, server.clock)
+    for _ in range(300):
+        for _ in range(rng.randrange(8)):
+            key, ms = b"%d" % rng.randrange(200), rng.choice([3, 50, 100_000])
+            server("SET", key, "v", "PX", ms)
+            model[key] = server.engine.state.now_ms + ms
+        server.wait(rng.randrange(10))
+        if rng.random() < 0.5:
+            cycle.slow()
+        live = {key for key, ms in model.items() if ms >= server.engine.state.now_ms}
+        cursor, keys = server("SCAN", 0, "COUNT", 10_000)
+        assert (cursor, set(keys)) == (b"0", live)
 
 
 def test_fields_of_small_hashes_expire_whatever_happens_to_their_keys() -> None:

@@ -23,6 +23,7 @@ from librt.vecs import pop as vec_pop
 from librt.vecs import vec
 from mypy_extensions import i64, mypyc_attr
 
+from gossamer.base.build import compiled
 from gossamer.base.intrinsics import (
     cut,
     hash_of,
@@ -61,7 +62,8 @@ MIN_ENTRIES_PER_BUCKET: Final = 3
 KEY_EMBED_MAX_BYTES: Final = 254
 PAYLOAD_EMBED_MAX_BYTES: Final = 512
 ARENA_FROM_BYTES: Final = 97
-ARENA_COLLECTION_MAX_BYTES: Final = 2047  # a command copies what is in the arena, and shares an object
+# A command copies what is in the arena and shares an object, which only compiled code can keep shared with a child.
+ARENA_COLLECTION_MAX_BYTES: Final[i64] = 1023 if compiled() else VALUE_MAX_BYTES
 ACCESS_BYTES: Final = 3  # the extra bytes of a database's table; other tables have none
 NEVER: Final = i64(0x7FFFFFFFFFFFFFFF)
 EMPTY_BYTES: Final = 384  # of a table without entries: the object, its list, one bucket

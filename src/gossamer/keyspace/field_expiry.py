@@ -54,6 +54,7 @@ class FieldExpiry:
             if database.locate(key):
                 database.discard_found()
         elif value.ref < 0:
+            value.scheduled_ms = 0
             database.locate(key)
             database.table.new_extra = database.table.at_extra
             database.replace_found_value(key, value, database.table.at_expire)

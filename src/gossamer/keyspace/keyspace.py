@@ -82,4 +82,5 @@ class Keyspace:
 def exchange_tables(a: Database, b: Database) -> None:
     a.table, b.table = b.table, a.table
     a.by_slot, b.by_slot = b.by_slot, a.by_slot
+    a.held_streams, b.held_streams = b.held_streams, a.held_streams
     a.packed_arrays, b.packed_arrays = b.packed_arrays, a.packed_arrays

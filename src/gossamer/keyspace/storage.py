@@ -29,6 +29,7 @@ from gossamer.datatypes.packed_content import all_keys, keys_in
 from gossamer.datatypes.packed_expiry import average_expire_ms, live_keys_in
 from gossamer.datatypes.packed_random import find_random
 from gossamer.datatypes.packed_table import ACCESS_BYTES, PackedTable
+from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.strings import StringBuffer
 from gossamer.datatypes.value import (
     KIND_ARRAY_PACKED,
@@ -49,6 +50,7 @@ from gossamer.keyspace.timed_hashes import TimedHashes
 
 BUCKET_SHARE_BYTES: Final = 6  # a key's part of its bucket's header and list slot
 AVERAGE_TTL_BUCKETS: Final = 100
+FEW_STREAMS: Final = 512
 
 
 class Storage:
@@ -66,6 +68,7 @@ class Storage:
         self.by_slot: SlotTables | None = None
         self.next_sample: i64 = 0  # the bucket at which eviction goes on sampling
         self.values_bytes: i64 = 0  # of the Values in the slab
+        self.held_streams: i64 = 0
         self.packed_arrays: i64 = 0  # they decide the version of a snapshot
         self.timed_hashes: TimedHashes = TimedHashes()  # that have expiring fields
 
@@ -155,9 +158,15 @@ class Storage:
         else:
             table.splice_found(table.at_payload + at, table.at_payload + at + len(piece), piece)
 
+    def encoded(self, value: Value) -> tuple[i64, bytes]:
+        """encode_packed(), except that groups, which take long to unpack, are packed only where streams are many."""
+        if isinstance(value, Stream) and len(value.groups) > 0 and self.held_streams < FEW_STREAMS:
+            return KIND_OBJECT, b""
+        return encode_packed(value)
+
     def insert_value(self, key: bytes, value: Value, expire_ms: i64) -> None:
         """Add a value that is not held, under a key that was just not found."""
-        kind, packed = encode_packed(value)
+        kind, packed = self.encoded(value)
         if kind == KIND_OBJECT:
             self.note_held(key, value, self.table.insert_object(key, kind, value, expire_ms))
         else:
@@ -169,14 +178,17 @@ class Storage:
 
     def replace_found_value(self, key: bytes, value: Value, expire_ms: i64) -> None:
         """Put a value that is not held in place of that of the entry found last."""
-        kind, packed = encode_packed(value)
-        if kind == KIND_OBJECT or kind == KIND_ARRAY_PACKED or kind != self.table.at_meta & META_KIND:
+        kind, packed = self.encoded(value)
+        same_kind: bool = kind == self.table.at_meta & META_KIND
+        if kind == KIND_OBJECT or kind == KIND_ARRAY_PACKED or not same_kind:
             self.discard_found_value()
         if kind == KIND_OBJECT:
             self.note_held(key, value, self.table.replace_found_object(kind, value, expire_ms))
         else:
             self.table.replace_found(kind, packed, expire_ms)
-            if kind == KIND_HASH_TIMED:
+            if kind == KIND_HASH_TIMED and same_kind and isinstance(value, Hash):
+                self.timed_hashes.schedule(key, value)  # no look-up unless a field is due earlier than before
+            elif kind == KIND_HASH_TIMED:
                 self.schedule_anew(key, value)
             elif kind == KIND_ARRAY_PACKED:
                 self.packed_arrays += 1
@@ -198,6 +210,8 @@ class Storage:
         self.values_bytes += value.accounted
         if value.accounted >= LARGE_BYTES:
             self.state.lazyfree.make_room(value.accounted)
+        if isinstance(value, Stream):
+            self.held_streams += 1
         if isinstance(value, ModuleValue) and value.data_type.state_class.path:
             self.state.listener.on_state_needed(value.data_type.state_class)
         self.schedule_anew(key, value)
@@ -208,6 +222,8 @@ class Storage:
         assert isinstance(value, Value)
         if isinstance(value, Hash) and value.scheduled_ms != 0:
             self.timed_hashes.unschedule(self.table.found_key(), value)
+        if isinstance(value, Stream):
+            self.held_streams -= 1
         self.values_bytes -= value.accounted
         value.ref = -1
         value.accounted = 0
@@ -275,6 +291,7 @@ class Storage:
         if self.by_slot is not None:
             self.keep_by_slot()
         self.values_bytes = 0
+        self.held_streams = 0
         self.packed_arrays = 0
         self.timed_hashes.clear()
 
@@ -337,6 +354,11 @@ class Storage:
             self.by_slot.add_changes()
             return self.by_slot.expires
         return self.table.expires_count
+
+    def may_have_due_keys(self) -> bool:
+        if self.by_slot is not None:
+            return self.expiring() > 0
+        return self.table.sweep_at != 0 or self.table.earliest_of_all < self.state.now_ms
 
     def eligible_keys(self, with_expire: bool) -> i64:
         """Number of keys that may be evicted: all, or those with an expire time."""
