@@ -1,10 +1,13 @@
-"""Claims about what the parser remembers of the last request: it saves work and changes nothing."""
+"""Claims about the shortcuts of the parser: they save work and change nothing."""
+
+import itertools
+import random
 
 import pytest
 
 from fuzz.parser_fuzz import parse
 from gossamer.base.limits import Limits
-from gossamer.resp.parser import RequestParser
+from gossamer.resp.parser import COLLECTED_ABOVE_BYTES, LARGE_ARGUMENT_BYTES, RequestParser
 from support.wire import encode
 
 NAMES = ["AB", "GET", "PING", "RPUSH", "EXPIRE", "HGETALL", "GEOHASHX", "GEOSEARCH", "SDIFFSTORE"]
@@ -45,3 +48,36 @@ def test_an_unfinished_line_is_not_read_again_for_each_byte_that_comes() -> None
     for _ in range(3):
         parser.feed(b"x")
         assert parser.next() is None
+
+
+@pytest.mark.parametrize(
+    "length", [COLLECTED_ABOVE_BYTES, COLLECTED_ABOVE_BYTES + 1, LARGE_ARGUMENT_BYTES + 1]
+)
+@pytest.mark.parametrize("before", [0, 70_000])
+def test_a_long_argument_is_read_alike_wherever_it_is_cut(length: int, before: int) -> None:
+    value = random.Random(length).randbytes(length)
+    requests = [[b"ECHO", b"x" * before], [b"SET", b"k", value, b"NX"], [b"ECHO", value], [b"PING"]]
+    data = b"".join(map(encode, requests))
+    for start in (data.index(value), data.rindex(value)):
+        end = start + length
+        places = [start - 1, start, start + 1, end - 1, end, end + 1, end + 2, end + 3]
+        for cuts in itertools.combinations_with_replacement(places, 3):
+            pieces = [data[a:b] for a, b in itertools.pairwise([0, *cuts, len(data)])]
+            parsed = parse(Limits(), True, pieces).requests
+            assert parsed == requests, cuts
+            assert all(type(word) is bytes for argv in parsed for word in argv)
+
+
+def test_a_lone_request_is_shown_without_being_taken() -> None:
+    parser = RequestParser(Limits())
+    request = encode(["GET", "k"])
+    parser.feed(request)
+    assert parser.lone_request() == parser.lone_request() == [b"GET", b"k"]
+    assert parser.buffered_bytes() == len(request)
+    parser.feed(request)
+    assert parser.lone_request() is None
+    assert [parser.next(), parser.next(), parser.next()] == [[b"GET", b"k"], [b"GET", b"k"], None]
+    for data in (request * 2, request + b"*", request[:-1], b"GET k\r\n"):
+        parser = RequestParser(Limits())
+        parser.feed(data)
+        assert parser.lone_request() is None

@@ -2,7 +2,7 @@
 
 Owns the request side of RESP (Redis: "Serialization protocol specification", inline commands included) and its
 limits. It keeps what is incomplete and takes linear time; a declared length allocates nothing: a long
-argument is collected in the pieces in which it arrives.
+argument is collected in the pieces in which it arrives, and copied once.
 
 Ordinary requests that have arrived whole are read ahead by batches.py; they count as consumed only when taken.
 
@@ -25,11 +25,13 @@ from gossamer.base.quoting import split_arguments
 from gossamer.resp.batches import CRLF, Batch
 
 INLINE_MAX_BYTES: Final = 64 * 1024
+COLLECTED_ABOVE_BYTES: Final = 2048  # an incomplete argument up to this length is joined to the next read
 LARGE_ARGUMENT_BYTES: Final = 32 * 1024
 MAX_ARGUMENTS: Final = 0x7FFFFFFF
 UNAUTHENTICATED_MAX_ARGUMENTS: Final = 10
 UNAUTHENTICATED_MAX_BULK_BYTES: Final = 16384
 
+_VIEWED_BEHIND_MAX_BYTES: Final = 64 * 1024  # a view keeps the consumed bytes before it alive
 _INCOMPLETE: Final = -(1 << 60)
 _MALFORMED: Final = _INCOMPLETE - 1
 
@@ -90,7 +92,7 @@ class RequestParser:
         self.argv: list[bytes] = []
         self.remaining: i64 = 0
         self.bulk_bytes: i64 = -1
-        self.pieces: list[bytes] = []
+        self.pieces: list[bytes | memoryview] = []
         self.large_ending: bytes = b"\r\n"  # of the last long argument; checked later, as feed() never raises
         self.missing: i64 = 0
         self.pieces_bytes: i64 = 0
@@ -110,22 +112,24 @@ class RequestParser:
 
     def feed(self, data: bytes) -> None:
         """Take what has arrived."""
+        size: i64 = len(data)
+        if size == 0:
+            return
         if self.missing > 0:
-            size: i64 = len(data)
             if size < self.missing:
                 self.pieces.append(data)
                 self.pieces_bytes += size
                 self.missing -= size
                 return
-            self.pieces.append(data[: self.missing])
-            data = data[self.missing :]
+            self.buffer = data
+            self.position = self.missing
             self.finish_large_argument()
-        if self.position == i64(len(self.buffer)) and not self.waiting:
+        elif self.position == i64(len(self.buffer)) and not self.waiting:
             self.buffer = data
             self.position = 0
         else:
             self.waiting.append(data)
-            self.waiting_bytes += i64(len(data))
+            self.waiting_bytes += size
 
     def take_waiting(self) -> None:
         """Join an incomplete request and what has arrived behind it."""
@@ -136,9 +140,18 @@ class RequestParser:
         self.waiting = []
         self.waiting_bytes = 0
 
-    def wanted_bytes(self) -> i64:
-        """How much the next read should ask for where a long argument is under way, else 0."""
-        return min(self.missing, 1 << 20) if self.missing > LARGE_ARGUMENT_BYTES else i64(0)
+    def announced_bytes(self) -> i64:
+        """What is still to come of a large argument, else 0."""
+        return self.missing if self.bulk_bytes > LARGE_ARGUMENT_BYTES else i64(0)
+
+    def lone_request(self) -> list[bytes] | None:
+        """What next() will answer, if that is an ordinary request and nothing has arrived behind it."""
+        batch = self.batch
+        if self.waiting or not self.authenticated or self.remaining != 0 or self.argv:
+            return None
+        if batch.taken == batch.count:
+            batch.read(self.buffer, self.position)
+        return batch.requests[0] if batch.count == 1 and batch.ends[0] == len(self.buffer) else None
 
     def next(self) -> list[bytes] | None:
         """The next complete request, never empty; None until more bytes are fed. Raises ProtocolError."""
@@ -230,8 +243,9 @@ class RequestParser:
                 self.bulk_bytes = length
             end: i64 = position + length
             if end + 2 > size:
-                if length > LARGE_ARGUMENT_BYTES:
-                    position = self.start_large_argument(position, length)
+                if length > COLLECTED_ABOVE_BYTES and self.authenticated:
+                    self.start_large_argument(position, length)
+                    return False
                 break
             self.check_crlf(buffer, end + 2)
             argv.append(buffer[position:end])
@@ -253,21 +267,28 @@ class RequestParser:
         if not self.authenticated:
             raise ProtocolError(b"unauthenticated bulk length")
 
-    def start_large_argument(self, position: i64, length: i64) -> i64:
+    def start_large_argument(self, position: i64, length: i64) -> None:
         """Move what has arrived of a long argument (and its CR LF) aside, to be collected in pieces."""
-        piece = self.buffer[position:]
-        self.pieces = [piece]
-        self.pieces_bytes = len(piece)
+        self.pieces_bytes = i64(len(self.buffer)) - position
+        if position <= _VIEWED_BEHIND_MAX_BYTES:
+            self.pieces = [memoryview(self.buffer)[position:]]
+        else:
+            self.pieces = [self.buffer[position:]]
         self.missing = length + 2 - self.pieces_bytes
-        return i64(len(self.buffer))
+        self.buffer = b""
+        self.position = 0
 
     def finish_large_argument(self) -> None:
+        """The last bytes of the long argument, and its CR LF, are those before `position`."""
         length: i64 = self.bulk_bytes
-        last = self.pieces.pop()
-        while len(last) < 2:
-            last = self.pieces.pop() + last
-        self.pieces.append(last[:-2])
-        self.large_ending = last[-2:]
+        end: i64 = self.position - 2
+        if end >= 0:
+            self.pieces.append(memoryview(self.buffer)[:end])
+            self.large_ending = self.buffer[end : end + 2]
+        else:  # the read ended between CR and LF
+            last = bytes(self.pieces.pop())
+            self.pieces.append(last[:-1])
+            self.large_ending = last[-1:] + self.buffer[:1]
         self.argv.append(b"".join(self.pieces))
         self.argv_bytes += length
         self.pieces = []

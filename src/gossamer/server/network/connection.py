@@ -73,6 +73,7 @@ class Transport:
 
 
 READ_BYTES: Final = 65536
+READ_MAX_BYTES: Final = 1 << 20  # of an argument that is longer than a read
 FREE_REPLY_BYTES: Final = 16384  # never too much at once: the real servers keep it within the client
 
 
@@ -106,7 +107,7 @@ class ConnectionDoor(ClientDoor):
         return connection.parser.buffered_bytes() + taken
 
     def announced_bytes(self) -> i64:
-        return self.connection.parser.missing
+        return self.connection.parser.announced_bytes()
 
     def is_over_output_limit(self) -> bool:
         return self.connection.is_over_output_limit()
@@ -143,9 +144,7 @@ class Connection(Endpoint):
     def on_readable(self) -> None:
         if is_closed(self):  # by on_writable() of the same event; the descriptor may be another's by now
             return
-        asked: i64 = self.parser.wanted_bytes()
-        if asked == 0:
-            asked = READ_BYTES
+        asked: i64 = max(i64(READ_BYTES), min(self.parser.missing, i64(READ_MAX_BYTES)))
         try:
             data = receive(self.socket, self.direct, asked)
         except (BlockingIOError, InterruptedError):
