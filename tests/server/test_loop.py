@@ -1,8 +1,10 @@
-"""The loop: what happens to it when what it calls has a bug."""
+"""The loop: the order in which it serves clients, and what happens to it when what it calls has a bug."""
 
 from __future__ import annotations
 
+import contextlib
 import os
+import random
 import socket
 
 import pytest
@@ -16,10 +18,12 @@ from gossamer.commands.table import Command
 from gossamer.engine.engine import Engine
 from gossamer.server.command_table import all_commands
 from gossamer.server.host import Host
-from gossamer.server.loop import AFTER_BUG_MS, EARLY_FLUSH_BYTES, Loop, LoopHooks
+from gossamer.server.loop import AFTER_BUG_MS, EARLY_FLUSH_BYTES, GROUP_CLIENTS, Loop, LoopHooks
 from gossamer.server.network.connection import Transport, adopt
 from gossamer.server.network.listener import Listener
+from gossamer.server.network.poller import READ
 from support.engines import BugsKept
+from support.wire import encode
 
 
 class Broken(Transport):
@@ -167,3 +171,80 @@ def test_nothing_more_runs_for_a_connection_that_closed_while_its_replies_left()
     loop.turn()
     assert world.connection.closed and world.bugs() == []
     assert world.ask(healthy, b"EXISTS behind\r\n") == b":0\r\n"
+
+
+def turn_with(world: World, requests: list[bytes]) -> list[socket.socket]:
+    """Each request comes from a new client, and the loop finds them all at once, in this order."""
+    peers = []
+    ready = []
+    for request in requests:
+        peers.append(world.connect()[0])
+        peers[-1].sendall(request)
+        ready.append((world.connection.descriptor, READ))
+    world.engine.begin_iteration()
+    world.loop.dispatch(ready)
+    world.loop.after_events()
+    return peers
+
+
+def test_requests_that_arrive_together_run_in_the_order_of_their_reads() -> None:
+    world = World()
+    incr = encode(["INCR", "n"])
+    requests = [incr, incr, b"INCR n\r\n", incr, incr + encode(["PING"]), *[incr] * (2 * GROUP_CLIENTS + 3)]
+    peers = turn_with(world, requests)
+    assert [peer.recv(100).split()[0] for peer in peers] == [b":%d" % (n + 1) for n in range(len(peers))]
+    assert world.bugs() == []
+
+
+def test_a_request_that_was_read_does_not_run_once_its_client_is_killed() -> None:
+    world = World()
+    requests = [["CLIENT", "KILL", "ID", "2"], ["SET", "k", "v"], ["EXISTS", "k"]]
+    peers = turn_with(world, [encode(request) for request in requests])
+    assert [peer.recv(100) for peer in peers] == [b":1\r\n", b"", b":0\r\n"]
+    assert world.bugs() == []
+
+
+def test_a_command_that_takes_long_serves_those_who_were_read_behind_it_once() -> None:
+    world = World()
+
+    def linger(session: Session, argv: list[bytes]) -> None:
+        world.loop.turn_within_command()
+        session.reply.bulk_or_null(session.db.get_string(b"n"))
+
+    world.engine.add_commands((Command(b"linger", linger, 1, "readonly", "string"),))
+    incr = encode(["INCR", "n"])
+    peers = turn_with(world, [incr, encode(["LINGER"]), incr, incr])
+    assert [peer.recv(100) for peer in peers] == [b":1\r\n", b"$1\r\n3\r\n", b":2\r\n", b":3\r\n"]
+    assert world.bugs() == []
+
+
+def test_a_bug_costs_only_its_own_connection_among_those_read_together() -> None:
+    world = World()
+    before, _ = world.connect()
+    peer, _ = world.connect()
+    world.connection.tls = Broken()
+    behind, _ = world.connect()
+    for sock in (before, peer, behind):
+        sock.sendall(encode(["PING"]))
+    world.loop.turn()
+    assert [sock.recv(100) for sock in (before, peer, behind)] == [b"+PONG\r\n", b"", b"+PONG\r\n"]
+    assert world.bugs() == ["a connection: planted"]
+
+
+@pytest.mark.parametrize("length", [8000, 8200, 65_000, 66_000, 200_000])
+def test_long_values_of_several_clients_do_not_mix(length: int) -> None:
+    world = World()
+    peers = [world.connect()[0] for _ in range(3)]
+    values = [random.Random(n).randbytes(length) for n in range(len(peers))]
+    requests = [encode([b"SET", b"%d" % n, value]) for n, value in enumerate(values)]
+    for peer in peers:
+        peer.setblocking(False)
+    while any(requests):
+        for n, peer in enumerate(peers):
+            with contextlib.suppress(BlockingIOError):
+                requests[n] = requests[n][peer.send(requests[n]) :]
+        world.loop.turn()
+    while world.loop.poller.poll(0):
+        world.loop.turn()
+    db = world.connection.client.db
+    assert [db.get_string(b"%d" % n) for n in range(len(peers))] == values

@@ -131,6 +131,7 @@ FAST_MODULES: Final = (
     "gossamer.engine.keyspace_events",
     "gossamer.engine.lookup",
     "gossamer.engine.memory",
+    "gossamer.engine.prefetching",
     "gossamer.engine.scripts.lua",
     "gossamer.engine.pubsub",
     "gossamer.engine.request_flags",

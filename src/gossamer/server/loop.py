@@ -2,6 +2,9 @@
 
 One iteration: poll; run what is readable; run due timers; then the engine ends the iteration, and the replies of all
 connections leave with one flush.
+
+Clients that send one request at a time are read in groups, and the keys of a group are prefetched together, as those of
+a pipeline are. Requests run in the order of their reads, and no group outlasts dispatch().
 """
 
 from collections.abc import Callable
@@ -12,14 +15,16 @@ from mypy_extensions import i64
 from gossamer.base.errors import ServerEnds
 from gossamer.engine.client import Client
 from gossamer.engine.engine import Engine
+from gossamer.engine.prefetching import prefetch_keys
 from gossamer.server.host import Host
-from gossamer.server.network.endpoint import Endpoint
+from gossamer.server.network.endpoint import ClientEndpoint, Endpoint
 from gossamer.server.network.poller import READ, Poller
 
 NEVER_US: Final = 1 << 62
 LATE_US: Final = 500_000  # timers are never so late unless the process was stopped, or a command took long
 GATHER_BYTES: Final = 4 << 20  # of long strings, which wait for one system call without being copied
 EARLY_FLUSH_BYTES: Final = 1 << 20  # of replies: they leave before the end of the iteration
+GROUP_CLIENTS: Final = 16
 AFTER_BUG_MS: Final = 1000  # until a timer that met a bug has its next turn
 
 
@@ -62,6 +67,9 @@ class Loop:
         self.woke_us: i64 = 0  # 0: the time since then is counted
         self.gather_bytes: i64 = GATHER_BYTES
         self.reply_watch_bytes: i64 = EARLY_FLUSH_BYTES  # larger replies are compared with the limits
+        self.group: list[ClientEndpoint] = []  # read; the requests of those from `served` on have not run
+        self.served: i64 = 0
+        self.group_requests: list[list[bytes]] = []  # whose keys are not prefetched yet
 
     def add(self, descriptor: int, endpoint: Endpoint) -> None:
         """Call endpoint.on_readable() whenever the descriptor has something to read."""
@@ -108,6 +116,8 @@ class Loop:
         """Let the endpoints that are ready read and write."""
         endpoints = self.endpoints
         for descriptor, mask in ready:
+            if self.group and not isinstance(endpoints[descriptor], ClientEndpoint):
+                self.serve_group()
             endpoint = endpoints[descriptor]
             if endpoint is None:
                 continue
@@ -115,16 +125,52 @@ class Loop:
                 if mask & 4:
                     endpoint.on_writable()
                 if mask & ~4:
-                    endpoint.on_readable()
+                    if isinstance(endpoint, ClientEndpoint) and len(ready) > 1:
+                        self.read_into_group(endpoint)
+                    else:
+                        endpoint.on_readable()
             except ServerEnds:
                 raise
             except Exception as bug:
                 self.survive("a connection", bug, endpoint)
+        self.serve_group()
+
+    def read_into_group(self, endpoint: ClientEndpoint) -> None:
+        """Read from a client. Anything but a lone request ends the group."""
+        if not endpoint.read_input():
+            return
+        argv = endpoint.lone_request()
+        self.group.append(endpoint)
+        if argv is not None:
+            self.group_requests.append(argv)
+        if argv is None or len(self.group) == GROUP_CLIENTS:
+            self.serve_group()
+
+    def serve_group(self) -> None:
+        """Run what was read. A command that takes long comes here again, for the clients behind its own."""
+        group = self.group
+        requests = self.group_requests
+        if len(requests) > 1:
+            prefetch_keys(group[0].client.db, requests.pop(), requests)
+            self.engine.turn.begin()  # the reads do not count as time of the first command
+        requests.clear()
+        while self.served < len(group):
+            endpoint = group[self.served]
+            self.served += 1
+            try:
+                endpoint.run_input()
+            except ServerEnds:
+                raise
+            except Exception as bug:
+                self.survive("a connection", bug, endpoint)
+        group.clear()
+        self.served = 0
 
     def turn_within_command(self, wait_s: float = 0.0) -> None:
         """While a command takes long: read and answer without waiting; no timers, and time stands still."""
         ready = self.poller.poll(wait_s)
         self.engine.turn.now_us = self.engine.clock.wake_us()
+        self.serve_group()
         self.dispatch(ready)
         self.engine.flush_replies()
 

@@ -26,9 +26,10 @@ from gossamer.engine.client import (
     is_blocked,
 )
 from gossamer.engine.engine import Engine
+from gossamer.engine.prefetching import prefetch_keys
 from gossamer.resp.parser import RequestParser
 from gossamer.server.loop import EARLY_FLUSH_BYTES, Loop
-from gossamer.server.network.endpoint import Endpoint
+from gossamer.server.network.endpoint import ClientEndpoint
 from gossamer.server.network.poller import READ, WRITE
 from gossamer.server.network.send_queue import SendQueue
 
@@ -74,6 +75,8 @@ class Transport:
 
 READ_BYTES: Final = 65536
 READ_MAX_BYTES: Final = 1 << 20  # of an argument that is longer than a read
+READS_PER_TURN: Final = 4
+LONE_MAX_BYTES: Final = 4096  # a longer request runs while its bytes are in the processor's cache
 FREE_REPLY_BYTES: Final = 16384  # never too much at once: the real servers keep it within the client
 
 
@@ -121,17 +124,17 @@ class ConnectionDoor(ClientDoor):
 
 
 @final
-class Connection(Endpoint):
+class Connection(ClientEndpoint):
     """A client's socket."""
 
     def __init__(self, loop: Loop, engine: Engine, sock: socket.socket, client: Client) -> None:
+        super().__init__(client)
         self.loop: Loop = loop
         self.engine: Engine = engine
         self.socket: socket.socket = sock
         self.descriptor: int = sock.fileno()
         self.direct: i64 = self.descriptor if type(sock) is socket.socket else -1  # the test kit has its own
         self.has_sendmsg: bool = self.direct >= 0 and hasattr(sock, "sendmsg")
-        self.client: Client = client
         self.parser: RequestParser = RequestParser(engine.limits)
         self.unsent: SendQueue = SendQueue()
         self.gathered: list[bytes] = []  # replies with long strings, which come before those in the writer
@@ -139,26 +142,43 @@ class Connection(Endpoint):
         self.tls: Transport | None = None
         self.closed: bool = False
         self.processing: bool = False
+        self.read_was_full: bool = False
         client.door = ConnectionDoor(self)
 
     def on_readable(self) -> None:
+        if self.read_input():
+            self.run_input()
+
+    def run_input(self) -> None:
+        """Run what was read, and fetch the rest of a long argument while its beginning is in the processor's cache."""
+        self.resume()
+        reads: i64 = 1
+        while self.parser.missing > 0 and self.read_was_full and reads < READS_PER_TURN:
+            replies: i64 = i64(len(self.client.reply.out)) + self.gathered_bytes
+            if replies > self.loop.reply_watch_bytes // READS_PER_TURN or not self.read_input():
+                return
+            self.resume()
+            reads += 1
+
+    def read_input(self) -> bool:
         if is_closed(self):  # by on_writable() of the same event; the descriptor may be another's by now
-            return
+            return False
         asked: i64 = max(i64(READ_BYTES), min(self.parser.missing, i64(READ_MAX_BYTES)))
         try:
             data = receive(self.socket, self.direct, asked)
         except (BlockingIOError, InterruptedError):
-            return
+            return False
         except OSError:
             self.close()
-            return
+            return False
         if not data:
             self.close()
-            return
+            return False
+        self.read_was_full = len(data) == READ_BYTES
         if self.tls is not None:
             data = self.receive_tls(self.tls, data)
             if not data:
-                return
+                return False
         engine = self.engine
         client = self.client
         client.last_interaction_us = engine.turn.now_us
@@ -174,7 +194,7 @@ class Connection(Endpoint):
             engine.statistics.input_buffer_peak = buffered
         if buffered + client.queued_bytes > engine.limits.client_query_buffer_limit_bytes:
             if self.close_over_input_limit(argument_bytes):
-                return
+                return False
         if buffered >= engine.logs.large_requests.watch_above:
             client.gate |= GATE_LARGE_REQUEST
         elif client.gate & GATE_LARGE_REQUEST:
@@ -182,9 +202,13 @@ class Connection(Endpoint):
         if engine.client_memory.limit_bytes:
             engine.client_memory.note(client)
             engine.client_memory.evict()
-            if self.closed:
-                return
-        self.process_input()
+        return not self.closed
+
+    def lone_request(self) -> list[bytes] | None:
+        parser = self.parser
+        if self.processing or len(parser.buffer) > LONE_MAX_BYTES or not self.client.authenticated:
+            return None
+        return parser.lone_request()
 
     def process_input(self) -> None:
         """Run the requests that are complete, until the client is blocked, paused or closing."""
@@ -202,7 +226,7 @@ class Connection(Endpoint):
                 if argv is None:
                     break
                 if parser.batch.taken == 1 and parser.batch.count > 1:
-                    client.db.prefetch_requests(argv, parser.batch.requests)
+                    prefetch_keys(client.db, argv, parser.batch.requests)
                 reply.may_attach = (
                     self.has_sendmsg and self.tls is None and not client.gate & (GATE_MULTI | GATE_REPLY)
                 )

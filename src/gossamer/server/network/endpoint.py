@@ -1,5 +1,7 @@
 """What the loop calls when a descriptor is ready."""
 
+from gossamer.engine.client import Client
+
 
 class Endpoint:
     """Something with a descriptor that the loop calls when it is ready."""
@@ -12,3 +14,22 @@ class Endpoint:
 
     def on_bug(self) -> None:
         """One of the calls above has met a bug: close what belongs to one peer alone."""
+
+
+class ClientEndpoint(Endpoint):
+    """An endpoint whose on_readable() has two steps, so that the loop can read from several before any request runs."""
+
+    def __init__(self, client: Client) -> None:
+        self.client: Client = client
+
+    def read_input(self) -> bool:
+        """Take what the socket has; returns whether run_input() has to follow."""
+        raise NotImplementedError
+
+    def lone_request(self) -> list[bytes] | None:
+        """The request that run_input() would run, if it is short and the only one."""
+        raise NotImplementedError
+
+    def run_input(self) -> None:
+        """Run the requests that were read."""
+        raise NotImplementedError
