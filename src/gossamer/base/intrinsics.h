@@ -225,6 +225,12 @@ INTRINSIC int64_t intrinsic_truncated(double value) {
     return CPY_LL_INT_ERROR;
 }
 
+typedef union { double value; int64_t bits; } DoubleBits;
+
+INTRINSIC int64_t intrinsic_double_bits(double value) { return (DoubleBits){.value = value}.bits; }
+
+INTRINSIC double intrinsic_double_of_bits(int64_t bits) { return (DoubleBits){.bits = bits}.value; }
+
 /* A prefetch never faults, whatever its address. */
 INTRINSIC void prefetch_lines(uintptr_t at, int64_t size) {
     for (uintptr_t line = at & ~(uintptr_t)63; line < at + size; line += 64) {

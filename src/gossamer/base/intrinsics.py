@@ -8,6 +8,7 @@ Rules for callers: pass arguments by position, and let none of them change a con
 code raises IndexError where one does not. Numbers are unsigned, little-endian and 1 to 8 bytes wide.
 """
 
+import struct
 from typing import Any
 
 from librt.strings import BytesWriter
@@ -134,6 +135,18 @@ def push(items: list[bytes], item: bytes) -> None:
 def truncated(value: float) -> i64:
     """The integer part of a number that is within 64 bits."""
     return int(value)
+
+
+def double_bits(value: float) -> i64:
+    """The 64 bits of a double, as a signed number."""
+    bits: i64 = struct.unpack("<q", struct.pack("<d", value))[0]
+    return bits
+
+
+def double_of_bits(bits: i64) -> float:
+    """The reverse of double_bits()."""
+    value: float = struct.unpack("<d", struct.pack("<q", bits))[0]
+    return value
 
 
 # -- hints to the processor's cache; what does not exist is ignored ---------------------------------------

@@ -13,8 +13,18 @@ from librt.strings import BytesWriter, write_i64_le
 from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
+from gossamer.base.decimals import (
+    MAX_DIGITS,
+    ZEROS,
+    digit_count,
+    eight_digits,
+    plain_double,
+    ten_to,
+    write_parts,
+)
 from gossamer.base.errors import GossamerError
-from gossamer.base.intrinsics import truncated
+from gossamer.base.fixed_point import is_plain_long_double, plain_sum
+from gossamer.base.intrinsics import double_bits, truncated
 from gossamer.base.shortest import shortest_digits
 
 __all__: Final = [
@@ -52,7 +62,6 @@ _SMALL_INTS: Final = 10000
 _SMALL: Final[list[bytes | None]] = [None] * _SMALL_INTS
 _HALF_WORD_LIMIT: Final = 100000000  # eight digits fill a 64-bit word
 _WORD_LIMIT: Final = 10000000000000000  # sixteen fill two
-_ZEROS: Final = 0x3030303030303030  # "0" in every byte of a word
 _INT64_MAX_TENTH: Final = 922337203685477580
 # Integers up to here are printed with all their digits by servers that print the shortest ones otherwise.
 _INTEGRAL_LIMIT: Final = 4611686018427387904.0
@@ -222,33 +231,20 @@ def write_decimal(out: BytesWriter, value: i64) -> None:
     if value >= _HALF_WORD_LIMIT:
         upper: i64 = value // _HALF_WORD_LIMIT
         _write_digits(out, upper)
-        write_i64_le(out, _eight_digits(value - upper * _HALF_WORD_LIMIT) | _ZEROS)
+        write_i64_le(out, eight_digits(value - upper * _HALF_WORD_LIMIT) | ZEROS)
     else:
         _write_digits(out, value)
 
 
 def _write_digits(out: BytesWriter, value: i64) -> None:
     """Up to eight digits in one store; what is too much is cut off."""
-    word: i64 = _eight_digits(value)
+    word: i64 = eight_digits(value)
     unused: i64 = 0
     while unused < 7 and word & 0xFF == 0:
         word >>= 8
         unused += 1
-    write_i64_le(out, word | _ZEROS)
+    write_i64_le(out, word | ZEROS)
     out.truncate(len(out) - unused)
-
-
-def _eight_digits(value: i64) -> i64:
-    """One decimal digit in each byte, the last one in the highest.
-
-    The number is halved three times, all its parts at once. A product and a shift do each division.
-    """
-    high: i64 = value // 10000
-    word: i64 = high | (value - high * 10000) << 32
-    high = (word * 10486) >> 20 & 0x0000007F0000007F  # each half by 100
-    word = high | (word - high * 100) << 16
-    high = (word * 103) >> 10 & 0x000F000F000F000F  # each quarter by 10
-    return high | (word - high * 10) << 8
 
 
 # Doubles: what strtod takes as a whole (decimal, hexadecimal, infinity), without blanks before it.
@@ -256,18 +252,9 @@ def _eight_digits(value: i64) -> i64:
 
 def parse_double(data: bytes) -> float:
     """The double that `data` spells, nearest even; raises NotANumber (also beyond range, and for nan)."""
-    size: i64 = len(data)
-    if 0 < size <= 15:
-        index: i64 = 0
-        small: i64 = 0
-        while index < size:
-            code: i64 = data[index]
-            if code < 48 or code > 57:
-                break
-            small = small * 10 + (code - 48)
-            index += 1
-        else:
-            return float(small)
+    value = plain_double(data, 0, len(data))
+    if value == value:
+        return value
     shape = _number_shape(data)
     if shape == _DECIMAL:
         value = float(data)
@@ -296,8 +283,9 @@ def _number_shape(data: bytes) -> i64:
     if index >= size:
         return _NO_NUMBER
     if data[index] | 32 == 105:
-        word = data[index:].lower()
-        return _INFINITE if word == b"inf" or word == b"infinity" else _NO_NUMBER
+        if size - index == 3:  # the usual bound of a range, without an object
+            return _INFINITE if data[index + 1] | 32 == 110 and data[index + 2] | 32 == 102 else _NO_NUMBER
+        return _INFINITE if data[index:].lower() == b"infinity" else _NO_NUMBER
     hexadecimal = index + 1 < size and data[index] == 48 and data[index + 1] | 32 == 120
     if hexadecimal:
         index += 2
@@ -364,7 +352,7 @@ def format_double_17(value: float) -> bytes:
 def format_double(value: float, compat: Compat) -> bytes:
     """A double as the server of that `compat` replies it: 7.0 in 17 digits, later ones in shortest digits."""
     if value == 0.0:
-        return b"-0" if str(value) == "-0.0" else b"0"
+        return b"-0" if double_bits(value) < 0 else b"0"
     if not compat.since_72:
         if -_SMALL_INTS < value < _SMALL_INTS and value == float(truncated(value)):
             return format_int(truncated(value))
@@ -381,27 +369,27 @@ def format_double_shortest(value: float) -> bytes:
             return b"nan"
         return b"inf" if value > 0.0 else b"-inf"
     if value == 0.0:
-        return b"-0" if str(value) == "-0.0" else b"0"
-    sign = ""
-    if value < 0.0:
-        sign = "-"
-        value = -value
-    digits, exponent = shortest_digits(value)
-    count = len(digits)
+        return b"-0" if double_bits(value) < 0 else b"0"
+    digits, exponent = shortest_digits(abs(value))
+    count = digit_count(digits)
     first_exponent = exponent + count - 1  # of the first digit
+    out = BytesWriter()
     if exponent >= 0 and first_exponent < count + 7:
-        text = sign + digits + "0" * exponent
+        write_parts(out, value < 0.0, digits, 0, 0)
+        out.write(b"0" * exponent)
     elif exponent < 0 and (exponent > -7 or -4 < first_exponent < 4):
-        if first_exponent < 0:
-            text = sign + "0." + "0" * (-first_exponent - 1) + digits
-        else:
-            text = sign + digits[: count + exponent] + "." + digits[count + exponent :]
+        _write_with_point(out, value < 0.0, digits, -exponent)
     else:
-        text = sign + digits[0]
-        if count > 1:
-            text += "." + digits[1:]
-        text += "e" + ("+" if first_exponent > 0 else "") + str(first_exponent)
-    return text.encode()
+        _write_with_point(out, value < 0.0, digits, count - 1)
+        out.write(b"e+" if first_exponent > 0 else b"e")
+        write_decimal(out, first_exponent)
+    return out.getvalue()
+
+
+def _write_with_point(out: BytesWriter, negative: bool, digits: i64, places: i64) -> None:
+    scale = ten_to(min(places, i64(MAX_DIGITS)))
+    whole: i64 = digits // scale
+    write_parts(out, negative, whole, digits - whole * scale, places)
 
 
 # Long doubles: 64-bit significand, nearest even, as on x86. A number is the exact significand * 2**exponent.
@@ -409,6 +397,8 @@ def format_double_shortest(value: float) -> bytes:
 
 def is_infinite_long_double(data: bytes) -> bool:
     """Whether `data` spells an infinity; raises NotANumber when it is no long double at all."""
+    if is_plain_long_double(data):
+        return False
     if len(data) < LONG_DOUBLE_TEXT_BYTES and _number_shape(data) == _INFINITE:
         return True
     _parse_long_double(data)
@@ -420,6 +410,9 @@ def add_long_double(left: bytes, right: bytes) -> bytes:
 
     Raises NotANumber when either is no long double, NotFinite when the sum is not finite.
     """
+    text = plain_sum(left, right)
+    if text is not None:
+        return text
     left_infinite = is_infinite_long_double(left)
     if is_infinite_long_double(right) or left_infinite:
         raise NotFinite
@@ -545,10 +538,11 @@ def _format_long_double(significand: int, exponent: int) -> bytes:
 
 
 def _long_text(value: int) -> str:
-    chunk = 10**_CHUNK_DIGITS
-    if value < chunk:
+    if value.bit_length() <= 3 * _CHUNK_DIGITS:
         return str(value)
-    upper, lower = divmod(value, chunk)
+    upper, lower = divmod(value, 10**_CHUNK_DIGITS)
+    if upper == 0:
+        return str(lower)
     return _long_text(upper) + str(lower).rjust(_CHUNK_DIGITS, "0")
 
 

@@ -8,11 +8,20 @@ A positive double is f * 2**e with a 64-bit f. It is multiplied by a cached powe
 exponent lies in [-60, -32]; the digits are then cut off the upper boundary of the rounding interval until
 what is left lies within it.
 
+Compiled, a number from 2**63 on stands in an i64 as a negative one; `wrapped` makes it so when interpreted, too.
+
 Knows nothing of signs, zero, infinities and layout: those are `numbers.format_double`'s.
 """
 
 import struct
 from typing import Final
+
+from librt.strings import read_i64_le
+from mypy_extensions import i64
+
+from gossamer.base.decimals import FRACTION_MASK, HIDDEN_BIT
+from gossamer.base.intrinsics import double_bits, truncated
+from gossamer.base.murmur import wrapped
 
 __all__: Final = ["shortest_digits"]
 
@@ -46,96 +55,98 @@ def _power_of_ten(power: int) -> tuple[int, int]:
     return significand, shift
 
 
-_POWERS: Final[list[tuple[int, int]]] = [
-    _power_of_ten(_FIRST_POWER + _POWER_STEP * index) for index in range(_POWER_COUNT)
-]
-_TENS: Final[list[int]] = [10**index for index in range(20)]
+_POWERS: Final = b"".join(
+    [struct.pack("<Qq", *_power_of_ten(_FIRST_POWER + _POWER_STEP * index)) for index in range(_POWER_COUNT)]
+)
+_TWOS: Final = struct.pack("<61q", *[2**power for power in range(61)])
 
 
-def _multiply(left: int, right: int) -> int:
-    """The upper 64 bits of a 128-bit product, the lower half rounded as the sum of its 32-bit parts."""
-    return (left * right + (1 << 63)) >> 64
+def _multiply(left: i64, right: i64) -> i64:
+    """The upper 64 bits of the 128-bit product of two unsigned numbers, rounded by the lower ones."""
+    left_high: i64 = left >> 32 & _MASK32
+    right_high: i64 = right >> 32 & _MASK32
+    left &= _MASK32
+    right &= _MASK32
+    one: i64 = left_high * right
+    other: i64 = left * right_high
+    carry: i64 = (left * right >> 32 & _MASK32) + (one & _MASK32) + (other & _MASK32) + 0x80000000
+    return wrapped(left_high * right_high + (one >> 32 & _MASK32) + (other >> 32 & _MASK32) + (carry >> 32))
 
 
-def shortest_digits(value: float) -> tuple[str, int]:
-    """Digits d and exponent k with `value` nearest to int(d) * 10**k; `value` is finite and above zero."""
-    bits: int = struct.unpack("<q", struct.pack("<d", value))[0]
-    fraction = bits & ((1 << 52) - 1)
-    exponent = bits >> 52
-    if exponent != 0:
-        fraction |= 1 << 52
-        exponent -= 1075
-    else:
-        exponent = -1074
-
-    # The interval of all reals that round to `value`, both ends at the exponent of the upper one.
-    upper = 2 * fraction + 1
-    upper_exponent = exponent - 1
-    shift = 64 - upper.bit_length()
-    upper <<= shift
-    upper_exponent -= shift
-    if fraction == 1 << 52:
-        lower = 4 * fraction - 1
-        lower_exponent = exponent - 2
-    else:
-        lower = 2 * fraction - 1
-        lower_exponent = exponent - 1
-    lower <<= lower_exponent - upper_exponent
-    shift = 64 - fraction.bit_length()
-    middle = fraction << shift
+def shortest_digits(value: float) -> tuple[i64, i64]:
+    """Digits d and exponent k with `value` nearest to d * 10**k; `value` is finite and above zero."""
+    bits = double_bits(value)
+    fraction: i64 = bits & FRACTION_MASK
+    exponent: i64 = -1074
+    if bits >= HIDDEN_BIT:
+        fraction |= HIDDEN_BIT
+        exponent = (bits >> 52) - 1075
+    shift: i64 = 11
+    while fraction << (shift - 11) < HIDDEN_BIT:  # only a denormal number has fewer bits
+        shift += 1
     exponent -= shift
 
-    index = int((int(-(exponent + _POWER_COUNT) * _LOG10_OF_2) - _FIRST_POWER) / _POWER_STEP)
+    # The interval of all reals that round to `value`; below a power of two the steps are half as wide.
+    middle = wrapped(fraction << shift)
+    upper = wrapped((2 * fraction + 1) << (shift - 1))
+    lower = wrapped((2 * fraction - 1) << (shift - 1))
+    if fraction == HIDDEN_BIT:
+        lower = wrapped((4 * fraction - 1) << (shift - 2))
+
+    index: i64 = (truncated(float(-(exponent + _POWER_COUNT)) * _LOG10_OF_2) - _FIRST_POWER) // _POWER_STEP
     while True:
-        power, power_exponent = _POWERS[index]
-        scaled_exponent = exponent + power_exponent + 64
+        scaled_exponent: i64 = exponent + read_i64_le(_POWERS, 16 * index + 8) + 64
         if scaled_exponent < _EXPONENT_LOW:
             index += 1
         elif scaled_exponent > _EXPONENT_HIGH:
             index -= 1
         else:
             break
-    decimal_exponent = -(_FIRST_POWER + _POWER_STEP * index)
+    power = read_i64_le(_POWERS, 16 * index)
 
     # One unit inward on both sides makes up for the rounding of the products.
-    middle = _multiply(middle, power)
-    upper = _multiply(upper, power) - 1
-    lower = _multiply(lower, power) + 1
-    return _cut_digits(middle, upper, upper - lower, -scaled_exponent, decimal_exponent)
+    upper = wrapped(_multiply(upper, power) - 1)
+    delta = wrapped(upper - _multiply(lower, power) - 1)
+    digits, place = _cut_digits(upper, delta, wrapped(upper - _multiply(middle, power)), -scaled_exponent)
+    return digits, place - (_FIRST_POWER + _POWER_STEP * index)
 
 
-def _cut_digits(middle: int, upper: int, delta: int, point: int, decimal_exponent: int) -> tuple[str, int]:
-    """Digits of a number within `delta` below `upper` and as near to `middle` as the last digit allows.
+def _cut_digits(upper: i64, delta: i64, distance: i64, point: i64) -> tuple[i64, i64]:
+    """Digits of a number within `delta` below `upper`, as near to `distance` below it as the last digit allows.
 
-    All are fixed-point numbers with `point` fractional bits.
+    All are fixed-point numbers with `point` fractional bits. Also answers the last digit's power of ten.
     """
-    distance = upper - middle
-    whole = upper >> point
-    rest = upper & ((1 << point) - 1)
-    digits = 0
-    place = 10
-    while place > 0:
-        digit = whole // _TENS[place - 1]
-        digits = digits * 10 + digit
-        whole -= digit * _TENS[place - 1]
-        place -= 1
-        remainder = (whole << point) + rest
-        if remainder <= delta:
-            unit = _TENS[place] << point
-            return _step_back(digits, delta, remainder, unit, distance), decimal_exponent + place
-    scale = 1
+    unit = read_i64_le(_TWOS, 8 * point)
+    digits: i64 = (upper >> 32 & _MASK32) >> (point - 32)
+    rest: i64 = upper & (unit - 1)
+    place: i64 = 0
+    if rest <= delta:  # the whole part is enough: drop what else the interval allows
+        slack: i64 = (delta - rest) >> point
+        dropped: i64 = 0
+        scale: i64 = 1
+        while dropped + digits % 10 * scale <= slack:
+            dropped += digits % 10 * scale
+            digits //= 10
+            scale *= 10
+            place += 1
+        if scale > slack:  # no room for a step back
+            return digits, place
+        return _step_back(digits, delta, (dropped << point) + rest, scale << point, distance), place
     while True:
-        rest *= 10
-        delta *= 10
-        scale *= 10
+        # Times ten, as times five with the point one bit lower: that stays within 63 bits.
+        rest *= 5
+        delta *= 5
+        distance *= 5
+        point -= 1
+        unit >>= 1
         digits = digits * 10 + (rest >> point)
-        rest &= (1 << point) - 1
+        rest &= unit - 1
         place -= 1
         if rest < delta:
-            return _step_back(digits, delta, rest, 1 << point, distance * scale), decimal_exponent + place
+            return _step_back(digits, delta, rest, unit, distance), place
 
 
-def _step_back(digits: int, delta: int, remainder: int, unit: int, distance: int) -> str:
+def _step_back(digits: i64, delta: i64, remainder: i64, unit: i64, distance: i64) -> i64:
     """Lower the last digit while that stays in the interval and comes nearer to the middle."""
     while (
         remainder < distance
@@ -144,4 +155,4 @@ def _step_back(digits: int, delta: int, remainder: int, unit: int, distance: int
     ):
         digits -= 1
         remainder += unit
-    return str(digits)
+    return digits

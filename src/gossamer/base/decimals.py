@@ -1,0 +1,161 @@
+"""Plain decimals such as -19.99, read and written in 64-bit arithmetic.
+
+Nearly every number that a client sends is one. What is not, or has too many digits, is left to `numbers.py`.
+"""
+
+import math
+import struct
+from typing import Final
+
+from librt.strings import BytesWriter, read_i64_le
+from mypy_extensions import i64
+
+from gossamer.base.intrinsics import double_bits, double_of_bits, write_number
+from gossamer.base.murmur import wrapped
+
+MAX_DIGITS: Final = 18
+ZEROS: Final = 0x3030303030303030  # "0" in every byte of a word
+NOT_PLAIN: Final = math.nan  # nothing equals it
+FRACTION_MASK: Final = (1 << 52) - 1  # of the bits of a double
+HIDDEN_BIT: Final = 1 << 52
+_EXACT_LIMIT: Final = 1 << 53  # every integer up to here is a double
+_TENS: Final = struct.pack("<19q", *[10**power for power in range(MAX_DIGITS + 1)])
+
+
+def ten_to(power: i64) -> i64:
+    """10**power, up to MAX_DIGITS."""
+    return read_i64_le(_TENS, 8 * power)
+
+
+# -- reading --------------------------------------------------------------------------------------------------
+
+
+def scan_decimal(data: bytes, start: i64, stop: i64) -> tuple[i64, i64, i64, i64]:
+    """What a range begins with: the numbers before and behind the point, the places behind it, and their end.
+
+    That is a minus, which is skipped, digits, a point and digits, up to MAX_DIGITS on each side. Only the first
+    digits must be there; otherwise the end is -1.
+    """
+    if start < stop and data[start] == 45:
+        start += 1
+    whole, at = _scan_digits(data, start, stop)
+    if at == start:
+        return 0, 0, 0, -1
+    if at == stop or data[at] != 46:
+        return whole, 0, 0, at
+    fraction, end = _scan_digits(data, at + 1, stop)
+    return whole, fraction, end - at - 1, end
+
+
+def _scan_digits(data: bytes, at: i64, stop: i64) -> tuple[i64, i64]:
+    """The number that up to MAX_DIGITS digits spell, and where they end."""
+    stop = min(stop, at + MAX_DIGITS)
+    value: i64 = 0
+    while at < stop:
+        digit: i64 = i64(data[at]) - 48
+        if digit < 0 or digit > 9:
+            break
+        value = value * 10 + digit
+        at += 1
+    return value, at
+
+
+def _scan_exponent(data: bytes, at: i64, stop: i64) -> tuple[bool, i64]:
+    """Whether a range is an exponent with a sign, such as e+9, and its value."""
+    if stop - at < 3 or data[at] != 101 or (data[at + 1] != 43 and data[at + 1] != 45):
+        return False, 0
+    value, end = _scan_digits(data, at + 2, stop)
+    return end == stop, -value if data[at + 1] == 45 else value
+
+
+def plain_double(data: bytes, start: i64, stop: i64) -> float:
+    """The double nearest to the decimal in a range; NOT_PLAIN where the general method must decide.
+
+    It may have a small exponent: a listpack holds a time in seconds as 1.7667000001234567e+9.
+    """
+    whole, fraction, places, end = scan_decimal(data, start, stop)
+    if end < 0 or whole >= ten_to(MAX_DIGITS - places):
+        return NOT_PLAIN
+    digits: i64 = whole * ten_to(places) + fraction
+    if end < stop:
+        found, exponent = _scan_exponent(data, end, stop)
+        places -= exponent
+        if not found or places < 0 or places > MAX_DIGITS:
+            return NOT_PLAIN
+    value = float(digits)
+    if places > 0:
+        # A quotient of two exact doubles is rounded once, and so correctly.
+        value = value / float(ten_to(places)) if digits <= _EXACT_LIMIT else _nearest_quotient(digits, places)
+    return -value if data[start] == 45 else value
+
+
+def _nearest_quotient(digits: i64, places: i64) -> float:
+    """digits / 10**places, or NOT_PLAIN: an estimate, moved by its exact remainder.
+
+    The divisor is taken as 5**places, which is odd: no quotient lies halfway between two doubles.
+    """
+    divisor: i64 = ten_to(places) >> places
+    bits = double_bits(float(digits) / float(divisor))
+    shift: i64 = 1075 - (bits >> 52)
+    fraction: i64 = bits & FRACTION_MASK
+    if shift < 0 or fraction < 4 or fraction > FRACTION_MASK - 4:  # near a power of two the steps change
+        return NOT_PLAIN
+    remainder = wrapped((digits << shift) - (fraction | HIDDEN_BIT) * divisor)  # small, unlike its terms
+    while 2 * remainder > divisor:
+        remainder -= divisor
+        bits += 1
+    while 2 * remainder < -divisor:
+        remainder += divisor
+        bits -= 1
+    return double_of_bits(bits - (places << 52))
+
+
+# -- writing --------------------------------------------------------------------------------------------------
+
+
+def eight_digits(value: i64) -> i64:
+    """One decimal digit in each byte, the last one in the highest.
+
+    The number is halved three times, all its parts at once. A product and a shift do each division.
+    """
+    high: i64 = value // 10000
+    word: i64 = high | (value - high * 10000) << 32
+    high = (word * 10486) >> 20 & 0x0000007F0000007F  # each half by 100
+    word = high | (word - high * 100) << 16
+    high = (word * 103) >> 10 & 0x000F000F000F000F  # each quarter by 10
+    return high | (word - high * 10) << 8
+
+
+def digit_count(value: i64) -> i64:
+    """How many digits a number has that is not negative."""
+    count: i64 = 9 if value >= 100000000 else 1
+    while count <= MAX_DIGITS and value >= ten_to(count):
+        count += 1
+    return count
+
+
+def write_padded(out: BytesWriter, value: i64, width: i64) -> None:
+    """Append a number from 0 to below 10**width in `width` digits, which is at least one."""
+    if width > 8:
+        upper: i64 = value // 100000000
+        write_padded(out, upper, width - 8)
+        value -= upper * 100000000
+        width = 8
+    write_number(out, width, (eight_digits(value) | ZEROS) >> 8 * (8 - width))
+
+
+def write_parts(out: BytesWriter, negative: bool, whole: i64, fraction: i64, places: i64) -> None:
+    """Append a decimal; without places it has no point."""
+    if negative:
+        out.append(45)
+    write_padded(out, whole, digit_count(whole))
+    if places > 0:
+        out.append(46)
+        write_padded(out, fraction, places)
+
+
+def decimal_text(negative: bool, whole: i64, fraction: i64, places: i64) -> bytes:
+    """What write_parts() appends."""
+    out = BytesWriter()
+    write_parts(out, negative, whole, fraction, places)
+    return out.getvalue()

@@ -1,0 +1,131 @@
+"""Long doubles of ordinary size, and texts with seventeen places, without integers beyond 64 bits.
+
+A number is a pair (high, low) that stands for (high * 2**60 + low) / 2**82, with 0 <= low < 2**60. That holds every
+long double from 2**-17 to 2**40 exactly. Beyond those, functions answer None, and `numbers.py` does the work.
+"""
+
+from typing import Final
+
+from mypy_extensions import i64
+
+from gossamer.base.decimals import decimal_text, scan_decimal, ten_to
+from gossamer.base.intrinsics import truncated
+
+_PLACES: Final = 17
+_FIVES: Final = 762939453125  # 5**17, which has 40 bits: times 20 bits it fits a word
+_ONE: Final = 100000000000000000  # in units of the last place
+_STEP_MASK: Final = (1 << 20) - 1
+_LOW_MASK: Final = (1 << 60) - 1
+_POINT: Final = 22  # bits of `high` behind the point
+_POINT_MASK: Final = (1 << _POINT) - 1
+_WHOLE_LIMIT: Final = 1 << 38  # the sum of two such numbers still fits
+_LEAST_HIGH: Final = 32  # from here on, a long double ends at least two bits before `low` does
+_HIGH_SCALE: Final = 4194304.0  # 2**22
+_LOW_SCALE: Final = 1152921504606846976.0  # 2**60
+_LEAST_DOUBLE: Final = 1e-9  # above 2**-30, so all 53 bits are within the 82
+
+
+def plain_sum(left: bytes, right: bytes) -> bytes | None:
+    """numbers.add_long_double() of two plain decimals of ordinary size."""
+    found, high, low = _read(left)
+    other_found, other_high, other_low = _read(right)
+    if not (found and other_found):
+        return None
+    low += other_low
+    high += other_high + (low >> 60)
+    low &= _LOW_MASK
+    negative = high < 0
+    if negative:
+        high, low = _negated(high, low)
+    high, low = _rounded(high, low)
+    return _text(negative, high, low)
+
+
+def seventeen_places(value: float) -> bytes | None:
+    """C's "%.17f" of a double of ordinary size, without trailing zeros and a trailing point."""
+    size = abs(value)
+    if not _LEAST_DOUBLE <= size < float(_WHOLE_LIMIT):
+        return None
+    size *= _HIGH_SCALE
+    high = truncated(size)
+    return _text(value < 0.0, high, truncated((size - float(high)) * _LOW_SCALE))
+
+
+def is_plain_long_double(data: bytes) -> bool:
+    """Whether a text is a plain decimal; all of those are finite long doubles."""
+    return scan_decimal(data, 0, len(data))[3] == len(data)
+
+
+def _read(data: bytes) -> tuple[bool, i64, i64]:
+    """Whether a text is a plain decimal of ordinary size, and the long double nearest to it."""
+    whole, fraction, places, end = scan_decimal(data, 0, len(data))
+    if end != len(data) or places > _PLACES or whole >= _WHOLE_LIMIT:
+        return False, 0, 0
+    # Long division: fraction * 2**82 / 10**17 is fraction * 2**5 * 2**60 / 5**17.
+    rest: i64 = fraction * ten_to(_PLACES - places) << 5
+    quotient: i64 = rest // _FIVES
+    high: i64 = whole << _POINT | quotient
+    if high < _LEAST_HIGH:
+        return whole == 0 and fraction == 0, 0, 0
+    low: i64 = 0
+    for _ in range(3):
+        rest = (rest - quotient * _FIVES) << 20
+        quotient = rest // _FIVES
+        low = low << 20 | quotient
+    if rest != quotient * _FIVES:
+        low |= 1  # a little more than a tie is none
+    high, low = _rounded(high, low)
+    if data[0] == 45:
+        high, low = _negated(high, low)
+    return True, high, low
+
+
+def _negated(high: i64, low: i64) -> tuple[i64, i64]:
+    return -high + (-low >> 60), -low & _LOW_MASK
+
+
+def _rounded(high: i64, low: i64) -> tuple[i64, i64]:
+    """A number that is not negative, to 64 significant bits; ties go to the even one."""
+    excess: i64 = high >> 4  # becomes the mask of the bits that are too many
+    if excess == 0:
+        return high, low
+    excess |= excess >> 1
+    excess |= excess >> 2
+    excess |= excess >> 4
+    excess |= excess >> 8
+    excess |= excess >> 16
+    excess |= excess >> 32
+    if low & (excess + 1):
+        low += 1
+    low = (low + (excess >> 1)) & ~excess
+    return high + (low >> 60), low & _LOW_MASK
+
+
+def _text(negative: bool, high: i64, low: i64) -> bytes:
+    """A sign and a magnitude in up to seventeen places; ties go to the even digit, and zero has no sign."""
+    # Long multiplication: fraction * 10**17 / 2**82 is fraction * 5**17 / 2**60 / 2**5.
+    product: i64 = 0
+    dropped: i64 = 0
+    for _ in range(3):
+        product += (low & _STEP_MASK) * _FIVES
+        dropped |= product & _STEP_MASK
+        product >>= 20
+        low >>= 20
+    product += (high & _POINT_MASK) * _FIVES
+    if dropped != 0 or product & 32:
+        product += 1
+    fraction: i64 = (product + 15) >> 5
+    whole: i64 = high >> _POINT
+    if fraction == _ONE:
+        whole += 1
+        fraction = 0
+    if fraction == 0:
+        return decimal_text(negative and whole != 0, whole, 0, 0)
+    places: i64 = _PLACES
+    while fraction % 10000 == 0:
+        fraction //= 10000
+        places -= 4
+    while fraction % 10 == 0:
+        fraction //= 10
+        places -= 1
+    return decimal_text(negative, whole, fraction, places)
