@@ -242,3 +242,15 @@ def test_few_and_many_members_are_put_in_one_order(size: int) -> None:
     members, scores = in_order(score_of)
     assert members == expected
     assert [repr(score) for score in scores] == [repr(score_of[member]) for member in expected]
+
+
+@pytest.mark.parametrize("length", [0, 1, 2, 3, 9, 17, 18, 60])
+def test_every_cut_of_a_listpack_counts_the_scores_before_it(length: int) -> None:
+    rng = random.Random(length)
+    choices = [-INFINITY, -19.99, 0.0, 1e-9, 3.0, 1e300, *[1.7e9 + rng.random() for _ in range(length // 2)]]
+    entries = {b"%d" % rng.getrandbits(30): rng.choice(choices) for _ in range(length)}
+    value = zset_of("listpack", entries)
+    assert listpack.entries(value.pairs)[::2] == in_order(entries)[0]
+    for score in [*choices, *[math.nextafter(choice, INFINITY) for choice in choices], INFINITY]:
+        assert value.cut(BEFORE_SCORE, score, b"") == sum(other < score for other in entries.values())
+        assert value.cut(AFTER_SCORE, score, b"") == sum(other <= score for other in entries.values())

@@ -8,6 +8,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
+from gossamer.base.decimals import plain_double
 from gossamer.base.errors import CommandError
 from gossamer.base.intrinsics import upper
 from gossamer.base.numbers import NotANumber, parse_double
@@ -63,6 +64,9 @@ def parse_score_bound(session: Session, argument: bytes) -> tuple[float, bool]:
     empty text is 0, and a number beyond the range of a double is infinite or zero.
     """
     exclusive = len(argument) > 0 and argument[0] == _OPEN
+    plain = plain_double(argument, 1 if exclusive else 0, len(argument))
+    if plain == plain:
+        return plain, exclusive
     text = argument[1:] if exclusive else argument
     if refuses_notation(session, text):
         raise CommandError(_NOT_A_SCORE_RANGE)
@@ -403,11 +407,9 @@ def remove_range(session: Session, key: bytes, bounds: Bounds, event: bytes) -> 
     removed: i64 = 0
     if zset is not None:
         start: i64 = bounds.start_rank(zset, False)
-        members: list[bytes] = []
-        scores: list[float] = []
-        zset.take(start, bounds.end_rank(zset, False) - start, members, scores)
-        removed = len(members)
+        removed = max(bounds.end_rank(zset, False) - start, i64(0))
         if removed > 0:
+            zset.drop(start, removed)
             save_removed(session, key, zset, event, removed)
     session.reply.integer(removed)
 

@@ -20,6 +20,7 @@ from librt.strings import BytesWriter, read_f64_le, write_f64_le
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.compat import Compat
+from gossamer.base.decimals import plain_double
 from gossamer.base.intrinsics import lent, truncated
 from gossamer.base.limits import Limits
 from gossamer.base.numbers import format_double, format_double_17, format_int, is_integral_double
@@ -87,6 +88,8 @@ MAX_LISTPACK_BYTES: Final = 1 << 30
 
 MANY_MEMBERS: Final = 128  # from this number on they are sorted digit by digit
 
+_STRIDE: Final = 8  # a search in a listpack reads the score of every eighth pair first
+
 EMPTY_INDEX: Final = ScoreIndex()  # stands in every packed sorted set; never filled
 
 
@@ -102,13 +105,43 @@ def packed_score_text(score: float, compat: Compat) -> bytes:
 def packed_score_at(pairs: bytes, position: i64) -> float:
     if listpack.is_integer_at(pairs, position):
         return float(listpack.integer_at(pairs, position))
-    return float(listpack.element_at(pairs, position))
+    score = plain_double(pairs, listpack.string_start(pairs, position), listpack.string_end(pairs, position))
+    return score if score == score else float(listpack.element_at(pairs, position))
 
 
-def is_packed_pair_before(pairs: bytes, position: i64, score: float, member: bytes) -> bool:
-    """Whether the pair at `position` stands before (score, member)."""
-    here = packed_score_at(pairs, position + listpack.entry_bytes(pairs, position))
-    return here < score or (here == score and listpack.element_at(pairs, position) < member)
+def score_of_pair(pairs: bytes, position: i64) -> float:
+    return packed_score_at(pairs, position + listpack.entry_bytes(pairs, position))
+
+
+def cut_packed(pairs: bytes, score: float, takes_equal: bool) -> tuple[i64, i64]:
+    """How many pairs have a lower score, or with `takes_equal` no higher one; and the position behind them.
+
+    Reading a score costs more than passing it, so few are read. The ends come first: times are added behind the
+    last pair and removed from the first on.
+    """
+    position = listpack.first(pairs)
+    if position < 0 or not is_before(score_of_pair(pairs, position), score, takes_equal):
+        return 0, position
+    length: i64 = listpack.count(pairs) >> 1
+    if is_before(packed_score_at(pairs, listpack.last(pairs)), score, takes_equal):
+        return length, -1
+    low: i64 = 0  # the pair at `position`, which is before the cut
+    high: i64 = length - 1  # a pair that is not
+    while high - low > 1:
+        step: i64 = min((high - low) >> 1, i64(_STRIDE))
+        ahead = position
+        for _ in range(2 * step):
+            ahead += listpack.entry_bytes(pairs, ahead)
+        if is_before(score_of_pair(pairs, ahead), score, takes_equal):
+            low += step
+            position = ahead
+        else:
+            high = low + step
+    return high, next_pair(pairs, position)
+
+
+def is_before(here: float, score: float, takes_equal: bool) -> bool:
+    return here < score or (takes_equal and here == score)
 
 
 @final
@@ -313,16 +346,13 @@ class ZSet(Value):
         if self.table is not None:
             return self.index.cut(kind, score, member)
         pairs = self.pairs
+        if kind <= AFTER_SCORE:
+            return cut_packed(pairs, score, kind == AFTER_SCORE)[0]
         position = listpack.first(pairs)
         rank: i64 = 0
         while position >= 0:
-            if kind <= AFTER_SCORE:
-                here = packed_score_at(pairs, position + listpack.entry_bytes(pairs, position))
-                before = here < score or (here == score and kind == AFTER_SCORE)
-            else:
-                name = listpack.element_at(pairs, position)
-                before = name < member or (name == member and kind == AFTER_MEMBER)
-            if not before:
+            name = listpack.element_at(pairs, position)
+            if not (name < member or (name == member and kind == AFTER_MEMBER)):
                 break
             position = next_pair(pairs, position)
             rank += 1
@@ -364,13 +394,20 @@ class ZSet(Value):
         table = self.table
         if table is None:
             self.collect(start, count, members, scores)
-            self.pairs = listpack.delete_at(self.pairs, listpack.seek(self.pairs, 2 * start), 2 * count)
+            self.drop(start, count)
             return
         taken: i64 = len(members)
         self.index.take(start, count, members, scores)
         while taken < len(members):
             table.remove(members[taken])
             taken += 1
+
+    def drop(self, start: i64, count: i64) -> None:
+        """take() for a caller that does not ask what was there."""
+        if self.table is None:
+            self.pairs = listpack.delete_at(self.pairs, listpack.seek(self.pairs, 2 * start), 2 * count)
+        else:
+            self.take(start, count, [], [])
 
     # -- the two forms ------------------------------------------------------------------------------------
 
@@ -393,8 +430,10 @@ class ZSet(Value):
     def insert_packed(self, member: bytes, score: float) -> None:
         pairs = self.pairs
         text = self.score_text(score)
-        position = listpack.first(pairs)
-        while position >= 0 and is_packed_pair_before(pairs, position, score, member):
+        position = cut_packed(pairs, score, False)[1]
+        while position >= 0 and score_of_pair(pairs, position) == score:
+            if listpack.element_at(pairs, position) >= member:
+                break
             position = next_pair(pairs, position)
         self.pairs = listpack.insert_at(pairs, position, [member, text])
 
