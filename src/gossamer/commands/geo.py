@@ -9,7 +9,10 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
+from gossamer.base.decimals import decimal_text
 from gossamer.base.errors import CommandError
+from gossamer.base.fixed_point import seventeen_places
+from gossamer.base.intrinsics import truncated, upper
 from gossamer.base.numbers import format_double, format_int, parse_int64
 from gossamer.commands.arguments import double_argument, integer_argument
 from gossamer.commands.key_positions import georadius_keys, georadiusbymember_keys
@@ -68,35 +71,35 @@ def parse_vertices(session: Session, arguments: list[bytes]) -> list[tuple[float
 
 def parse_unit(argument: bytes) -> float:
     """The metres of a unit; raises CommandError."""
-    unit = argument.lower()
-    if unit == b"m":
+    unit = upper(argument)
+    if unit == b"M":
         return 1.0
-    if unit == b"km":
+    if unit == b"KM":
         return 1000.0
-    if unit == b"ft":
+    if unit == b"FT":
         return 0.3048
-    if unit == b"mi":
+    if unit == b"MI":
         return 1609.34
     raise CommandError(_NO_UNIT)
 
 
 def distance_text(value: float, compat: Compat) -> bytes:
     """A distance with four decimals; since 7.2 the last one is rounded by arithmetic, not by exact digits."""
-    if not compat.since_72 or not -1e14 < value < 1e14:
+    if not compat.since_72 or not 0.0 <= value < 1e14:
         return b"%.4f" % value
     scaled: float = value * 10000.0
-    whole = int(scaled)
+    whole = truncated(scaled)
     if scaled - float(whole) >= 0.5:
         whole += 1
-    return b"%d.%04d" % (whole // 10000, whole % 10000)
+    return decimal_text(False, whole // 10000, whole % 10000, 4)
 
 
 def coordinate_text(value: float, compat: Compat) -> bytes:
     """The shortest digits, or seventeen decimals without trailing zeros."""
     if compat.geo_shortest_coordinates:
         return format_double(value, compat)
-    text = b"%.17f" % value
-    return text.rstrip(b"0").rstrip(b".")
+    text = seventeen_places(value)
+    return text if text is not None else (b"%.17f" % value).rstrip(b"0").rstrip(b".")
 
 
 def reply_place(reply: ReplyWriter, bits: i64) -> None:
@@ -115,7 +118,7 @@ def geoadd(session: Session, argv: list[bytes]) -> None:
     nx = False
     xx = False
     while first < size:
-        word = argv[first].upper()
+        word = upper(argv[first])
         if word == b"NX":
             nx = True
         elif word == b"XX":
@@ -321,7 +324,7 @@ class Search:
         size: i64 = len(argv)
         i: i64 = first
         while i < size:
-            word = argv[i].upper()
+            word = upper(argv[i])
             following: i64 = size - i - 1
             if word == b"WITHDIST":
                 self.with_distance = True

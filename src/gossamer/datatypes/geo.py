@@ -18,6 +18,8 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
+from gossamer.base.intrinsics import truncated
+
 LONGITUDE_MAX: Final = 180.0
 LATITUDE_MAX: Final = 85.05112878
 STEP_MAX: Final = 26
@@ -75,7 +77,7 @@ def cells_along(step: i64) -> i64:
 
 def index_of(degrees: float, limit: float, cells: i64) -> i64:
     """The cell, along one direction from -limit to limit; `cells` itself for the upper end."""
-    return i64(int((degrees + limit) / (limit + limit) * float(cells)))
+    return truncated((degrees + limit) / (limit + limit) * float(cells))
 
 
 def encode(longitude: float, latitude: float) -> i64:
@@ -114,7 +116,7 @@ def highest_cell(degrees: float, limit: float) -> i64:
 def bits_of(score: float) -> i64:
     """The bits that a score stands for, as a signed number; any score of a sorted set gives some."""
     if 0.0 <= score < _TWO63:
-        return i64(int(score))
+        return truncated(score)
     return odd_bits_of(score)
 
 
