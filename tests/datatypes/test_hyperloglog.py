@@ -1,5 +1,8 @@
 """HyperLogLogs: hash, both forms, the estimate, and hostile strings."""
 
+import random
+from collections import Counter
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -9,6 +12,8 @@ from gossamer.datatypes.hyperloglog import (
     EMPTY,
     REGISTERS,
     CorruptedHyperLogLog,
+    Union,
+    dense_histogram,
     dense_of,
     dense_raise,
     describe_runs,
@@ -16,12 +21,14 @@ from gossamer.datatypes.hyperloglog import (
     hash64,
     is_dense,
     is_hyperloglog,
+    larger_group,
     larger_registers,
     opened,
     place_of,
     registers_of,
+    sparse_histogram,
     sparse_raise,
-    unite,
+    sparse_raised_to,
 )
 
 ZEROS = bytes(REGISTERS)
@@ -98,16 +105,45 @@ def test_the_estimate_is_near_the_truth(count: int) -> None:
     for number in range(count):
         place = place_of(b"element %d" % number)
         dense_raise(dense, place >> 6, place & 63)
-    assert abs(int(estimate(registers_of(dense.getvalue()))) - count) <= count * 0.025
+    assert abs(int(estimate(dense.getvalue())) - count) <= count * 0.025
 
 
 def test_a_union_counts_what_either_has() -> None:
-    left, right = bytes([1, 5, 0]) + bytes(REGISTERS - 3), bytes([2, 3, 0]) + bytes(REGISTERS - 3)
-    assert larger_registers(left, right)[:3] == bytes([2, 5, 0])
+    left, right = (dense_of(EMPTY, bytes(ranks) + ZEROS[3:]) for ranks in ([1, 5, 0], [2, 3, 0]))
+    assert registers_of(larger_registers(left, right))[:3] == bytes([2, 5, 0])
+
+
+def test_every_two_ranks_give_the_larger_whatever_their_neighbours_are() -> None:
+    rng = random.Random(1)
+    for pair in range(64 * 64):
+        ranks = [(rng.randrange(64), rng.randrange(64)) for _ in range(8)]
+        ranks[rng.randrange(8)] = divmod(pair, 64)
+        left, right, larger = (
+            sum(column[i] << 6 * i for i in range(8))
+            for column in (*zip(*ranks, strict=True), [*map(max, ranks)])
+        )
+        assert larger_group(left, right) == larger
+
+
+@pytest.mark.parametrize(("count", "highest"), [(0, 1), (40, 32), (600, 2), (30_000, 63)])
+def test_histograms_count_the_registers_of_both_forms(count: int, highest: int) -> None:
+    rng = random.Random(count)
+    registers = bytearray(REGISTERS)
+    for _ in range(count):
+        registers[rng.randrange(-count // 3, count // 3)] = rng.randint(1, highest)
+    dense = dense_of(EMPTY, bytes(registers))
+    counts = Counter(registers)
+    histograms = [dense_histogram(dense)]
+    if highest <= 32:
+        sparse = sparse_raised_to(EMPTY, dense, 3000)
+        assert not is_dense(sparse) and registers_of(sparse) == registers
+        histograms.append(sparse_histogram(sparse))
+    for histogram in histograms:
+        assert [histogram[rank] for rank in range(64)] == [counts[rank] for rank in range(64)]
 
 
 def test_a_union_is_the_same_whichever_form_its_parts_have() -> None:
-    union, expected = bytearray(REGISTERS), ZEROS
+    union, expected = Union(), ZEROS
     for part in range(6):
         data = EMPTY
         for number in range(part * 60):
@@ -115,11 +151,11 @@ def test_a_union_is_the_same_whichever_form_its_parts_have() -> None:
             data = sparse_raise(data, place >> 6, place & 63, 3000)
         if part % 3 == 2:
             data = dense_of(data, registers_of(data))
-        unite(union, data)
-        expected = larger_registers(expected, registers_of(data))
-    assert union == expected
+        union.add(data)
+        expected = bytes(map(max, expected, registers_of(data)))
+    assert registers_of(union.value()) == expected
     with pytest.raises(CorruptedHyperLogLog):
-        unite(union, EMPTY[:-1] + b"\xfe")
+        union.add(EMPTY[:-1] + b"\xfe")
 
 
 @pytest.mark.parametrize(
@@ -154,6 +190,10 @@ def test_what_only_looks_like_one_is_none(head: bytes, size: int) -> None:
 def test_cve_2025_32023_runs_that_do_not_make_all_registers_are_refused(runs: bytes) -> None:
     with pytest.raises(CorruptedHyperLogLog):
         registers_of(STALE_HEAD + runs)
+    with pytest.raises(CorruptedHyperLogLog):
+        estimate(STALE_HEAD + runs)
+    with pytest.raises(CorruptedHyperLogLog):
+        Union().add(STALE_HEAD + runs)
 
 
 @given(st.binary(max_size=200), st.integers(0, REGISTERS - 1), st.integers(1, 51))

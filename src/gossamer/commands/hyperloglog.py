@@ -16,11 +16,13 @@ from gossamer.datatypes.hyperloglog import (
     CARDINALITY_AT,
     DENSE_BYTES,
     EMPTY,
+    EMPTY_DENSE,
     HEADER_BYTES,
     REGISTERS,
     STALE,
     STALE_AT,
     CorruptedHyperLogLog,
+    Union,
     dense_of,
     dense_raise,
     describe_runs,
@@ -34,7 +36,8 @@ from gossamer.datatypes.hyperloglog import (
     raised_word,
     registers_of,
     sparse_raise,
-    unite,
+    sparse_raised_to,
+    with_header,
     word_position,
 )
 from gossamer.datatypes.value import KIND_STRING_RAW
@@ -46,7 +49,6 @@ _CORRUPTED: Final = b"INVALIDOBJ Corrupted HLL object detected"
 _NO_SUCH_KEY: Final = b"ERR The specified key does not exist"
 _NOT_SPARSE: Final = b"ERR HLL encoding is not sparse"
 _DENSE_HEAD: Final = 0x4C4C5948  # "HYLL" and the encoding 0, little-endian
-_NO_REGISTERS: Final = bytes(REGISTERS)
 _SELF_TEST_ELEMENTS: Final = 5000
 
 
@@ -77,10 +79,17 @@ def found_registers(db: Database) -> bytes:
         raise CommandError(_CORRUPTED) from None
 
 
-def unite_found(db: Database, union: bytearray) -> None:
+def found_estimate(db: Database) -> i64:
+    try:
+        return estimate(found_whole(db))
+    except CorruptedHyperLogLog:
+        raise CommandError(_CORRUPTED) from None
+
+
+def unite_found(db: Database, union: Union) -> None:
     """Raise the registers of `union` to those of the string found last, where these are higher."""
     try:
-        unite(union, found_whole(db))
+        union.add(found_whole(db))
     except CorruptedHyperLogLog:
         raise CommandError(_CORRUPTED) from None
 
@@ -122,7 +131,9 @@ def add_to_found(db: Database, argv: list[bytes]) -> i64:
             db.overwrite_found(argv[1], position, number_bytes(2, new))
             raised += 1
     if raised > 0:
-        db.overwrite_found(argv[1], STALE_AT, number_bytes(1, db.found_string_number(STALE_AT, 1) | STALE))
+        last = db.found_string_number(STALE_AT, 1)
+        if not last & STALE:
+            db.overwrite_found(argv[1], STALE_AT, number_bytes(1, last | STALE))
     return raised
 
 
@@ -184,16 +195,16 @@ def pfcount(session: Session, argv: list[bytes]) -> None:
     if cached >= 0:
         session.reply.integer(cached)
         return
-    cardinality: i64 = estimate(found_registers(db))
+    cardinality: i64 = found_estimate(db)
     db.overwrite_found(key, CARDINALITY_AT, number_bytes(8, cardinality))
     session.changed(key, 0, b"")
     session.reply.integer(cardinality)
 
 
 def merged_registers(session: Session, argv: list[bytes], first: i64) -> bytes:
-    """The union of the keys from argv[first] on; raises CommandError."""
+    """The union of the keys from argv[first] on, as a dense string; raises CommandError."""
     db = session.db
-    union = bytearray(REGISTERS)
+    union = Union()
     size: i64 = len(argv)
     i: i64 = first
     while i < size:
@@ -201,14 +212,14 @@ def merged_registers(session: Session, argv: list[bytes], first: i64) -> bytes:
             check_found(db)
             unite_found(db, union)
         i += 1
-    return bytes(union)
+    return union.value()
 
 
 def pfmerge(session: Session, argv: list[bytes]) -> None:
     """PFMERGE destkey [sourcekey ...]"""
     db = session.db
     dense: bool = False
-    union = bytearray(REGISTERS)
+    union = Union()
     size: i64 = len(argv)
     i: i64 = 1
     while i < size:
@@ -219,29 +230,19 @@ def pfmerge(session: Session, argv: list[bytes]) -> None:
         i += 1
     key = argv[1]
     found: bool = db.find_write(key)
-    old = found_whole(db) if found else EMPTY
-    registers = bytes(union)
-    data = marked_stale(dense_of(old, registers) if dense else raised_to(session, old, registers))
+    if dense:
+        data = with_header(
+            marked_stale(db.found_string_cut(0, HEADER_BYTES) if found else EMPTY), union.value()
+        )
+    else:
+        old = found_whole(db) if found else EMPTY
+        data = marked_stale(sparse_raised_to(old, union.value(), session.limits.hll_sparse_max_bytes))
     if found:
         db.replace_found_string(key, KIND_STRING_RAW, data, KEEP_EXPIRE)
     else:
         db.insert_string(key, KIND_STRING_RAW, data, NO_EXPIRE)
     session.changed(key, NOTIFY_STRING, b"pfadd")
     session.reply.ok()
-
-
-def raised_to(session: Session, data: bytes, union: bytes) -> bytes:
-    """A sparse string with every register raised to that of `union`, where no register is lower."""
-    limit: i64 = session.limits.hll_sparse_max_bytes
-    register: i64 = 0
-    while register < REGISTERS:
-        rank: i64 = union[register]
-        if rank > 0:
-            data = sparse_raise(data, register, rank, limit)
-            if is_dense(data):
-                return dense_of(data, union)
-        register += 1
-    return data
 
 
 # -- for developers -------------------------------------------------------------------------------------------
@@ -296,7 +297,7 @@ def make_dense(session: Session, key: bytes, registers: bytes) -> None:
 
 def pfselftest(session: Session, argv: list[bytes]) -> None:
     """PFSELFTEST"""
-    dense = opened(dense_of(EMPTY, _NO_REGISTERS))
+    dense = opened(EMPTY_DENSE)
     sparse = EMPTY
     expected = bytearray(REGISTERS)
     number: i64 = 0
@@ -317,7 +318,7 @@ def self_test_holds(number: i64, expected: bytes, dense: bytes, sparse: bytes) -
     """Both forms hold the expected registers, and the estimate is within five standard errors."""
     if registers_of(dense) != expected or registers_of(sparse) != expected:
         return False
-    error: i64 = estimate(expected) - number
+    error: i64 = estimate(dense) - number
     return -number * 4 // 100 <= error <= number * 4 // 100 + 1
 
 

@@ -18,14 +18,14 @@ its end.
 """
 
 import math
-from typing import Final
+from typing import Final, final
 
-from librt.strings import BytesWriter
+from librt.strings import BytesWriter, read_i64_le
 from librt.vecs import vec
 from mypy_extensions import i64, u8
 
 from gossamer.base.errors import GossamerError
-from gossamer.base.intrinsics import write_number
+from gossamer.base.intrinsics import load, same_bytes, spliced, store, truncated, write_number, write_span
 from gossamer.base.murmur import murmur64
 from gossamer.base.numbers import INT64_MIN
 
@@ -39,7 +39,11 @@ STALE: Final = 0x80
 IS_DENSE: Final = 0
 IS_SPARSE: Final = 1
 EMPTY: Final = b"HYLL\x01" + bytes(11) + b"\x7f\xff"
+EMPTY_DENSE: Final = b"HYLL" + bytes(DENSE_BYTES - 4)
 
+_GROUP_BYTES: Final = 6  # eight dense registers, which are read as one number
+_TOP_BITS: Final = 0x820820820820  # of each register of a group
+_LOW_BITS: Final = 0x7DF7DF7DF7DF
 _HIGHEST_RANK: Final = 51  # of a hash whose 50 remaining bits are all zero
 _SPARSE_HIGHEST: Final = 32
 _SHORT_RUN: Final = 64  # the most zeros that a run of one byte holds
@@ -81,7 +85,7 @@ def place_of(element: bytes) -> i64:
 
 def is_hyperloglog(head: bytes, size: i64) -> bool:
     """Whether a string of that size with these first 16 bytes claims to be a HyperLogLog."""
-    if size < HEADER_BYTES or head[:4] != b"HYLL":
+    if size < HEADER_BYTES or not same_bytes(head, 0, EMPTY, 0, 4):
         return False
     encoding: i64 = head[ENCODING_AT]
     return encoding == IS_SPARSE or (encoding == IS_DENSE and size == DENSE_BYTES)
@@ -96,10 +100,8 @@ def marked_stale(data: bytes) -> bytes:
     if i64(data[STALE_AT]) & STALE:
         return data
     out = BytesWriter()
-    out.write(data[:STALE_AT])
     out.append(u8(i64(data[STALE_AT]) | STALE))
-    out.write(data[HEADER_BYTES:])
-    return out.getvalue()
+    return spliced(data, STALE_AT, HEADER_BYTES, out, 0, 0)
 
 
 def number_bytes(width: i64, number: i64) -> bytes:
@@ -160,41 +162,98 @@ def dense_of(header: bytes, registers: bytes) -> bytes:
     return out.getvalue()
 
 
-def larger_registers(left: bytes, right: bytes) -> bytes:
-    """The larger one of each two registers: the union of what both counted."""
+def with_header(header: bytes, dense: bytes) -> bytes:
+    """A dense string with all of its header but the encoding taken from `header`."""
     out = BytesWriter()
-    i: i64 = 0
-    while i < REGISTERS:
-        a: i64 = left[i]
-        b: i64 = right[i]
-        out.append(u8(a if a > b else b))
-        i += 1
+    write_span(out, header, 0, HEADER_BYTES)
+    out[ENCODING_AT] = IS_DENSE
+    return spliced(dense, 0, HEADER_BYTES, out, 0, 0)
+
+
+def group_at(dense: bytes, position: i64) -> i64:
+    """The eight registers from an offset on. The two bytes before them always exist, those behind them may not."""
+    return read_i64_le(dense, position - 2) >> 16 & 0xFFFFFFFFFFFF
+
+
+def larger_group(left: i64, right: i64) -> i64:
+    """The larger one of each two registers of two groups."""
+    differing: i64 = left ^ right
+    by_low_bits: i64 = (left | _TOP_BITS) - (right & _LOW_BITS)  # a top bit stays where left is no lower
+    left_wins: i64 = (differing & left | ~differing & by_low_bits) & _TOP_BITS
+    return right ^ (differing & ((left_wins << 1) - (left_wins >> 5)))
+
+
+def larger_registers(left: bytes, right: bytes) -> bytes:
+    """A dense string with the larger one of each two registers of two dense strings."""
+    out = opened(left)  # for its size
+    out.truncate(HEADER_BYTES)
+    position: i64 = HEADER_BYTES
+    while position < DENSE_BYTES:
+        write_number(out, _GROUP_BYTES, larger_group(group_at(left, position), group_at(right, position)))
+        position += _GROUP_BYTES
     return out.getvalue()
 
 
-def unite(union: bytearray, data: bytes) -> None:
-    """Raise registers to those of a string, of a sparse one run by run; raises CorruptedHyperLogLog."""
-    if is_dense(data):
-        union[:] = larger_registers(bytes(union), registers_of(data))
-        return
+def raise_to_runs(dense: bytearray, sparse: bytes) -> None:
+    """Raise the registers of a dense string to those of a sparse one; raises CorruptedHyperLogLog."""
     register: i64 = 0
     position: i64 = HEADER_BYTES
-    size: i64 = len(data)
+    size: i64 = len(sparse)
     while position < size:
-        end: i64 = register + run_length(data, position)
-        if end > REGISTERS:
-            raise CorruptedHyperLogLog
-        first: i64 = data[position]
-        if first & 0x80:
-            value: i64 = ((first >> 2) & 31) + 1
+        code: i64 = sparse[position]
+        position += 1
+        if code & 0x80:
+            end: i64 = register + (code & 3) + 1
+            if end > REGISTERS:
+                raise CorruptedHyperLogLog
             while register < end:
-                if union[register] < value:
-                    union[register] = value
+                at = word_position(register)
+                store(dense, at, 2, raised_word(load(dense, at, 2), register, ((code >> 2) & 31) + 1))
                 register += 1
-        register = end
-        position += 2 if first & 0xC0 == 0x40 else 1
+        elif code < 0x40:
+            register += code + 1
+        elif position < size:
+            register += ((code & 63) << 8 | i64(sparse[position])) + 1
+            position += 1
+        else:
+            raise CorruptedHyperLogLog
     if register != REGISTERS:
         raise CorruptedHyperLogLog
+
+
+@final
+class Union:
+    """The highest registers of any number of strings."""
+
+    def __init__(self) -> None:
+        self.dense: bytes = EMPTY_DENSE
+        self.raised: bytearray | None = None  # takes the place of `dense` while sparse strings are added
+
+    def add(self, data: bytes) -> None:
+        """Raises CorruptedHyperLogLog."""
+        if is_dense(data):
+            dense = self.value()
+            self.dense = data if dense is EMPTY_DENSE else larger_registers(dense, data)
+            return
+        raised = self.raised
+        if raised is None:
+            raised = self.raised = bytearray(self.dense)
+        raise_to_runs(raised, data)
+
+    def value(self) -> bytes:
+        """As a dense string, whose cached cardinality means nothing."""
+        raised = self.raised
+        if raised is not None:
+            self.dense = bytes(raised)
+            self.raised = None
+        return self.dense
+
+
+def as_dense(data: bytes) -> bytes:
+    """The registers of a string as a dense one; raises CorruptedHyperLogLog."""
+    union = Union()
+    union.add(data)
+    return union.value()
 
 
 def opened(data: bytes) -> BytesWriter:
@@ -278,11 +337,13 @@ def sparse_raise(data: bytes, register: i64, rank: i64, limit_bytes: i64) -> byt
         old_bytes = 1
         if code & 0x80:
             run = (code & 3) + 1
-        elif code & 0x40:
-            run = run_length(data, position)
+        elif code < 0x40:
+            run = code + 1
+        elif position + 1 < size:
+            run = ((code & 63) << 8 | i64(data[position + 1])) + 1
             old_bytes = 2
         else:
-            run = code + 1
+            raise CorruptedHyperLogLog
         first += run
         if register < first:
             break
@@ -307,13 +368,27 @@ def sparse_raise(data: bytes, register: i64, rank: i64, limit_bytes: i64) -> byt
     new_bytes: i64 = len(runs)
     if new_bytes > old_bytes and size + new_bytes - old_bytes > limit_bytes:
         return promoted(data, register, rank)
-    out = BytesWriter()
-    out.write(data[:STALE_AT])
-    out.append(u8(i64(data[STALE_AT]) | STALE))
-    out.write(data[HEADER_BYTES:position])
-    out.write(runs.getvalue())
-    out.write(data[position + old_bytes :])
-    return merged(out.getvalue(), before)
+    return merged(marked_stale(spliced(data, position, position + old_bytes, runs, 0, 0)), before)
+
+
+def sparse_raised_to(data: bytes, union: bytes, limit_bytes: i64) -> bytes:
+    """A sparse string with every register raised to that of a dense one, where no register is lower."""
+    own = as_dense(data)
+    position: i64 = HEADER_BYTES
+    while position < DENSE_BYTES:
+        ranks = group_at(union, position)
+        differing: i64 = ranks ^ group_at(own, position)
+        register: i64 = (position - HEADER_BYTES) // _GROUP_BYTES * 8
+        while differing != 0:
+            if differing & 63 and ranks & 63:
+                data = sparse_raise(data, register, ranks & 63, limit_bytes)
+                if is_dense(data):
+                    return with_header(data, union)
+            differing >>= 6
+            ranks >>= 6
+            register += 1
+        position += _GROUP_BYTES
+    return data
 
 
 def write_run(out: BytesWriter, value: i64, run: i64) -> None:
@@ -349,7 +424,7 @@ def merged(data: bytes, position: i64) -> bytes:
 
 def promoted(data: bytes, register: i64, rank: i64) -> bytes:
     """The dense form of a sparse string with a register raised."""
-    dense = opened(dense_of(data, registers_of(data)))
+    dense = opened(with_header(data, as_dense(data)))
     if dense_raise(dense, register, rank):
         mark_stale(dense)
     return dense.getvalue()
@@ -377,23 +452,71 @@ def describe_runs(data: bytes) -> bytes:
 # -- the estimate ---------------------------------------------------------------------------------------------
 
 
-def histogram_of(registers: bytes) -> list[int]:
+def dense_histogram(data: bytes) -> vec[i64]:
     """How many registers hold each value from 0 to 63."""
+    # Neighbours count in four separate rows: increments of one counter would wait for each other.
+    counts: vec[i64] = vec[i64]([0] * 256)
+    empty_groups: i64 = 0
+    position: i64 = HEADER_BYTES
+    while position < DENSE_BYTES:
+        group = group_at(data, position)
+        position += _GROUP_BYTES
+        if group == 0:
+            empty_groups += 1
+            continue
+        counts[group & 63] += 1
+        counts[64 + (group >> 6 & 63)] += 1
+        counts[128 + (group >> 12 & 63)] += 1
+        counts[192 + (group >> 18 & 63)] += 1
+        counts[group >> 24 & 63] += 1
+        counts[64 + (group >> 30 & 63)] += 1
+        counts[128 + (group >> 36 & 63)] += 1
+        counts[192 + (group >> 42 & 63)] += 1
+    counts[0] += 8 * empty_groups
+    value: i64 = 0
+    while value < 64:
+        counts[value] += counts[64 + value] + counts[128 + value] + counts[192 + value]
+        value += 1
+    return counts
+
+
+def sparse_histogram(data: bytes) -> vec[i64]:
+    """dense_histogram() of runs; raises CorruptedHyperLogLog."""
     counts: vec[i64] = vec[i64]([0] * 64)
-    i: i64 = 0
-    while i < REGISTERS:
-        value: i64 = registers[i]
-        counts[value] += 1
-        i += 1
-    return [int(counts[value]) for value in range(64)]
+    others: i64 = 0
+    zeros: i64 = 0
+    position: i64 = HEADER_BYTES
+    size: i64 = len(data)
+    while position < size:
+        code: i64 = data[position]
+        position += 1
+        if code & 0x80:
+            counts[((code >> 2) & 31) + 1] += (code & 3) + 1
+            others += (code & 3) + 1
+        elif code < 0x40:
+            zeros += code + 1
+        elif position < size:
+            zeros += ((code & 63) << 8 | i64(data[position])) + 1
+            position += 1
+        else:
+            raise CorruptedHyperLogLog
+    if zeros + others != REGISTERS:
+        raise CorruptedHyperLogLog
+    counts[0] = zeros
+    return counts
 
 
-def estimate(registers: bytes) -> i64:
-    """The cardinality by the registers; INT64_MIN where hostile registers give one beyond 64 bits."""
-    histogram = histogram_of(registers)
+def estimate(data: bytes) -> i64:
+    """The cardinality of a string; INT64_MIN where hostile registers give one beyond 64 bits.
+
+    Raises CorruptedHyperLogLog.
+    """
+    histogram = dense_histogram(data) if is_dense(data) else sparse_histogram(data)
     count: float = float(REGISTERS)
     total: float = count * tau((count - float(histogram[_HIGHEST_RANK])) / count)
     rank: i64 = _HIGHEST_RANK - 1
+    while total == 0.0 and rank >= 1 and histogram[rank] == 0:
+        rank -= 1
     while rank >= 1:
         total += float(histogram[rank])
         total *= 0.5
@@ -404,7 +527,7 @@ def estimate(registers: bytes) -> i64:
     value: float = _ALPHA_INFINITY * count * count / total
     if not value < _TOO_LARGE:
         return INT64_MIN
-    whole: i64 = i64(int(value))
+    whole: i64 = truncated(value)
     return whole + 1 if value - float(whole) >= 0.5 else whole
 
 
