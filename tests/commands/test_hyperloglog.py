@@ -55,14 +55,13 @@ def test_a_dense_one_is_changed_in_place() -> None:
     caller.call("PFADD", "h", *[f"element {n}" for n in range(5000)])
     assert caller.line("PFDEBUG ENCODING h") == b"dense"
     caller.line("PFADD h another")
-    caller.session.db.find(b"h")
-    buffer = caller.session.db.found_buffer()
+    before = caller.session.db.used_bytes()
     for n in range(500):
         caller.call("PFADD", "h", f"further {n}")
     count = caller.call("PFCOUNT", "h")
     assert isinstance(count, int) and abs(count - 5501) < 150
-    caller.session.db.find(b"h")
-    assert caller.session.db.found_buffer() is buffer
+    table = caller.session.db.table
+    assert (table.arena.count, table.outside.count, caller.session.db.used_bytes()) == (1, 0, before)
 
 
 @pytest.mark.parametrize("change", ["APPEND h x", "SETRANGE h 0 X", "SETRANGE h 4 \x07"])
