@@ -94,7 +94,7 @@ class Allocator:
         """A timer: returns the ms until the next turn. Moving blocks would copy the pages that a child shares."""
         engine = self.memory.engine
         state = engine.state
-        if state.has_child or state.lazyfree.pending() > 0 or engine.debug.cron_paused:
+        if state.has_child or engine.debug.cron_paused:
             return IDLE_MS
         now_us: i64 = engine.clock.now_us()
         if state.evicted_keys != self.seen_evictions:
