@@ -80,7 +80,7 @@ def valid_request(rng: random.Random) -> bytes:
 
 def large_request(rng: random.Random) -> bytes:
     size = rng.choice(LARGE)
-    filler = bytes([rng.choice(b"x1 -")]) * size
+    filler = (rng.choice([b"x", b"1", b" ", b"-", b"\r\n", b"\n\r"]) * size)[:size]
     return rng.choice(
         [
             b"*2\r\n$3\r\nGET\r\n$%d\r\n%s\r\n" % (size, filler),

@@ -31,6 +31,25 @@ def test_a_request_is_read_alike_whether_the_last_one_began_so_or_not(
             assert behind.error == alone.error
 
 
+@pytest.mark.parametrize(
+    "size", [limit + step for limit in (10, 100, 1000, 10_000, 32_768, 100_000) for step in (-1, 0, 1, 2)]
+)
+def test_line_ends_within_an_argument_are_data(size: int) -> None:
+    values = [(b"x" * at + b"\r\n").ljust(size, b"y")[:size] for at in range(max(0, size - 14), size)]
+    for value in [*values, (b"\r\n" * size)[:size], (b"\n\r" * size)[:size]]:
+        requests = [[b"SET", b"k", value], [b"SET", value, b"v"], [b"PING"]]
+        data = b"".join(map(encode, requests))
+        for pieces in ([data], [data[: size // 2], data[size // 2 :]]):
+            outcome = parse(Limits(), True, pieces)
+            assert (outcome.requests == requests, outcome.error) == (True, None)
+
+
+@pytest.mark.parametrize("count", [9, 10, 99, 100, 9999, 10_000, 10_001, 99_999, 100_000])
+def test_any_number_of_arguments_is_read(count: int) -> None:
+    requests = [[b"%d" % number for number in range(count)], [b"PING"]]
+    assert parse(Limits(), True, [b"".join(map(encode, requests))]).requests == requests
+
+
 def test_a_key_that_comes_again_is_the_same_object() -> None:
     requests = parse(
         Limits(), True, [encode(["LPUSH", "jobs", "1"]) + encode(["LPUSH", "jobs", "2"])]

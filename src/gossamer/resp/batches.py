@@ -20,15 +20,15 @@ _TAKEN: Final[list[bytes]] = []
 
 
 def short_length(data: bytes, at: i64, mark: i64) -> i64:
-    """Of a line like `$12`: the number << 3 | the line's length with CR LF. -1 for any other line."""
+    """Of a line like `$12`: the number << 4 | the line's length with CR LF. -1 for any other line."""
     if 0 <= at <= i64(len(data)) - 8:  # one or two digits, from one load
         word = read_i64_le(data, at)
         first: i64 = word >> 8 & 15
         if word & 0xFFFFF0FF == 0x0A0D3000 | mark and first <= 9:
-            return first << 3 | 4
+            return first << 4 | 4
         second: i64 = word >> 16 & 15
         if word & 0xFFFFF0F0FF == 0x0A0D303000 | mark and 1 <= first <= 9 and second <= 9:
-            return (first * 10 + second) << 3 | 5
+            return (first * 10 + second) << 4 | 5
     return length_by_digits(data, at, mark)
 
 
@@ -44,7 +44,7 @@ def length_by_digits(data: bytes, at: i64, mark: i64) -> i64:
     while end + 1 < size and value <= LENGTH_MAX:
         digit: i64 = data[end]
         if digit == 13 and data[end + 1] == 10:
-            return value << 3 | (end + 2 - at)
+            return value << 4 | (end + 2 - at)
         if digit < 48 or digit > 57 or value == 0:
             break
         value = value * 10 + digit - 48
@@ -96,15 +96,15 @@ class Batch:
         """Add one request and return its end, or return -1."""
         size: i64 = len(data)
         line = short_length(data, position, 42)
-        count: i64 = line >> 3
+        count: i64 = line >> 4
         if count <= 0 or count * _LEAST_ARGUMENT_BYTES > size - position:
             return -1
-        position += line & 7
+        position += line & 15
         argv = list_with_room(count)
         for index in range(count):
             line = short_length(data, position, 36)
-            start: i64 = position + (line & 7)
-            length: i64 = line >> 3
+            start: i64 = position + (line & 15)
+            length: i64 = line >> 4
             position = start + length + 2
             if line < 0 or position > size or read_i16_le(data, position - 2) != CRLF:
                 return -1
