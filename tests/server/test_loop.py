@@ -19,7 +19,7 @@ from gossamer.engine.engine import Engine
 from gossamer.server.command_table import all_commands
 from gossamer.server.host import Host
 from gossamer.server.loop import AFTER_BUG_MS, EARLY_FLUSH_BYTES, GROUP_CLIENTS, Loop, LoopHooks
-from gossamer.server.network.connection import Transport, adopt
+from gossamer.server.network.connection import READ_BYTES, Transport, adopt
 from gossamer.server.network.listener import Listener
 from gossamer.server.network.poller import READ
 from support.engines import BugsKept
@@ -229,6 +229,18 @@ def test_a_bug_costs_only_its_own_connection_among_those_read_together() -> None
     world.loop.turn()
     assert [sock.recv(100) for sock in (before, peer, behind)] == [b"+PONG\r\n", b"", b"+PONG\r\n"]
     assert world.bugs() == ["a connection: planted"]
+
+
+def test_a_reply_leaves_although_the_input_ends_within_the_next_argument() -> None:
+    world = World()
+    peer, _ = world.connect()
+    peer.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 * READ_BYTES)
+    peer.sendall((encode(["INCR", "n"]) + encode(["SET", "k", "x" * 300_000]))[:READ_BYTES])
+    peer.shutdown(socket.SHUT_WR)
+    world.loop.turn()
+    assert peer.recv(100) == b":1\r\n"
+    world.loop.turn()
+    assert world.connection.closed and world.bugs() == []
 
 
 @pytest.mark.parametrize("length", [8000, 8200, 65_000, 66_000, 200_000])

@@ -155,12 +155,16 @@ class Connection(ClientEndpoint):
         reads: i64 = 1
         while self.parser.missing > 0 and self.read_was_full and reads < READS_PER_TURN:
             replies: i64 = i64(len(self.client.reply.out)) + self.gathered_bytes
-            if replies > self.loop.reply_watch_bytes // READS_PER_TURN or not self.read_input():
+            if replies > self.loop.reply_watch_bytes // READS_PER_TURN or not self.read_on(False):
                 return
             self.resume()
             reads += 1
 
     def read_input(self) -> bool:
+        return self.read_on(True)
+
+    def read_on(self, is_first: bool) -> bool:
+        """The end of the input closes the connection only at a turn's first read: no reply of this turn waits then."""
         if is_closed(self):  # by on_writable() of the same event; the descriptor may be another's by now
             return False
         asked: i64 = max(i64(READ_BYTES), min(self.parser.missing, i64(READ_MAX_BYTES)))
@@ -172,7 +176,8 @@ class Connection(ClientEndpoint):
             self.close()
             return False
         if not data:
-            self.close()
+            if is_first:
+                self.close()
             return False
         self.read_was_full = len(data) == READ_BYTES
         if self.tls is not None:
