@@ -159,7 +159,7 @@ def run_footprint(
         growth = {
             name: footprint.growth_under_limit_mb(name, each, phases) for name, each in commands.items()
         }
-        limited.append([data, " / ".join(f"{size:.0f}" for size in growth.values())])
+        limited.append([data, " / ".join(f"{size:.0f}".replace("nan", "OOM") for size in growth.values())])
         print(*limited[-1], flush=True)
         if growth[SUBJECT] >= footprint.LIMITED_MOST_MB:
             missed.append(f"{data}: {growth[SUBJECT]:.0f} MiB under maxmemory 100mb")

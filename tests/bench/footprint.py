@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import re
 import time
 from collections.abc import Sequence
@@ -91,7 +92,7 @@ SHAPES = (
     ),
     Shape("list, 20 x 100 B", 70_000, several("RPUSH", 20, text(100)), f"LRANGE {ANY} 0 -1"),
     Shape("list, 60 x 100 B", 15_000, several("RPUSH", 20, text(100)), f"LRANGE {ANY} 0 -1", FLUSH, 3),
-    Shape("list, 200 x 50 B", 15_000, several("RPUSH", 20, text(50)), f"LRANGE {ANY} 0 -1", FLUSH, 10),
+    Shape("list, 200 x 50 B", 26_000, several("RPUSH", 20, text(50)), f"LRANGE {ANY} 0 -1", FLUSH, 10),
     Shape("list, 500 x 100 B", 3000, several("RPUSH", 50, text(100)), f"LRANGE {ANY} 0 -1", DELETE, 10),
     Shape("stream, 500 x 300 B", 1000, f"XADD {EACH} * body {text(300)}", f"XRANGE {ANY} - +", FLUSH, 500),
     Shape("stream, 5 x 300 B", 50_000, f"XADD {EACH} * body {text(300)}", f"XRANGE {ANY} - +", FLUSH, 5),
@@ -113,7 +114,13 @@ SHAPES = (
         5,
         afterwards=GROUP,
     ),
-    Shape("HyperLogLog, dense", 15_000, several("PFADD", 2000, "#"), f"PFCOUNT {ANY}"),
+    Shape(
+        "HyperLogLog, dense",
+        15_000,
+        several("PFADD", 2000, "#"),
+        f"PFCOUNT {ANY}",
+        afterwards=[f"PFCOUNT {EACH}"],  # the first one is a write: it stores the count
+    ),
     Shape("array, 5 x 100 B", 200_000, several("ARINSERT", 5, text(100)), f"ARGET {ANY} 2", on_valkey=False),
     Shape("array, 500 x 100 B", 2500, several("ARINSERT", 500, text(100)), f"ARGET {ANY} 2", on_valkey=False),
 )
@@ -237,7 +244,10 @@ def measure(commands: dict[str, list[str]], shape: Shape) -> tuple[list[str], li
 
 
 def growth_under_limit_mb(name: str, command: Sequence[str], phases: Sequence[tuple[str, int]]) -> float:
-    """Peak resident growth under `maxmemory 100mb` while each request in turn is sent for so many new keys."""
+    """Peak resident growth under `maxmemory 100mb` while each request in turn is sent for so many new keys.
+
+    NaN for a peer that refuses a write for lack of memory.
+    """
     with BenchmarkServer(name, command, evicting("100mb").split()) as server, ThreadPoolExecutor(1) as pool:
         server.start()
         empty = peak = server.resident_bytes()
@@ -246,5 +256,7 @@ def growth_under_limit_mb(name: str, command: Sequence[str], phases: Sequence[tu
             while not filling.done():
                 time.sleep(0.01)
                 peak = max(peak, server.resident_bytes())
+            if name != SUBJECT and filling.exception() and "errorstat_OOM" in server.info():
+                return math.nan
             filling.result()
         return (peak - empty) / 2**20
