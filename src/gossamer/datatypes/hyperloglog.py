@@ -99,9 +99,7 @@ def marked_stale(data: bytes) -> bytes:
     """The string with its cached cardinality marked as stale."""
     if i64(data[STALE_AT]) & STALE:
         return data
-    out = BytesWriter()
-    out.append(u8(i64(data[STALE_AT]) | STALE))
-    return spliced(data, STALE_AT, HEADER_BYTES, out, 0, 0)
+    return spliced(data, STALE_AT, HEADER_BYTES, number_bytes(1, i64(data[STALE_AT]) | STALE), 0, 0)
 
 
 def number_bytes(width: i64, number: i64) -> bytes:

@@ -461,9 +461,8 @@ class PackedTable:
 
     def set_bucket(self, index: i64, data: bytes) -> None:
         old: i64 = len(self.buckets[index])
-        size: i64 = len(data)
-        self.bytes_used += heap_bytes(size) - heap_bytes(old)
         self.buckets[index] = data
+        self.note_growth(index, i64(len(data)) - old)
         self.at_key = None
 
     def key_at(self, bucket: bytes, entry: i64) -> bytes:

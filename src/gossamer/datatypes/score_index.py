@@ -261,10 +261,13 @@ class ScoreIndex:
             + len(self.pages) * PAGE_OVERHEAD_BYTES
         )
 
-    def hand_over(self, lists: list[list[Any]]) -> None:
-        """Append the lists of entries, which are then freed piece by piece. Do not use the index again."""
+    def add_blocks(self, lists: list[list[Any]]) -> None:
         for page in self.pages:
             lists.append(page.chunks)
+
+    def hand_over(self, lists: list[list[Any]]) -> None:
+        """Append the lists of entries, which are then freed piece by piece. Do not use the index again."""
+        self.add_blocks(lists)
         self.pages = []
 
     def insert(self, score: float, member: bytes) -> None:

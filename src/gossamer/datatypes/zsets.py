@@ -216,8 +216,7 @@ class ZSet(Value):
     def add_blocks(self, lists: list[list[Any]]) -> None:
         if self.table is not None:
             self.table.add_blocks(lists)
-            for page in self.index.pages:
-                lists.append(page.chunks)
+            self.index.add_blocks(lists)
 
     def hand_over(self, lists: list[list[Any]]) -> None:
         if self.table is not None:

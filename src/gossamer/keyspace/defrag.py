@@ -34,7 +34,6 @@ FROM_THE_END: Final = i64(1 << 60)
 IDLE: Final = 0
 COUNTING: Final = 1
 MOVING: Final = 2
-FREEING: Final = 3
 
 
 @final
@@ -66,7 +65,6 @@ class Defragmenter:
             self.choose_sources()
             self.begin_walk(MOVING)
         elif self.kept:
-            self.phase = FREEING
             del self.kept[-BLOCKS_PER_STEP:]
         else:
             self.phase = IDLE
