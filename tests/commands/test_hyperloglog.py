@@ -50,6 +50,14 @@ def test_the_bytes_are_the_real_servers() -> None:
 FOO_BAR = "5cb3904a618058e7"
 
 
+def test_an_estimate_beyond_64_bits_is_answered_and_stored() -> None:
+    caller = new_caller()
+    registers = b"\xff" * 12288
+    caller.call("SET", "h", b"HYLL" + bytes(11) + b"\x80" + registers)
+    assert caller.call("PFCOUNT", "h") == -(1 << 63)
+    assert caller.call("GET", "h") == b"HYLL" + bytes(11) + b"\x80" + registers
+
+
 def test_a_dense_one_is_changed_in_place() -> None:
     caller = new_caller()
     caller.call("PFADD", "h", *[f"element {n}" for n in range(5000)])

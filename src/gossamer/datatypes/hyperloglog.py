@@ -20,7 +20,7 @@ its end.
 import math
 from typing import Final, final
 
-from librt.strings import BytesWriter, read_i64_le
+from librt.strings import BytesWriter, read_i64_le, write_i64_le
 from librt.vecs import vec
 from mypy_extensions import i64, u8
 
@@ -103,9 +103,10 @@ def marked_stale(data: bytes) -> bytes:
 
 
 def number_bytes(width: i64, number: i64) -> bytes:
-    """A number that is not negative, little-endian."""
+    """The low bytes of a number, little-endian. An estimate can be negative."""
     out = BytesWriter()
-    write_number(out, width, number)
+    write_i64_le(out, number)
+    out.truncate(width)
     return out.getvalue()
 
 
