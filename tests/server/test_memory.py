@@ -100,11 +100,13 @@ def test_holes_that_deleted_data_leaves_are_returned(shape: str) -> None:
             return kernel_figure(server.pid, "Anonymous") - figure(client, "used_memory") - empty
 
         empty = kernel_figure(server.pid, "Anonymous")
+        used = []
         for request in (lambda n: write(n, value), remove):
             for first in range(0, KEYS, 40):
                 replies = client.pipeline([request(number) for number in range(first, first + 40)])
                 assert not any(reply.is_error for reply in replies)
-        freed = figure(client, "used_memory_peak") - figure(client, "used_memory")
+            used.append(figure(client, "used_memory"))
+        freed = used[0] - used[1]
         assert freed > 60 << 20
         wait_until(lambda: waste() < 0.2 * freed, 120, "the return of memory")
 
