@@ -1,6 +1,5 @@
 """A real server: what a fork copies, what `used_memory` says, what is returned; long replies without a copy."""
 
-import os
 import random
 import re
 import sys
@@ -10,6 +9,7 @@ import pytest
 from bench.footprint import kernel_figure
 from gossamer.base.build import compiled
 from gossamer.resp.requests import request_bytes
+from support.sanitizer import SANITIZED
 from support.servers import start_gossamer, wait_until
 
 KEYS = 12_000  # about 100 MB: some 10 MB stay with CPython however much was freed
@@ -37,9 +37,7 @@ def figure(client, name: str) -> int:
     return int(re.search(rf"\n{name}:(\d+)", client.call("INFO").plain().decode())[1])
 
 
-@pytest.mark.skipif(
-    sys.platform != "linux" or "ASAN_OPTIONS" in os.environ, reason="measures Linux and its allocator"
-)
+@pytest.mark.skipif(sys.platform != "linux" or SANITIZED, reason="measures Linux and its allocator")
 @pytest.mark.parametrize("shape", SHAPES)
 def test_data_is_counted_shared_with_a_child_and_returned(shape: str) -> None:
     value = random.Random(0).randbytes(400)
@@ -87,7 +85,7 @@ SPARSE = {
 
 
 @pytest.mark.skipif(
-    sys.platform != "linux" or "ASAN_OPTIONS" in os.environ or not compiled(),
+    sys.platform != "linux" or SANITIZED or not compiled(),
     reason="measures Linux and its allocator, which interpreted code leaves to CPython",
 )
 @pytest.mark.parametrize("shape", SPARSE)

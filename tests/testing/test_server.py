@@ -22,6 +22,7 @@ from redis.retry import Retry
 
 import gossamer
 from gossamer.base.errors import CommandError
+from support.sanitizer import SANITIZED
 
 
 @pytest.fixture
@@ -287,6 +288,7 @@ with gossamer.Server() as server:
 """
 
 
+@pytest.mark.skipif(SANITIZED, reason="needs RTLD_DEEPBIND, which AddressSanitizer refuses")
 def test_scripts_run_beside_another_lua_that_the_program_has_loaded() -> None:
     said = subprocess.run(
         [sys.executable, "-c", BESIDE_ANOTHER_LUA], capture_output=True, text=True, check=True

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import shutil
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
@@ -40,6 +41,11 @@ class Records:
             ]
         self.file.write_text("\n".join([*lines, "user=root", "pid-file", ""]))
         self.process = subprocess.Popen(["dnsmasq", "--keep-in-foreground", f"--conf-file={self.file}"])
+        wait_until(self.listens, 60, "dnsmasq")
+
+    def listens(self) -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", self.port)) == 0
 
     def stop(self) -> None:
         if self.process is not None:
