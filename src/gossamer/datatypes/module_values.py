@@ -2,10 +2,14 @@
 
 from typing import Any, Final, final
 
-from mypy_extensions import i64, mypyc_attr
+from librt.strings import BytesWriter
+from mypy_extensions import i64, mypyc_attr, u8
 
 from gossamer.base.lazy import Lazy
+from gossamer.datatypes.module_packing import Fields, Packer
 from gossamer.datatypes.value import KIND_MODULE_INLINE, OBJECT_BYTES, Value
+
+TAGS_END: Final = 9  # below the tab, with which text could begin
 
 
 class StoredType:
@@ -32,7 +36,9 @@ class StoredType:
 class DataType(StoredType):
     """A type of value. The ModuleState named by `state` is created once such a value is stored.
 
-    One type may be `inline`: a database keeps its content like a string while that is short `bytes`.
+    One type may be `inline`: a database keeps its content like a string while that is short `bytes`, which must be
+    text. A type with a `packer` is kept so too while it is small and such values are many: a command then gets a
+    copy, and a change is lost unless it is stored.
     """
 
     def __init__(
@@ -43,9 +49,21 @@ class DataType(StoredType):
         inline: bool = False,
         state: str = "",
         oldest_version: int = -1,
+        packer: str = "",
     ) -> None:
         super().__init__(name, version, codec, state, oldest_version)
         self.inline: bool = inline
+        self.packer_class: Lazy = Lazy(packer)  # its path is empty where there is none
+        self.loaded_packer: Packer | None = None
+        self.tag: i64 = 0  # the first byte of a packed value, given by the catalog; 0 without a packer
+
+    def packer(self) -> Packer:
+        known = self.loaded_packer
+        if known is not None:
+            return known
+        created: Packer = self.packer_class.get()()
+        self.loaded_packer = created
+        return created
 
 
 @final
@@ -95,6 +113,10 @@ class ModuleValue(Value):
     def packed_kind(self) -> i64:
         return KIND_MODULE_INLINE
 
+    def settle(self) -> None:
+        if self.data_type.tag != 0:
+            self.data_type.packer().settle(self.content)
+
     def memory_bytes(self) -> i64:
         size: i64 = self.data_type.codec().memory_bytes(self.content)
         return OBJECT_BYTES + size
@@ -116,6 +138,26 @@ def stored_types() -> dict[bytes, StoredType]:
     return types
 
 
-def inline_type() -> DataType:
+def inline_type(packed: bytes) -> DataType:
+    """The type of an entry of KIND_MODULE_INLINE, by its first byte."""
     types: list[DataType] = _INLINE_TYPES.get()
-    return types[0]
+    tag: i64 = packed[0]
+    return types[tag] if tag < TAGS_END else types[0]
+
+
+def pack_module(value: ModuleValue) -> bytes | None:
+    """None unless its type has a packer, and it is small."""
+    data_type = value.data_type
+    if data_type.tag == 0 or not data_type.packer().is_small(value.content):
+        return None
+    out = BytesWriter()
+    out.append(u8(data_type.tag))
+    data_type.packer().pack(value.content, out)
+    return out.getvalue()
+
+
+def unpack_module(packed: bytes) -> ModuleValue:
+    data_type = inline_type(packed)
+    if data_type.inline:
+        return ModuleValue(data_type, packed)
+    return ModuleValue(data_type, data_type.packer().unpack(Fields(packed, 1)))

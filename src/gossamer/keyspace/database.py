@@ -30,6 +30,7 @@ from gossamer.datatypes.value import (
     KIND_ARRAY_PACKED,
     KIND_HASH_TIMED,
     KIND_LAST_STRING,
+    KIND_MODULE_INLINE,
     KIND_OBJECT,
     KIND_STRING,
     KIND_STRING_EMBSTR,
@@ -455,6 +456,8 @@ class Database(Storage):
             held = found.copy() if keep else found
         elif kind == KIND_HASH_TIMED or kind == KIND_ARRAY_PACKED:
             held = decode_packed(kind, table.found_payload(), state)
+        elif kind == KIND_MODULE_INLINE and keep:
+            held = decode_packed(kind, table.found_payload(), state).copy()  # which may leave parts out
         else:
             payload = table.found_payload()
             compat = state.limits.compat

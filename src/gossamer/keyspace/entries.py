@@ -12,7 +12,7 @@ from gossamer.datatypes.arrays import Array
 from gossamer.datatypes.field_expiry import as_one_bucket, embed_payloads, from_one_bucket
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.lists import List
-from gossamer.datatypes.module_values import ModuleValue, inline_type
+from gossamer.datatypes.module_values import ModuleValue, pack_module, unpack_module
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.stream_packing import pack_stream, unpack_stream
 from gossamer.datatypes.streams import Stream
@@ -43,9 +43,7 @@ _PACKED_TYPE_NAMES: Final = b"list hash set set zset hash set zset hash stream m
 
 
 def packed_type_name(kind: i64) -> bytes:
-    """The type of a packed value, as TYPE answers."""
-    if kind == KIND_MODULE_INLINE:
-        return inline_type().name
+    """The type of a packed value that is not a module's, as TYPE answers."""
     return _PACKED_TYPE_NAMES[kind - KIND_LIST_LISTPACK]
 
 
@@ -84,7 +82,7 @@ def decode_packed(kind: i64, packed: bytes, state: KeyspaceState) -> Value:
     if kind == KIND_SET_INTSET:
         return Set.from_intset(packed, limits)
     if kind == KIND_MODULE_INLINE:
-        return ModuleValue(inline_type(), packed)
+        return unpack_module(packed)
     if kind == KIND_STREAM_PACKED:
         return unpack_stream(packed)
     if kind == KIND_ARRAY_PACKED:
@@ -111,6 +109,9 @@ def encode_packed(value: Value) -> tuple[i64, bytes]:
     packed = pack_array(value) if isinstance(value, Array) else None
     if packed is not None:
         return KIND_ARRAY_PACKED, packed
+    packed = pack_module(value) if isinstance(value, ModuleValue) else None
+    if packed is not None:
+        return KIND_MODULE_INLINE, packed
     table = value.table if isinstance(value, Hash) else None
     if table is not None and table.expires_count > 0 and fits_compact(table.count, table.bytes_used):
         if table.outside.count > 0:

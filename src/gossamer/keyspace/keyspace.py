@@ -83,4 +83,5 @@ def exchange_tables(a: Database, b: Database) -> None:
     a.table, b.table = b.table, a.table
     a.by_slot, b.by_slot = b.by_slot, a.by_slot
     a.held_streams, b.held_streams = b.held_streams, a.held_streams
+    a.held_module_values, b.held_module_values = b.held_module_values, a.held_module_values
     a.packed_arrays, b.packed_arrays = b.packed_arrays, a.packed_arrays

@@ -19,9 +19,18 @@ def stored(db: Database, key: bytes) -> bytes | Value | None:
     return db.found_value() if db.locate(key) else None
 
 
+def store_again(db: Database, key: bytes, value: Value) -> None:
+    """Keep a change to what stored() gave, without any side effect."""
+    if value.ref >= 0:
+        db.account(value)
+    elif db.locate(key):
+        db.table.new_extra = db.table.at_extra
+        db.replace_found_value(key, value, db.found_expire())
+
+
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ModuleHooks:
-    """What a server calls on a module's state. Only `key_renamed` may write keys."""
+    """What a server calls on a module's state. Only `key_renamed` may change what commands read of a key."""
 
     def __init__(self) -> None:
         self.watching: bool = False  # whether key_changed() is called

@@ -23,7 +23,7 @@ from gossamer.datatypes.buckets import (
     META_OBJECT,
 )
 from gossamer.datatypes.hashes import Hash
-from gossamer.datatypes.module_values import ModuleValue
+from gossamer.datatypes.module_values import ModuleValue, inline_type
 from gossamer.datatypes.outside import held_bytes
 from gossamer.datatypes.packed_content import all_keys, keys_in
 from gossamer.datatypes.packed_expiry import average_expire_ms, live_keys_in
@@ -35,6 +35,7 @@ from gossamer.datatypes.value import (
     KIND_ARRAY_PACKED,
     KIND_HASH_TIMED,
     KIND_LAST_STRING,
+    KIND_MODULE_INLINE,
     KIND_OBJECT,
     Value,
 )
@@ -51,6 +52,7 @@ from gossamer.keyspace.timed_hashes import TimedHashes
 BUCKET_SHARE_BYTES: Final = 6  # a key's part of its bucket's header and list slot
 AVERAGE_TTL_BUCKETS: Final = 100
 FEW_STREAMS: Final = 512
+FEW_MODULE_VALUES: Final = 1024
 
 
 class Storage:
@@ -69,6 +71,7 @@ class Storage:
         self.next_sample: i64 = 0  # the bucket at which eviction goes on sampling
         self.values_bytes: i64 = 0  # of the Values in the slab
         self.held_streams: i64 = 0
+        self.held_module_values: i64 = 0
         self.packed_arrays: i64 = 0  # they decide the version of a snapshot
         self.timed_hashes: TimedHashes = TimedHashes()  # that have expiring fields
 
@@ -128,6 +131,8 @@ class Storage:
             held = self.table.found_object()
             assert isinstance(held, Value)
             return held.type_name()
+        if kind == KIND_MODULE_INLINE:
+            return inline_type(self.table.found_part(0, 1)).name
         return packed_type_name(kind)
 
     def found_expire(self) -> i64:
@@ -159,9 +164,14 @@ class Storage:
             table.splice_found(table.at_payload + at, table.at_payload + at + len(piece), piece)
 
     def encoded(self, value: Value) -> tuple[i64, bytes]:
-        """encode_packed(), except that groups, which take long to unpack, are packed only where streams are many."""
+        """encode_packed(), except that what takes long to unpack (groups, module values) is held while it is rare."""
         if isinstance(value, Stream) and len(value.groups) > 0 and self.held_streams < FEW_STREAMS:
             return KIND_OBJECT, b""
+        if isinstance(value, ModuleValue):
+            if value.data_type.state_class.path:
+                self.state.listener.on_state_needed(value.data_type.state_class)
+            if value.data_type.tag != 0 and self.held_module_values < FEW_MODULE_VALUES:
+                return KIND_OBJECT, b""
         return encode_packed(value)
 
     def insert_value(self, key: bytes, value: Value, expire_ms: i64) -> None:
@@ -212,8 +222,9 @@ class Storage:
             self.state.lazyfree.make_room(value.accounted)
         if isinstance(value, Stream):
             self.held_streams += 1
-        if isinstance(value, ModuleValue) and value.data_type.state_class.path:
-            self.state.listener.on_state_needed(value.data_type.state_class)
+        if isinstance(value, ModuleValue):
+            self.held_module_values += 1
+            value.settle()
         self.schedule_anew(key, value)
 
     def forget_found_value(self) -> Value:
@@ -224,6 +235,8 @@ class Storage:
             self.timed_hashes.unschedule(self.table.found_key(), value)
         if isinstance(value, Stream):
             self.held_streams -= 1
+        if isinstance(value, ModuleValue):
+            self.held_module_values -= 1
         self.values_bytes -= value.accounted
         value.ref = -1
         value.accounted = 0
@@ -292,6 +305,7 @@ class Storage:
             self.keep_by_slot()
         self.values_bytes = 0
         self.held_streams = 0
+        self.held_module_values = 0
         self.packed_arrays = 0
         self.timed_hashes.clear()
 

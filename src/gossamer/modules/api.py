@@ -15,14 +15,14 @@ from gossamer.engine.engine import Caller
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.events import NOTIFY_MODULE
 from gossamer.keyspace.keyspace import Keyspace
-from gossamer.keyspace.module_states import ModuleHooks, stored
+from gossamer.keyspace.module_states import ModuleHooks, store_again, stored
 from gossamer.rdb.module_fields import FieldReader, FieldWriter
 from gossamer.resp.errors import WRONGTYPE
 
 __all__: Final = [
     "NOTIFY_MODULE", "AuxCodec", "Codec", "CommandError", "Database", "FieldReader", "FieldWriter", "Keyspace",
     "ModuleState", "ModuleValue", "Session", "Value", "is_live", "lookup", "may_access_prefix", "may_read_key",
-    "has_foreign_replica", "module_state", "require_all_slots", "save", "slot_is_split", "stored",
+    "has_foreign_replica", "module_state", "require_all_slots", "save", "slot_is_split", "store_again", "stored",
 ]  # fmt: skip
 
 

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from gossamer.datatypes.module_values import DataType
+from gossamer.datatypes.module_values import TAGS_END, DataType
 from gossamer.modules.json.declarations import MODULE as JSON
 from gossamer.modules.probabilistic.declarations import MODULE as PROBABILISTIC
 from gossamer.modules.search.declarations import MODULE as SEARCH
@@ -13,5 +13,16 @@ MODULES: Final = (JSON, SEARCH, PROBABILISTIC, TIMESERIES, VECTORSETS)
 COMMANDS: Final = tuple(each.declared for module in MODULES for each in module.commands)
 VERSIONS: Final = {module.name: module.version for module in MODULES}
 STORED_TYPES: Final = {each.name: each for module in MODULES for each in module.stored_types}
-INLINE_TYPES: Final = [each for each in STORED_TYPES.values() if isinstance(each, DataType) and each.inline]
-assert len(INLINE_TYPES) <= 1, "an entry of a database has room for one such kind"
+
+
+def _by_tag(types: list[DataType]) -> list[DataType]:
+    """The one inline type, then those with a packer, each of which gets its position as its tag."""
+    (inline,) = [each for each in types if each.inline]
+    found = [inline, *[each for each in types if each.packer_class.path]]
+    assert len(found) <= TAGS_END
+    for tag, each in enumerate(found):
+        each.tag = tag
+    return found
+
+
+INLINE_TYPES: Final = _by_tag([each for each in STORED_TYPES.values() if isinstance(each, DataType)])

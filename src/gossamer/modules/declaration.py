@@ -89,6 +89,8 @@ class Module:
             stored.module = name
             stored.type_id = module_type_id(stored.name, stored.version)
             parts += [stored.codec_class, stored.state_class]
+        for data_type in types:
+            parts.append(data_type.packer_class)
         for part in parts:
             part.package = package
             part.extra = extra

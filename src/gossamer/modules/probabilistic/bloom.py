@@ -3,7 +3,7 @@
 import math
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
 from gossamer.base.intrinsics import load, store
@@ -21,6 +21,7 @@ _BITS: Final = b"\x01\x02\x04\x08\x10\x20\x40\x80"
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Layer:
     def __init__(self, capacity: int, error: float, hashes: i64, bits: i64, data: bytearray) -> None:
         self.capacity = capacity
@@ -70,6 +71,7 @@ FULL: Final = -1
 
 
 @final
+@mypyc_attr(acyclic=True)
 class BloomFilter:
     def __init__(self, flags: int, expansion: int) -> None:
         self.flags = flags

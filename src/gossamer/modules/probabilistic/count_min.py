@@ -2,7 +2,7 @@
 
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.intrinsics import load, store
 from gossamer.base.murmur import murmur32
@@ -13,6 +13,7 @@ SATURATED: Final = 0xFFFFFFFF
 
 
 @final
+@mypyc_attr(acyclic=True)
 class CountMinSketch:
     def __init__(self, width: i64, depth: i64, total: int, data: bytearray) -> None:
         self.width: i64 = width

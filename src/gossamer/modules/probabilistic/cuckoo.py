@@ -5,7 +5,7 @@ Every table has a power of two of buckets, and at least as many as the table bef
 
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.intrinsics import load, store
 from gossamer.base.murmur import MULTIPLIER_32, murmur64, unsigned_remainder
@@ -25,6 +25,7 @@ def _alternate(hashed: i64, fingerprint: i64) -> i64:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Table:
     def __init__(self, data: bytearray, bucket_size: i64) -> None:
         self.data = data
@@ -81,6 +82,7 @@ class Table:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class CuckooFilter:
     def __init__(self, bucket_size: int, iterations: int, expansion: int) -> None:
         self.bucket_size = bucket_size

@@ -4,11 +4,11 @@ from typing import Final
 
 from gossamer.modules.declaration import READ_KEY, WRITE_KEY, DataType, KeySpec, Module, command
 
-BLOOM: Final = DataType(b"MBbloom--", 4, "storage:BloomCodec")
-CUCKOO: Final = DataType(b"MBbloomCF", 4, "storage:CuckooCodec")
-COUNT_MIN: Final = DataType(b"CMSk-TYPE", 0, "storage:CountMinCodec")
-TOP_K: Final = DataType(b"TopK-TYPE", 0, "storage:TopKCodec")
-T_DIGEST: Final = DataType(b"TDIS-TYPE", 0, "storage:TDigestCodec")
+BLOOM: Final = DataType(b"MBbloom--", 4, "storage:BloomCodec", packer="packing:BloomPacker")
+CUCKOO: Final = DataType(b"MBbloomCF", 4, "storage:CuckooCodec", packer="packing:CuckooPacker")
+COUNT_MIN: Final = DataType(b"CMSk-TYPE", 0, "storage:CountMinCodec", packer="packing:CountMinPacker")
+TOP_K: Final = DataType(b"TopK-TYPE", 0, "storage:TopKCodec", packer="packing:TopKPacker")
+T_DIGEST: Final = DataType(b"TDIS-TYPE", 0, "storage:TDigestCodec", packer="packing:TDigestPacker")
 
 _READ: Final = ("readonly", READ_KEY)
 _FAST: Final = ("readonly fast", READ_KEY)

@@ -23,7 +23,7 @@ from gossamer.modules.probabilistic.cuckoo import (
     MAX_TABLES,
     CuckooFilter,
 )
-from gossamer.modules.probabilistic.t_digest import MAX_COMPRESSION, MAX_WEIGHT, NODE_BYTES, TDigest
+from gossamer.modules.probabilistic.t_digest import MAX_COMPRESSION, MAX_WEIGHT, TDigest
 from gossamer.modules.probabilistic.top_k import BUCKET_BYTES, TopK, fingerprint_of
 
 # Fingerprint, length, an unused pointer, count, padding. The first entry's padding holds TopK.draws.
@@ -170,11 +170,10 @@ class TopKCodec(RoundTripCodec):
             require(name.endswith(b"\0"), "item")
             item = name[:-1]
             # Redis cuts items at their first NUL, so that two of them can be equal.
-            if item in top.positions or (not item and fingerprint != fingerprint_of(item)):
-                top.place(position, None, count)
+            if top.position_of(item) >= 0 or (not item and fingerprint != fingerprint_of(item)):
+                top.restore(position, None, count)
             else:
-                top.place(position, item, count)
-                top.item_bytes += len(item)
+                top.restore(position, item, count)
         return top
 
     def write(self, writer: FieldWriter, content: TopK) -> None:
@@ -190,16 +189,17 @@ class TopKCodec(RoundTripCodec):
             writer.string((item or b"") + b"\0")
 
     def memory_bytes(self, content: TopK) -> int:
-        listed = 16 * len(content.items) + 128 * len(content.positions) + content.item_bytes
+        each = 40 if content.positions is None else 84
+        listed = 16 * len(content.items) + each * content.listed + content.item_bytes
         return 3 * _OBJECT_BYTES + len(content.data) + listed
 
     def length(self, content: TopK) -> int:
-        return len(content.positions)
+        return content.listed
 
     def pairs(self, content: TopK) -> list[bytes]:
         pairs = _pairs(k=len(content.items), width=content.width, depth=content.depth, decay=content.decay)
-        for item, position in sorted(content.positions.items()):
-            pairs += [b"item " + item, b"%d" % content.counts[position]]
+        for item, count in sorted(content.entries()):
+            pairs += [b"item " + item, b"%d" % count]
         return [*pairs, b"buckets", bytes(content.data)]
 
 
@@ -238,8 +238,7 @@ class TDigestCodec(RoundTripCodec):
             writer.double(value)
 
     def memory_bytes(self, content: TDigest) -> int:
-        # A pending value is an object in a list; a sorted node may have a copy among the centroids.
-        return 2 * _OBJECT_BYTES + 2 * NODE_BYTES * content.count
+        return 2 * _OBJECT_BYTES + content.memory_bytes()
 
     def length(self, content: TDigest) -> int:
         return int(content.total)

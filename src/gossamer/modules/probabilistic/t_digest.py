@@ -8,13 +8,15 @@ import math
 from typing import Final, final
 
 from librt.strings import BytesWriter, read_f64_le, write_f64_le
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
-from gossamer.base.intrinsics import write_span
+from gossamer.base.intrinsics import cut, detached, lent, write_span
 
 NODE_BYTES: Final = 16
 MAX_COMPRESSION: Final = 1_000_000
 MAX_WEIGHT: Final = 9007199254740992.0  # doubles count exactly up to here
+_VALUE_BYTES: Final = 8
+_PENDING_SHARE: Final = 16  # of the nodes, at most: each read after a write sorts them
 _LARGEST: Final = 1.7976931348623157e308
 
 
@@ -41,8 +43,13 @@ def _interleaved(old: bytes, new: bytes) -> bytes:
     taken: i64 = 0
     for index in range(_size(new)):
         start = taken
-        while taken < _size(old) and _mean(old, taken) <= _mean(new, index):
-            taken += 1
+        stop = _size(old)
+        while taken < stop:
+            middle: i64 = (taken + stop) >> 1
+            if _mean(old, middle) <= _mean(new, index):
+                taken = middle + 1
+            else:
+                stop = middle
         write_span(out, old, start * NODE_BYTES, taken * NODE_BYTES)
         _write_node(out, _mean(new, index), _weight(new, index))
     write_span(out, old, taken * NODE_BYTES, len(old))
@@ -95,6 +102,7 @@ def _spread(weight: float) -> float:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class TDigest:
     def __init__(self, compression: int) -> None:
         self.compression = compression
@@ -106,29 +114,44 @@ class TDigest:
         self.compressions = 0
         self.merged_count = 0
         self.merged_total = 0.0
-        self._nodes = b""
-        self._pending: list[float] = []
-        self._centroids: bytes | None = None
+        self.sorted_nodes = b""
+        self.pending = bytearray()  # doubles
+        self._centroids = b""  # empty until they are asked for
+
+    def memory_bytes(self) -> int:
+        """With half an allowance for the centroids, which a read adds and the next write drops."""
+        return len(lent(self.sorted_nodes)) * 13 // 12 + len(self.pending)
+
+    def for_reading(self) -> "TDigest":
+        """A copy, so that a read leaves no centroids here."""
+        twin = TDigest(self.compression)
+        twin.sorted_nodes = self.nodes()
+        twin._centroids = detached(self._centroids)
+        twin.minimum, twin.maximum, twin.total = self.minimum, self.maximum, self.total
+        twin.count, twin.compressions = self.count, self.compressions
+        twin.merged_count, twin.merged_total = self.merged_count, self.merged_total
+        return twin
 
     def replace_nodes(self, nodes: bytes) -> None:
-        self._nodes = nodes
+        self.sorted_nodes = nodes
+        self.pending.clear()
         self.count = len(nodes) // NODE_BYTES
         self.merged_count = self.count
         self.merged_total = self.total
 
     def nodes(self) -> bytes:
-        if self._pending:
-            self._pending.sort()
-            out = BytesWriter()
-            for value in self._pending:
-                _write_node(out, value, 1.0)
-            self._nodes = _interleaved(self._nodes, out.getvalue())
-            self._pending = []
-        return self._nodes
+        size: i64 = len(self.pending)
+        if size == 0:
+            return detached(self.sorted_nodes)
+        out = BytesWriter()
+        values = cut(self.pending, 0, size)
+        for value in sorted([read_f64_le(values, at) for at in range(0, size, _VALUE_BYTES)]):
+            _write_node(out, value, 1.0)
+        return _interleaved(lent(self.sorted_nodes), out.getvalue())
 
     def centroids(self) -> bytes:
-        found = self._centroids
-        if found is None:
+        found = detached(self._centroids)
+        if not found:
             found = _compressed(self.nodes(), self.total, self.compression)
             self._centroids = found
         return found
@@ -138,15 +161,22 @@ class TDigest:
         self.compressions += 1
 
     def add(self, values: list[float]) -> None:
+        fresh = BytesWriter()
         for value in values:
             if self.count >= self.capacity - 1:
+                self.pending += fresh.getvalue()
+                fresh.truncate(0)
                 self._compress()
-            self._pending.append(value)
-            self._centroids = None
+            write_f64_le(fresh, value)
+            self._centroids = b""
             self.count += 1
             self.total += 1.0
             self.minimum = min(self.minimum, value)
             self.maximum = max(self.maximum, value)
+        self.pending += fresh.getvalue()
+        if len(self.pending) // _VALUE_BYTES > 32 + self.count // _PENDING_SHARE:
+            self.sorted_nodes = self.nodes()
+            self.pending.clear()
 
     def absorb(self, other: "TDigest") -> None:
         source = other.centroids()
@@ -156,8 +186,8 @@ class TDigest:
                 self._compress()
             end = start + max(1, self.capacity - 1 - self.count) * NODE_BYTES
             batch = source[start:end]
-            self._nodes = _interleaved(self._nodes, batch)
-            self._centroids = None
+            self.sorted_nodes = _interleaved(self.sorted_nodes, batch)
+            self._centroids = b""
             for index in range(_size(batch)):
                 self.count += 1
                 self.total += _weight(batch, index)

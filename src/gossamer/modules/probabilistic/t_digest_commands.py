@@ -23,7 +23,7 @@ _DEFAULT_COMPRESSION: Final = 100
 
 def _read(session: Session, key: bytes) -> TDigest:
     digest: TDigest = required(session, key, T_DIGEST, False, _MISSING).content
-    return digest
+    return digest.for_reading() if session.state.has_child else digest
 
 
 def _positive(word: bytes, name: bytes) -> int:

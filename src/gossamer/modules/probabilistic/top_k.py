@@ -6,12 +6,13 @@ Counts decay at random. The generator's state is part of the value, so replicas 
 import math
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.intrinsics import load, store, truncated
 from gossamer.base.murmur import murmur32, murmur64
 
 BUCKET_BYTES: Final = 8
+SMALL_K: Final = 16  # a heap of this size is searched without a dictionary
 _MASK32: Final = 0xFFFFFFFF
 _FINGERPRINT_SEED: Final = 1919
 
@@ -21,6 +22,7 @@ def fingerprint_of(item: bytes) -> i64:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class TopK:
     def __init__(self, k: int, width: i64, depth: i64, decay: float, data: bytearray) -> None:
         self.width: i64 = width
@@ -29,9 +31,23 @@ class TopK:
         self.data = data
         self.items: list[bytes | None] = [None] * k
         self.counts: list[int] = [0] * k
-        self.positions: dict[bytes, int] = {}
+        self.positions: dict[bytes, int] | None = {} if k > SMALL_K else None
+        self.listed = 0  # items that are not None
         self.item_bytes = 0
         self.draws: i64 = 0
+
+    def position_of(self, item: bytes) -> int:
+        """In the heap; -1 if it is not there."""
+        if self.positions is not None:
+            return self.positions.get(item, -1)
+        for position, other in enumerate(self.items):
+            if other is not None and other == item:
+                return position
+        return -1
+
+    def entries(self) -> list[tuple[bytes, int]]:
+        """The items with their counts, in the order of the heap."""
+        return [(item, self.counts[at]) for at, item in enumerate(self.items) if item is not None]
 
     def _offset(self, item: bytes, row: i64) -> i64:
         return (row * self.width + murmur32(item, row) % self.width) * BUCKET_BYTES
@@ -78,22 +94,32 @@ class TopK:
             highest = max(highest, count)
         if highest < self.counts[0]:
             return None
-        position = self.positions.get(item)
-        if position is not None:
+        position = self.position_of(item)
+        if position >= 0:
             self._sift_down(position, item, highest)
             return None
         expelled = self.items[0]
-        if expelled is not None:
-            del self.positions[expelled]
+        if expelled is None:
+            self.listed += 1
+        else:
             self.item_bytes -= len(expelled)
+            if self.positions is not None:
+                del self.positions[expelled]
         self.item_bytes += len(item)
         self._sift_down(0, item, highest)
         return expelled
 
-    def place(self, position: int, item: bytes | None, count: int) -> None:
+    def restore(self, position: int, item: bytes | None, count: int) -> None:
+        """Fill a position of a new heap."""
+        self._place(position, item, count)
+        if item is not None:
+            self.listed += 1
+            self.item_bytes += len(item)
+
+    def _place(self, position: int, item: bytes | None, count: int) -> None:
         self.items[position] = item
         self.counts[position] = count
-        if item is not None:
+        if item is not None and self.positions is not None:
             self.positions[item] = position
 
     def _sift_down(self, start: int, item: bytes, count: int) -> None:
@@ -106,9 +132,9 @@ class TopK:
             # Passing an equal count on the first level only gives Redis's order of expulsion.
             if counts[child] > count or (counts[child] == count and position != start):
                 break
-            self.place(position, self.items[child], counts[child])
+            self._place(position, self.items[child], counts[child])
             position = child
-        self.place(position, item, count)
+        self._place(position, item, count)
 
     def count(self, item: bytes) -> i64:
         fingerprint = fingerprint_of(item)
@@ -117,4 +143,4 @@ class TopK:
             at = self._offset(item, row)
             if load(self.data, at, 4) == fingerprint:
                 highest = max(highest, load(self.data, at + 4, 4))
-        return 0 if item in self.positions and highest < self.counts[0] else highest
+        return 0 if highest < self.counts[0] and self.position_of(item) >= 0 else highest

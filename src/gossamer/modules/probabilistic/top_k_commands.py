@@ -84,7 +84,7 @@ def query(session: Session, argv: list[bytes]) -> None:
     top = _read(session, argv[1])
     session.reply.array(len(argv) - 2)
     for item in argv[2:]:
-        session.reply.boolean(item in top.positions)
+        session.reply.boolean(top.position_of(item) >= 0)
 
 
 def count(session: Session, argv: list[bytes]) -> None:
@@ -101,7 +101,7 @@ def list_items(session: Session, argv: list[bytes]) -> None:
     if with_counts and argv[2].upper() != b"WITHCOUNT":
         raise CommandError(b"WITHCOUNT keyword expected")
     top = _read(session, argv[1])
-    ranked = sorted((-top.counts[at], at, item) for item, at in top.positions.items() if top.counts[at])
+    ranked = sorted((-count, at, item) for at, (item, count) in enumerate(top.entries()) if count)
     session.reply.array(len(ranked) * (2 if with_counts else 1))
     for negated, _, item in ranked:
         session.reply.bulk(item)

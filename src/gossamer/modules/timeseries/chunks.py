@@ -11,9 +11,9 @@ least significant first:
 from typing import Final, final
 
 from librt.strings import BytesWriter, read_i64_le, write_i64_le
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
-from gossamer.base.intrinsics import copy_span, cut, load, store
+from gossamer.base.intrinsics import copy_span, cut, load, store, write_span
 from gossamer.base.murmur import wrapped
 from gossamer.modules.timeseries.samples import SAMPLE_BYTES, time_at
 
@@ -22,6 +22,8 @@ MAX_CHUNK_BYTES: Final = 1048576
 SLACK_BYTES: Final = 8  # follow the content, so that loads and stores can be wider than what they need
 _TIME_WIDTHS: Final = b"\x00\x05\x08\x0b\x0f\x20\x40"
 _WINDOW_BITS: Final = 11
+_SAMPLE_MAX_BYTES: Final = 20
+_NO_DATA: Final = bytearray()
 
 
 def _low_bits(value: i64, width: i64) -> i64:
@@ -52,12 +54,16 @@ def _time_class(change: i64) -> i64:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Chunk:
     def __init__(self, compressed: bool, capacity: i64) -> None:
         self.compressed = compressed
         self.capacity: i64 = capacity
-        self.data = bytearray()
+        self.data = _NO_DATA
         self.allocated: i64 = 0
+        # The content of a chunk of a packed series stays there until it is needed.
+        self.packed: bytes | None = None
+        self.packed_at: i64 = 0
         self.bits: i64 = 0
         self.count: i64 = 0
         self.first_time: i64 = 0
@@ -68,10 +74,34 @@ class Chunk:
         self.leading: i64 = 32
         self.trailing: i64 = 32
 
+    def used_bytes(self) -> i64:
+        return (self.bits + 7) >> 3
+
+    def leave_in(self, packed: bytes, at: i64) -> None:
+        self.packed = packed
+        self.packed_at = at
+        self.allocated = self.used_bytes() + _SAMPLE_MAX_BYTES + SLACK_BYTES
+
+    def fetch(self) -> None:
+        """Make `data` valid."""
+        packed = self.packed
+        if packed is not None:
+            self.data = bytearray(self.allocated)
+            copy_span(self.data, 0, packed, self.packed_at, self.packed_at + self.used_bytes())
+            self.packed = None
+
+    def write_content(self, out: BytesWriter) -> None:
+        packed = self.packed
+        if packed is None:
+            write_span(out, self.data, 0, self.used_bytes())
+        else:
+            write_span(out, packed, self.packed_at, self.packed_at + self.used_bytes())
+
     def _reserve(self, bits: i64) -> bool:
         needed: i64 = (self.bits + bits + 7) >> 3
         if needed > self.capacity:
             return False
+        self.fetch()
         if needed + SLACK_BYTES > self.allocated:
             size: i64 = min(needed + (needed >> 1) + 16, self.capacity) + SLACK_BYTES
             data = bytearray(size)
@@ -154,6 +184,7 @@ class Chunk:
 
     def samples_until(self, end: i64) -> bytes:
         """The samples up to a time, and perhaps more. Raises ValueError or IndexError for a damaged stream."""
+        self.fetch()
         if not self.compressed or self.count == 0:
             return cut(self.data, 0, self.bits >> 3)
         out = BytesWriter()

@@ -5,9 +5,9 @@ therefore needs no clean-up, and restoring both, in either order, brings the rul
 """
 
 from gossamer.base.errors import CommandError
-from gossamer.modules.api import Database, ModuleValue, Session, save, slot_is_split, stored
+from gossamer.modules.api import Database, ModuleValue, Session, save, slot_is_split, store_again, stored
 from gossamer.modules.timeseries.aggregation import NO_TIME, TWA, Accumulator
-from gossamer.modules.timeseries.keys import as_series, peek
+from gossamer.modules.timeseries.keys import as_series, peek, stored_series
 from gossamer.modules.timeseries.samples import count_before, one_sample, time_at
 from gossamer.modules.timeseries.series import KEEP_LAST, Rule, Series
 
@@ -16,14 +16,14 @@ def active_rules(db: Database, key: bytes, series: Series) -> list[Rule]:
     rules = []
     for rule in series.rules:
         destination = peek(db, rule.destination)
-        if destination is not None and destination is not series and destination.source == key:
+        if destination is not None and rule.destination != key and destination.source == key:
             rules.append(rule)
     return rules
 
 
 def feeding_rule(db: Database, key: bytes, series: Series) -> Rule | None:
-    source = None if series.source is None else peek(db, series.source)
-    return None if source is None or source is series else source.rule_for(key)
+    source = None if series.source is None or series.source == key else peek(db, series.source)
+    return None if source is None else source.rule_for(key)
 
 
 def expire_partners(db: Database, series: Series) -> None:
@@ -55,16 +55,31 @@ def open_bucket(db: Database, key: bytes, series: Series) -> bytes:
     return one_sample(rule.start, rule.accumulator.result())
 
 
-def follow_rename(db: Database, old: bytes, new: bytes, series: Series) -> None:
-    for rule in series.rules:
-        destination = as_series(stored(db, rule.destination))
-        if destination is not None and destination.source == old:
-            destination.source = new
-    source = None if series.source is None else as_series(stored(db, series.source))
-    feeding = None if source is None else source.rule_for(old)
-    if source is not None and feeding is not None:
+def _rename_source(db: Database, key: bytes, old: bytes, new: bytes) -> None:
+    value = stored_series(db, key)
+    if value is not None and value.content.source == old:
+        value.content.source = new
+        store_again(db, key, value)
+
+
+def _rename_destination(db: Database, key: bytes, old: bytes, new: bytes) -> None:
+    value = stored_series(db, key)
+    if value is None:
+        return
+    source: Series = value.content
+    feeding = source.rule_for(old)
+    if feeding is not None:
         source.rules = [rule for rule in source.rules if rule.destination != new]
         feeding.destination = new
+        store_again(db, key, value)
+
+
+def follow_rename(db: Database, old: bytes, new: bytes, series: Series) -> None:
+    source = series.source
+    for rule in series.rules:
+        _rename_source(db, rule.destination, old, new)
+    if source is not None:
+        _rename_destination(db, source, old, new)
 
 
 def _destination(session: Session, key: bytes, rule: Rule) -> ModuleValue | None:

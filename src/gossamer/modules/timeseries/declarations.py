@@ -4,7 +4,9 @@ from typing import Final
 
 from gossamer.modules.declaration import READ_KEY, WRITE_KEY, DataType, KeySpec, Module, command
 
-SERIES: Final = DataType(b"TSDB-TYPE", 8, "storage:SeriesCodec", state="index:LabelIndex")
+SERIES: Final = DataType(
+    b"TSDB-TYPE", 8, "storage:SeriesCodec", state="index:LabelIndex", packer="packing:SeriesPacker"
+)
 
 _READ: Final = ("readonly", READ_KEY)
 _WAIT: Final = ("readonly blocking", READ_KEY)

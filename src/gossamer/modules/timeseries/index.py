@@ -3,52 +3,63 @@
 from typing import Final, final
 
 from gossamer.base.errors import CommandError
+from gossamer.datatypes.module_packing import Fields
 from gossamer.modules.api import (
     Database,
     Keyspace,
     ModuleState,
+    ModuleValue,
     Session,
     Value,
+    is_live,
     may_read_key,
     module_state,
     require_all_slots,
+    store_again,
     stored,
 )
 from gossamer.modules.timeseries.compaction import follow_rename
-from gossamer.modules.timeseries.keys import as_series, failure, peek
-from gossamer.modules.timeseries.series import Series
+from gossamer.modules.timeseries.declarations import SERIES
+from gossamer.modules.timeseries.keys import as_series, failure
+from gossamer.modules.timeseries.labels import next_value, pack_labels, single_labels
 
-_KEY_BYTES: Final = 96
+_KEY_BYTES: Final = 128
 _POSTING_BYTES: Final = 48
-_LIST_BYTES: Final = 272
+_LIST_BYTES: Final = 336
 _SCAN_STEPS: Final = 64
 
 
 @final
 class DatabaseIndex:
     def __init__(self) -> None:
-        self.labels: dict[bytes, list[tuple[bytes, bytes]]] = {}
-        self.keys: dict[tuple[bytes, bytes], set[bytes]] = {}
+        self.labels: dict[bytes, bytes] = {}
+        self.keys: dict[bytes, set[bytes]] = {}  # by single label
         self.entry_bytes = 0
         self.cursor: int | None = None  # of the scan that follows a load
 
-    def update(self, key: bytes, series: Series | None) -> None:
-        old = self.labels.get(key)
-        if series is not None:
-            series.name = key  # differs after RENAME, COPY and RESTORE
-            if old is series.labels:
-                return
-        if old is not None:
+    def update(self, db: Database, key: bytes, value: bytes | Value | None) -> None:
+        series = as_series(value)
+        if series is not None and series.name != key:  # after RENAME, COPY and RESTORE
+            assert isinstance(value, ModuleValue)
+            series.name = key
+            store_again(db, key, value)
+        old = self.labels.get(key, b"")
+        new = b"" if series is None else series.labels
+        if old == new:
+            return
+        if old:
             del self.labels[key]
-            self.entry_bytes -= _KEY_BYTES + len(key) + _POSTING_BYTES * len(old)
-            for label in set(old):
+            each = set(single_labels(old))
+            self.entry_bytes -= _KEY_BYTES + len(key) + len(old) + _POSTING_BYTES * len(each)
+            for label in each:
                 self.keys[label].remove(key)
                 if not self.keys[label]:
                     del self.keys[label]
-        if series is not None and series.labels:
-            self.labels[key] = series.labels
-            self.entry_bytes += _KEY_BYTES + len(key) + _POSTING_BYTES * len(series.labels)
-            for label in series.labels:
+        if new:
+            self.labels[key] = new
+            each = set(single_labels(new))
+            self.entry_bytes += _KEY_BYTES + len(key) + len(new) + _POSTING_BYTES * len(each)
+            for label in each:
                 self.keys.setdefault(label, set()).add(key)
 
     def scan(self, db: Database) -> bool:
@@ -63,7 +74,7 @@ class DatabaseIndex:
                 break
         self.cursor = cursor or None
         for key in keys:
-            self.update(key, as_series(stored(db, key)))
+            self.update(db, key, stored(db, key))
         return True
 
 
@@ -86,7 +97,7 @@ class LabelIndex(ModuleState):
         return index
 
     def key_changed(self, db: Database, key: bytes, value: bytes | Value | None) -> None:
-        self._of(db.index).update(key, as_series(value))
+        self._of(db.index).update(db, key, value)
 
     def key_renamed(self, db: Database, old: bytes, new: bytes) -> None:
         series = as_series(stored(db, new))
@@ -129,9 +140,10 @@ class Matcher:
         self.values: set[bytes] | None = set(values) if text and name else None
         self.wanted = negated == (self.values is None)
 
-    def accepts(self, labels: list[tuple[bytes, bytes]]) -> bool:
-        for name, value in labels:
-            if name == self.name and (self.values is None or value in self.values):
+    def accepts(self, labels: bytes) -> bool:
+        fields = Fields(labels, 0)
+        while (value := next_value(fields, self.name)) is not None:
+            if self.values is None or value in self.values:
                 return self.wanted
         return not self.wanted
 
@@ -141,7 +153,9 @@ def _matching(index: DatabaseIndex, expressions: list[bytes]) -> list[bytes]:
     narrowest: list[set[bytes]] | None = None
     for matcher in matchers:
         if matcher.wanted and matcher.values is not None:
-            postings = [index.keys.get((matcher.name, value), set()) for value in matcher.values]
+            postings = [
+                index.keys.get(pack_labels([(matcher.name, value)]), set()) for value in matcher.values
+            ]
             if narrowest is None or sum(map(len, postings)) < sum(map(len, narrowest)):
                 narrowest = postings
     if narrowest is None:
@@ -154,20 +168,19 @@ def _matching(index: DatabaseIndex, expressions: list[bytes]) -> list[bytes]:
 
 def select(
     session: Session, command: bytes, expressions: list[bytes] | None, strict: bool
-) -> dict[bytes, Series]:
-    """The series that match (None: all with labels), in order of their keys.
+) -> dict[bytes, bytes]:
+    """The labels of the series that match (None: all with labels), in order of their keys.
 
     One that the user may not read is left out, or is an error if `strict`.
     """
     require_all_slots(session, command)
     index = module_state(session, LabelIndex).complete(session.db)
-    found: dict[bytes, Series] = {}
+    found: dict[bytes, bytes] = {}
     for key in sorted(list(index.labels) if expressions is None else _matching(index, expressions)):
-        series = peek(session.db, key)
-        if series is None:
+        if not is_live(session.db, key) or session.db.found_type_name() != SERIES.name:
             continue
         if may_read_key(session, key):
-            found[key] = series
+            found[key] = index.labels[key]
         elif strict:
             raise CommandError(b"NOPERM TSDB: the filter matches a key that this user may not read")
     return found

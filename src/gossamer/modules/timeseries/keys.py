@@ -21,9 +21,15 @@ def as_series(value: bytes | Value | None) -> Series | None:
     return None
 
 
+def stored_series(db: Database, key: bytes) -> ModuleValue | None:
+    """The value at a key if it is a series, even an expired one."""
+    value = stored(db, key)
+    return value if isinstance(value, ModuleValue) and value.data_type is SERIES else None
+
+
 def peek(db: Database, key: bytes) -> Series | None:
-    """The series at a key that the command does not name, without side effects."""
-    return as_series(stored(db, key)) if is_live(db, key) else None
+    """The series at a key that the command does not name, without side effects. It may be a copy."""
+    return as_series(db.found_value()) if is_live(db, key) else None
 
 
 def required(session: Session, key: bytes, for_write: bool) -> ModuleValue:

@@ -3,11 +3,12 @@
 from collections.abc import Sequence
 from typing import Final
 
-from gossamer.modules.api import Session
+from gossamer.modules.api import Database, Session
 from gossamer.modules.arguments import arity_error, refuse_option
 from gossamer.modules.timeseries.aggregation import FIRST, LAST, NAMES, TWA, reduce_runs
 from gossamer.modules.timeseries.index import select
-from gossamer.modules.timeseries.keys import failure
+from gossamer.modules.timeseries.keys import failure, peek
+from gossamer.modules.timeseries.labels import label_pairs, label_value
 from gossamer.modules.timeseries.ranges import KEYWORDS, RangeQuery
 from gossamer.modules.timeseries.reads import reply_last
 from gossamer.modules.timeseries.samples import limited, reply_rows
@@ -43,6 +44,13 @@ def reply_labels(reply: ReplyWriter, labels: Sequence[tuple[bytes, bytes | None]
         reply.bulk_or_null(value)
 
 
+def _selected(db: Database, key: bytes) -> Series:
+    """One at a time, since a series may be a copy."""
+    series = peek(db, key)
+    assert series is not None
+    return series
+
+
 def _take_flag(words: list[bytes], flag: bytes) -> bool:
     count = len(words)
     words[:] = [word for word in words if word.upper() != flag]
@@ -69,6 +77,9 @@ class LabelChoice:
         if self.everything and self.names:
             raise failure(b"cannot accept WITHLABELS and SELECT_LABELS together")
 
+    def reply_stored(self, reply: ReplyWriter, labels: bytes) -> None:
+        self.reply(reply, label_pairs(labels) if self.names or self.everything else [])
+
     def reply(self, reply: ReplyWriter, labels: list[tuple[bytes, bytes]]) -> None:
         if self.names:
             known = dict(reversed(labels))
@@ -94,7 +105,7 @@ def querylabels(session: Session, argv: list[bytes]) -> None:
     if at + 1 == len(argv):
         raise failure(b"FILTER given with no filter expressions")
     selected = select(session, argv[0], argv[at + 1 :] or None, False)
-    labels = {label for series in selected.values() for label in series.labels}
+    labels = {label for each in selected.values() for label in label_pairs(each)}
     found = {name for name, _ in labels} if at == 2 else {value for name, value in labels if name == argv[2]}
     session.reply.set(len(found))
     session.reply.bulks(sorted(found))
@@ -111,10 +122,10 @@ def mget(session: Session, argv: list[bytes]) -> None:
         refuse_option(session, options[0])
     selected = select(session, argv[0], argv[at + 1 :], True)
     begin_entries(session.reply, len(selected))
-    for key, series in selected.items():
+    for key, labels in selected.items():
         begin_entry(session.reply, key, 2)
-        choice.reply(session.reply, series.labels)
-        reply_last(session, key, series, latest)
+        choice.reply_stored(session.reply, labels)
+        reply_last(session, key, _selected(session.db, key), latest)
 
 
 def _reply_metadata(reply: ReplyWriter, name: bytes, values: list[bytes]) -> None:
@@ -128,7 +139,7 @@ def _reply_groups(
     reply: ReplyWriter,
     query: RangeQuery,
     choice: LabelChoice,
-    selected: dict[bytes, Series],
+    selected: dict[bytes, bytes],
     grouping: list[bytes],
 ) -> None:
     label, reducer = grouping[1], grouping[3].lower()
@@ -137,8 +148,8 @@ def _reply_groups(
     if len(query.aggregators[0]) > 1:
         raise failure(b"GROUPBY is not allowed when multiple aggregators are specified")
     groups: dict[bytes, list[bytes]] = {}
-    for key, series in selected.items():
-        if (value := series.label(label)) is not None:
+    for key, own in selected.items():
+        if (value := label_value(own, label)) is not None:
             groups.setdefault(value, []).append(key)
     begin_entries(reply, len(groups))
     for value, keys in sorted(groups.items()):
@@ -149,7 +160,8 @@ def _reply_groups(
         choice.reply(reply, labels)
         _reply_metadata(reply, b"reducers", [reducer])
         _reply_metadata(reply, b"sources", keys)
-        reduced = reduce_runs(NAMES.index(reducer), [query.run(key, selected[key])[0] for key in keys])
+        runs = [query.run(key, _selected(query.db, key))[0] for key in keys]
+        reduced = reduce_runs(NAMES.index(reducer), runs)
         reply_rows(reply, [limited(reduced, query.count, query.reverse)], query.reverse)
 
 
@@ -178,14 +190,14 @@ def mrange(session: Session, argv: list[bytes], reverse: bool = False) -> None:
         return
     results = {
         key: runs
-        for key, series in selected.items()
-        if (runs := query.run(key, series))[0] or not exclude_empty
+        for key in selected
+        if (runs := query.run(key, _selected(session.db, key)))[0] or not exclude_empty
     }
     aggregators = [NAMES[kind] for kind in query.aggregators[0]]
     begin_entries(reply, len(results))
     for key, runs in results.items():
         begin_entry(reply, key, 2 if reply.protocol == 2 else 3)
-        choice.reply(reply, selected[key].labels)
+        choice.reply_stored(reply, selected[key])
         _reply_metadata(reply, b"aggregators", aggregators)
         reply_rows(reply, runs, reverse)
 

@@ -13,6 +13,7 @@ from gossamer.modules.timeseries.compaction import (
 )
 from gossamer.modules.timeseries.keys import failure, required
 from gossamer.modules.timeseries.label_queries import begin_entries, begin_entry, reply_labels
+from gossamer.modules.timeseries.labels import label_pairs
 from gossamer.modules.timeseries.ranges import parse_aggregator, parse_duration, parse_span
 from gossamer.modules.timeseries.samples import time_at
 from gossamer.modules.timeseries.series import POLICIES, Rule, Series
@@ -133,7 +134,7 @@ def info(session: Session, argv: list[bytes]) -> None:
         _field(reply, b"duplicatePolicy").simple(POLICIES[series.policy] or b"block")
     else:
         _field(reply, b"duplicatePolicy").null()
-    reply_labels(_field(reply, b"labels"), series.labels)
+    reply_labels(_field(reply, b"labels"), label_pairs(series.labels))
     _field(reply, b"sourceKey").bulk_or_null(series.source if feeding_rule(session.db, key, series) else None)
     _reply_rules(_field(reply, b"rules"), active_rules(session.db, key, series))
     _field(reply, b"ignoreMaxTimeDiff").integer(series.ignore_time)

@@ -5,7 +5,7 @@ Retention drops whole chunks, so the first one can hold samples that reads skip.
 
 from typing import Final, final
 
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CommandError
 from gossamer.modules.timeseries.aggregation import NO_TIME, Accumulator, Buckets
@@ -29,10 +29,9 @@ _KEEP_MIN: Final = 4
 _KEEP_MAX: Final = 5
 _KEEP_SUM: Final = 6
 
-_SERIES_BYTES: Final = 448
+_SERIES_BYTES: Final = 400
 _CHUNK_BYTES: Final = 208
 _RULE_BYTES: Final = 320
-_LABEL_BYTES: Final = 152
 
 
 def _resolve(policy: int, old: float, new: float) -> float:
@@ -68,6 +67,7 @@ class Rule:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Series:
     def __init__(self, name: bytes) -> None:
         self.name = name
@@ -77,29 +77,18 @@ class Series:
         self.policy = 0
         self.ignore_time = 0
         self.ignore_value = 0.0
-        self.labels: list[tuple[bytes, bytes]] = []  # replaced as a whole: the label index keeps the old list
+        self.labels = b""  # see labels.py
         self.source: bytes | None = None
         self.rules: list[Rule] = []
         self.chunks: list[Chunk] = []
         self.count: i64 = 0
-        self._label_bytes = 0
         self._chunk_bytes: i64 = 0
 
     def memory_bytes(self) -> int:
         fixed = (
             _SERIES_BYTES + len(self.name) + _RULE_BYTES * len(self.rules) + _CHUNK_BYTES * len(self.chunks)
         )
-        return fixed + self._label_bytes + self._chunk_bytes
-
-    def set_labels(self, labels: list[tuple[bytes, bytes]]) -> None:
-        self.labels = labels
-        self._label_bytes = sum([_LABEL_BYTES + len(name) + len(value) for name, value in labels])
-
-    def label(self, wanted: bytes) -> bytes | None:
-        for name, value in self.labels:
-            if name == wanted:
-                return value
-        return None
+        return fixed + len(self.labels) + self._chunk_bytes
 
     def rule_for(self, destination: bytes) -> Rule | None:
         for rule in self.rules:
@@ -162,6 +151,11 @@ class Series:
         for chunk in self.overlapping(0, horizon):
             count -= count_before(chunk.samples_until(horizon), horizon)
         return count
+
+    def add_chunk(self, chunk: Chunk) -> None:
+        self.count += chunk.count
+        self._chunk_bytes += chunk.allocated
+        self.chunks.append(chunk)
 
     def replace_chunks(self, start: int, stop: int, chunks: list[Chunk]) -> None:
         for chunk in self.chunks[start:stop]:

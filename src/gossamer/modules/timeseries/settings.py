@@ -11,6 +11,7 @@ from gossamer.modules.arguments import arity_error, at_least, number, refuse_opt
 from gossamer.modules.timeseries.chunks import MAX_CHUNK_BYTES, MIN_CHUNK_BYTES
 from gossamer.modules.timeseries.declarations import SERIES
 from gossamer.modules.timeseries.keys import failure, required
+from gossamer.modules.timeseries.labels import pack_labels
 from gossamer.modules.timeseries.series import POLICIES, Series
 
 _ARGUMENTS: Final = {
@@ -76,7 +77,7 @@ def _is_compressed(argv: list[bytes], options: dict[bytes, int], default: bool) 
 
 def _configure(series: Series, argv: list[bytes], options: dict[bytes, int]) -> None:
     if at := options.get(b"LABELS"):
-        series.set_labels(_parse_labels(argv[at:]))
+        series.labels = pack_labels(_parse_labels(argv[at:]))
     if at := options.get(b"RETENTION"):
         invalid = b"TSDB: Couldn't parse RETENTION"
         series.retention = at_least(word_at(argv, at), 0, b"ERR " + invalid, invalid)

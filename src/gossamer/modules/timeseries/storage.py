@@ -3,6 +3,8 @@
 import struct
 from typing import Any, Final
 
+from librt.strings import BytesWriter
+
 from gossamer.base.numbers import INT64_MAX
 from gossamer.modules.api import FieldReader, FieldWriter
 from gossamer.modules.codecs import RoundTripCodec, require, write_unsigned
@@ -20,6 +22,7 @@ from gossamer.modules.timeseries.aggregation import (
     Buckets,
 )
 from gossamer.modules.timeseries.chunks import MAX_CHUNK_BYTES, MIN_CHUNK_BYTES, SLACK_BYTES, Chunk, pack
+from gossamer.modules.timeseries.labels import label_pairs, pack_labels
 from gossamer.modules.timeseries.samples import SAMPLE_BYTES, is_ascending
 from gossamer.modules.timeseries.series import POLICIES, Rule, Series
 
@@ -131,7 +134,9 @@ def _write_chunk(writer: FieldWriter, chunk: Chunk) -> None:
         write_unsigned(writer, int(chunk.last_value) % _WORD, chunk.leading, chunk.trailing)
     else:
         write_unsigned(writer, chunk.first_time, chunk.count, chunk.capacity)
-    writer.string(bytes(chunk.data[: chunk.capacity]).ljust(chunk.capacity, b"\0"))
+    content = BytesWriter()
+    chunk.write_content(content)
+    writer.string(content.getvalue().ljust(chunk.capacity, b"\0"))
 
 
 class SeriesCodec(RoundTripCodec):
@@ -149,12 +154,12 @@ class SeriesCodec(RoundTripCodec):
         require(series.policy < len(POLICIES), "duplicate policy")
         series.source = reader.string() if reader.unsigned() else None
         series.ignore_time, series.ignore_value = _natural(reader), reader.double()
-        series.set_labels([(reader.string(), reader.string()) for _ in range(reader.count())])
+        series.labels = pack_labels([(reader.string(), reader.string()) for _ in range(reader.count())])
         series.rules = [_read_rule(reader) for _ in range(reader.count())]
         for _ in range(reader.count()):
             for chunk in _read_compressed(reader) if series.compressed else _read_uncompressed(reader):
                 require(is_ascending(chunk.samples_until(INT64_MAX), series.last_time()), "order of samples")
-                series.replace_chunks(len(series.chunks), len(series.chunks), [chunk])
+                series.add_chunk(chunk)
         return series
 
     def write(self, writer: FieldWriter, content: Series) -> None:
@@ -167,8 +172,9 @@ class SeriesCodec(RoundTripCodec):
             writer.string(content.source)
         writer.unsigned(content.ignore_time)
         writer.double(content.ignore_value)
-        writer.unsigned(len(content.labels))
-        for name, value in content.labels:
+        labels = label_pairs(content.labels)
+        writer.unsigned(len(labels))
+        for name, value in labels:
             writer.string(name)
             writer.string(value)
         writer.unsigned(len(content.rules))
@@ -194,7 +200,7 @@ class SeriesCodec(RoundTripCodec):
         """Rules are left out, since Redis's DUMP omits them."""
         pairs = [b"retention", b"%d" % content.retention, b"duplicate_policy", POLICIES[content.policy]]
         pairs += [b"ignore", b"%d %r" % (content.ignore_time, content.ignore_value)]
-        for name, text in content.labels:
+        for name, text in label_pairs(content.labels):
             pairs += [b"label " + name, text]
         for time, value in struct.iter_unpack("<qd", content.read(0, INT64_MAX)):
             pairs += [b"%d" % time, b"%r" % value]
