@@ -21,6 +21,7 @@ from gossamer.datatypes.stream_ids import (
     parse_id,
     previous_id,
 )
+from gossamer.datatypes.stream_nodes import check_node, id_of
 from gossamer.datatypes.streams import Stream
 
 LIMITS = Limits()
@@ -94,8 +95,7 @@ def test_ids_have_neighbours(numbers: tuple[int, int]) -> None:
 
 
 def node_of(stream: Stream) -> list[bytes]:
-    stream.settle()
-    return listpack.entries(stream.nodes[0])
+    return listpack.entries(stream.node_listpack(0))
 
 
 def test_entries_with_the_fields_of_the_first_hold_values_alone() -> None:
@@ -119,14 +119,14 @@ def test_a_node_goes_with_its_last_live_entry() -> None:
     stream = filled(1, 2, 3, 4)
     for number in (1, 3, 2):
         stream.delete(make_id(number, 0))
-    assert stream.node_ids == [make_id(4, 0)]
+    assert [id_of(node) for node in stream.nodes] == [make_id(4, 0)]
 
 
 def test_deleted_entries_fill_a_node_too() -> None:
     stream = filled(1, 2, 3)
     stream.delete(make_id(2, 0))
     stream.append(make_id(9, 0), [b"f", b"v"], 0, 2, LIMITS)
-    assert stream.node_ids == [make_id(1, 0), make_id(9, 0)]
+    assert [id_of(node) for node in stream.nodes] == [make_id(1, 0), make_id(9, 0)]
 
 
 def test_a_count_that_outgrows_its_byte_keeps_the_node_sound() -> None:
@@ -138,8 +138,36 @@ def test_a_count_that_outgrows_its_byte_keeps_the_node_sound() -> None:
         if number % 50 == 0:
             stream.settle()
     stream.settle()
-    listpack.validate(stream.nodes[0])
+    listpack.validate(stream.node_listpack(0))
     assert node_of(stream)[0] == b"299"
+
+
+@pytest.mark.parametrize("settled_at", [1, 127, 128])
+def test_deleting_finds_its_entry_where_added_ones_widen_the_count(settled_at: int) -> None:
+    limits = Limits()
+    limits.stream_node_max_entries = 0
+    stream = Stream()
+    for number in range(1, 129):
+        stream.append(make_id(number, 0), [b"f", b"v"], 0, 2, limits)
+        if number == settled_at:
+            stream.settle()
+    assert stream.delete(make_id(5, 0)) and stream.delete(make_id(128, 0))
+    assert ids_of(stream) == [make_id(number, 0) for number in range(1, 128) if number != 5]
+    listpack.validate(stream.node_listpack(0))
+    assert check_node(stream.node_id(0), stream.node_listpack(0), 0).live == 126
+
+
+def test_trimming_narrows_the_flags_of_a_foreign_node_and_spares_a_copy() -> None:
+    content = listpack.encode(b"3 0 1 f 0 1000 0 0 a 4 1000 0 1 b 4 2 0 2 c 4".split())
+    content = content.replace(b"\xc3\xe8\x02", b"\xc0\x02\x02")  # the flags 2 in two bytes
+    stream = Stream()
+    stream.append_node(make_id(1, 0), content)
+    stream.entry_count = check_node(make_id(1, 0), content, 0).live
+    twin = stream.copy()
+    assert stream.trim_to_length(1, False, 0) == 2
+    assert stream.node_listpack(0) == listpack.encode(b"1 2 1 f 0 3 0 0 a 4 3 0 1 b 4 2 0 2 c 4".split())
+    assert stream.nodes_bytes == len(stream.nodes[0])
+    assert twin.node_listpack(0) == content
 
 
 # -- against a plain list ---------------------------------------------------------------------------------

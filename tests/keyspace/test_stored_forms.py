@@ -7,6 +7,8 @@ import pytest
 
 from gossamer.base.clock import ManualClock
 from gossamer.base.limits import POLICIES
+from gossamer.datatypes.stream_packing import RestingStream
+from gossamer.datatypes.streams import Stream
 from gossamer.keyspace.defrag import MOVING, Defragmenter
 from gossamer.keyspace.expiry import ExpireCycle
 from gossamer.keyspace.storage import FEW_STREAMS
@@ -264,21 +266,23 @@ def test_a_small_hash_with_expiring_fields_is_packed_with_its_long_values(name: 
 
 
 @pytest.mark.parametrize(
-    ("entries", "size", "most", "is_packed"),
-    [(40, 300, 40, True), (300, 20, 300, True), (60, 300, 60, False), (600, 300, 20, False)],
-)
-def test_a_stream_of_several_nodes_is_packed_unless_it_is_large_or_busy(
-    entries: int, size: int, most: int, is_packed: bool
+    ("entries", "size", "most", "form"),
+    [(10, 300, 10, bytes), (300, 20, 20, bytes), (60, 300, 60, RestingStream), (600, 300, 20, RestingStream),
+     (90, 3000, 90, Stream), (2, 20_000, 2, Stream)],
+)  # fmt: skip
+def test_the_form_of_a_stream_among_many_follows_from_its_size(
+    entries: int, size: int, most: int, form: type
 ) -> None:
     server = Server()
+    server.db.held_streams = FEW_STREAMS
     model = [b"%*d" % (size, number) for number in range(entries)]
     for value in model:
         server("XADD", "k", "MAXLEN", most, "*", "f", value)
-    assert (server.db.values_bytes == 0) == is_packed
-    assert server.content(b"k") == model[-most:]
-    server("RESTORE", "k", 0, server("DUMP", "k"), "REPLACE")
-    assert (server.db.values_bytes == 0) == is_packed
-    assert server.content(b"k") == model[-most:]
+    for _ in ("as added", "as restored"):
+        assert server.content(b"k") == model[-most:]
+        assert server.db.locate(b"k")
+        assert isinstance(server.db.table.found_object() if server.db.values_bytes else b"", form)
+        server("RESTORE", "k", 0, server("DUMP", "k"), "REPLACE")
 
 
 def test_streams_with_groups_are_packed_once_they_are_many() -> None:

@@ -18,6 +18,7 @@ from gossamer.datatypes.stream_ids import (
     parse_id,
     previous_id,
 )
+from gossamer.datatypes.stream_packing import unpack_groups
 from gossamer.datatypes.streams import Stream, plus_one
 from gossamer.keyspace.events import NOTIFY_STREAM
 from gossamer.resp.errors import NO_SUCH_KEY, WRONGTYPE
@@ -64,12 +65,23 @@ def interval_end(argument: bytes) -> bytes:
     return stream_id
 
 
+def lookup_entries(session: Session, key: bytes, for_write: bool) -> Stream | None:
+    """The stream at key, whose groups must be asked for with named_group(); raises WRONGTYPE."""
+    db = session.db
+    if not (db.find_write(key) if for_write else db.find_read(key)):
+        return None
+    stream = db.found_stream()
+    if stream is None:
+        raise CommandError(WRONGTYPE)
+    return stream
+
+
 def lookup_stream(session: Session, key: bytes, for_write: bool) -> Stream | None:
-    """The stream at key; raises WRONGTYPE."""
-    value = session.db.lookup_write(key) if for_write else session.db.lookup_read(key)
-    if value is None or isinstance(value, Stream):
-        return value
-    raise CommandError(WRONGTYPE)
+    """The stream at key with all its groups; raises WRONGTYPE."""
+    stream = lookup_entries(session, key, for_write)
+    if stream is not None:
+        unpack_groups(stream)
+    return stream
 
 
 def existing_stream(session: Session, key: bytes, for_write: bool = False) -> Stream:

@@ -13,6 +13,7 @@ from gossamer.commands.session import Session
 from gossamer.commands.stream_arguments import id_argument, lookup_stream, note_change
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes.stream_ids import format_id
+from gossamer.datatypes.stream_packing import unpack_groups
 from gossamer.datatypes.streams import Stream
 from gossamer.keyspace.events import NOTIFY_STREAM
 from gossamer.resp.errors import SYNTAX
@@ -73,6 +74,7 @@ class Deletion:
     """What a command has done to one stream so far."""
 
     def __init__(self, stream: Stream) -> None:
+        unpack_groups(stream)
         self.stream: Stream = stream
         self.deleted: list[bytes] = []
         self.acknowledged: dict[bytes, list[bytes]] = {}  # by group

@@ -15,6 +15,7 @@ from gossamer.commands.stream_arguments import (
     id_argument,
     interval_end,
     interval_start,
+    lookup_entries,
     lookup_stream,
     no_group,
     no_key_or_group,
@@ -25,6 +26,7 @@ from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes.pending_rows import PendingRows
 from gossamer.datatypes.stream_groups import ENTRIES_READ_UNKNOWN, NOBODY, ConsumerGroup, PendingEntry
 from gossamer.datatypes.stream_ids import ID_BYTES, ID_MAX, ID_MIN, format_id, next_id
+from gossamer.datatypes.stream_packing import named_group
 from gossamer.datatypes.streams import Stream
 from gossamer.keyspace.events import NOTIFY_STREAM
 from gossamer.resp.errors import SYNTAX, wrong_shape
@@ -204,8 +206,8 @@ def xgroup_help(session: Session, argv: list[bytes]) -> None:
 
 def xack(session: Session, argv: list[bytes]) -> None:
     """XACK key group id [id ...]"""
-    stream = lookup_stream(session, argv[1], False)
-    group = stream.groups.get(argv[2]) if stream is not None else None
+    stream = lookup_entries(session, argv[1], False)
+    group = named_group(stream, argv[2]) if stream is not None else None
     if stream is None or group is None:
         session.reply.integer(0)
         return

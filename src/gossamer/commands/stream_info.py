@@ -85,13 +85,12 @@ def reply_head(session: Session, stream: Stream, further_fields: i64) -> None:
     reply = session.reply
     shows_producers: bool = session.limits.compat.stream_idempotence or stream.producers is not None
     reply.map(further_fields + (13 if shows_producers else 7))
-    stream.settle()
     reply.bulk(b"length")
     reply.integer(stream.entry_count)
     reply.bulk(b"radix-tree-keys")
-    reply.integer(len(stream.node_ids))
+    reply.integer(len(stream.nodes))
     reply.bulk(b"radix-tree-nodes")
-    reply.integer(radix_nodes(stream.node_ids))
+    reply.integer(radix_nodes([stream.node_id(i) for i in range(len(stream.nodes))]))
     reply.bulk(b"last-generated-id")
     reply.bulk(format_id(stream.last_id))
     reply.bulk(b"max-deleted-entry-id")

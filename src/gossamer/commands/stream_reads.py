@@ -19,7 +19,7 @@ from gossamer.commands.stream_arguments import (
     c_string,
     create_consumer,
     id_argument,
-    lookup_stream,
+    lookup_entries,
     next_delivery_count,
     note_change,
     propagate_claim,
@@ -37,6 +37,7 @@ from gossamer.datatypes.stream_ids import (
     next_id,
     previous_id,
 )
+from gossamer.datatypes.stream_packing import named_group
 from gossamer.datatypes.stream_replies import write_entry, write_id
 from gossamer.datatypes.streams import Stream, StreamWalk, plus_one
 from gossamer.resp.errors import SYNTAX, TIMEOUT_NEGATIVE, TIMEOUT_NOT_INTEGER
@@ -185,7 +186,7 @@ def find_wanted(session: Session, argv: list[bytes], options: ReadOptions) -> li
     while i < stop:
         key = argv[i]
         if session.may_serve(key):
-            stream = lookup_stream(session, key, False)
+            stream = lookup_entries(session, key, False)
             if streams is not None and stream is not None:
                 stream = streams.setdefault(key, stream)  # one copy of a packed stream that is named twice
             group = find_group(session, key, stream, options.group_name)
@@ -207,7 +208,7 @@ def find_group(
 ) -> ConsumerGroup | None:
     if group_name is None:
         return None
-    group = stream.groups.get(group_name) if stream is not None else None
+    group = named_group(stream, group_name) if stream is not None else None
     if group is None:
         if session.ready_key is not None:
             raise CommandError(_GROUP_GONE)
@@ -304,13 +305,13 @@ def serve(session: Session, each: Wanted, stream: Stream, options: ReadOptions) 
         return counted(count, entries)
     reads_news: bool = each.stream_id == _NEW
     consumer: Consumer | None = None
-    consumers_before: i64 = len(group.consumers)
+    consumers_before: i64 = group.next_number
     if session.limits.compat.since_72:
         consumer = find_consumer(session, each.key, group, options)
     claims: bool = reads_news and options.min_idle_ms >= 0
     claimable = find_claimable(session, stream, group, options) if claims else _NO_IDS
     if reads_news and not claimable and not has_news(session, stream, group.last_id):
-        if len(group.consumers) > consumers_before:
+        if group.next_number > consumers_before:
             propagate_idle_consumer(session, each.key, options)
         session.db.store(each.key, stream)
         return None
@@ -326,7 +327,7 @@ def serve(session: Session, each: Wanted, stream: Stream, options: ReadOptions) 
         count = read_history(
             session, stream, group, consumer, next_id(each.stream_id), options.count, entries
         )
-        if len(group.consumers) > consumers_before:
+        if group.next_number > consumers_before:
             propagate_idle_consumer(session, each.key, options)
     note_change(session, each.key, stream, 1)
     return counted(count, entries)
@@ -408,7 +409,7 @@ def counted(count: i64, entries: BytesWriter) -> bytes:
 def find_consumer(session: Session, key: bytes, group: ConsumerGroup, options: ReadOptions) -> Consumer:
     """The consumer that reads, created if it is new, with its seen time renewed."""
     name = options.consumer_name
-    consumer = group.consumers.get(name)
+    consumer = group.named_consumer(name)
     if consumer is None:
         consumer = create_consumer(session, key, group, name)
         if not options.acknowledges and options.group_name is not None:

@@ -12,7 +12,7 @@ from gossamer.commands.stream_arguments import (
     id_argument,
     interval_end,
     interval_start,
-    lookup_stream,
+    lookup_entries,
     note_change,
 )
 from gossamer.commands.stream_options import (
@@ -84,7 +84,7 @@ def xadd(session: Session, argv: list[bytes]) -> None:
     if options.sequence_given and options.stream_id == ID_MIN:
         raise CommandError(_ID_ZERO)
     key = argv[1]
-    stream = lookup_stream(session, key, True)
+    stream = lookup_entries(session, key, True)
     if stream is None:
         if options.must_exist:
             session.reply.null()
@@ -129,12 +129,14 @@ def xtrim(session: Session, argv: list[bytes]) -> None:
     """XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]"""
     options = parse_add_options(session, argv, False)
     key = argv[1]
-    stream = lookup_stream(session, key, True)
+    stream = lookup_entries(session, key, True)
     removed: i64 = 0
     if stream is not None:
+        nodes: i64 = len(stream.nodes)
         removed = trim_stream(stream, options)
-        if removed > 0:
+        if removed > 0 or len(stream.nodes) < nodes:  # a node without live entries may go too
             session.db.store(key, stream)
+        if removed > 0:
             session.changed(key, NOTIFY_STREAM, b"xtrim", removed)
             propagate_trimming(session, argv, options, stream)
     session.reply.integer(removed)
@@ -142,7 +144,7 @@ def xtrim(session: Session, argv: list[bytes]) -> None:
 
 def xlen(session: Session, argv: list[bytes]) -> None:
     """XLEN key"""
-    stream = lookup_stream(session, argv[1], False)
+    stream = lookup_entries(session, argv[1], False)
     session.reply.integer(0 if stream is None else stream.entry_count)
 
 
@@ -166,7 +168,7 @@ def reply_range(session: Session, argv: list[bytes], start: bytes, stop: bytes, 
         count = max(integer_argument(argv[i + 1]), 0)
         i += 2
     reply = session.reply
-    stream = lookup_stream(session, argv[1], False)
+    stream = lookup_entries(session, argv[1], False)
     if stream is None:
         reply.array(0)
         return
@@ -182,7 +184,7 @@ def reply_range(session: Session, argv: list[bytes], start: bytes, stop: bytes, 
 def xdel(session: Session, argv: list[bytes]) -> None:
     """XDEL key id [id ...]"""
     key = argv[1]
-    stream = lookup_stream(session, key, True)
+    stream = lookup_entries(session, key, True)
     if stream is None:
         session.reply.integer(0)
         return
@@ -225,7 +227,7 @@ def xsetid(session: Session, argv: list[bytes]) -> None:
             raise CommandError(SYNTAX)
         i += 2
     key = argv[1]
-    stream = lookup_stream(session, key, True)
+    stream = lookup_entries(session, key, True)
     if stream is None:
         raise CommandError(NO_SUCH_KEY)
     if last_id < stream.max_deleted_id:

@@ -12,9 +12,10 @@ Invariants: no chunk is empty; `lasts[i]` is the id of the last row of `chunks[i
 from bisect import bisect_left
 from typing import Final, final
 
+from librt.strings import BytesWriter
 from mypy_extensions import i64, mypyc_attr
 
-from gossamer.base.intrinsics import cut, detached, lent, same_bytes
+from gossamer.base.intrinsics import cut, detached, lent, same_bytes, write_span
 from gossamer.datatypes.stream_ids import ID_BYTES
 from gossamer.datatypes.value import BYTES_OVERHEAD
 
@@ -192,13 +193,20 @@ class PendingRows:
         tally.bytes += self.bytes_held()
         return twin
 
-    def fill(self, chunks: list[bytes]) -> None:
-        """Take the chunks of other rows of this width; there are none yet."""
-        self.chunks = chunks
-        for chunk in chunks:
-            at: i64 = len(chunk) - self.width
-            self.lasts.append(chunk[at : at + ID_BYTES])
-            self.count += len(chunk) // self.width
+    def write(self, out: BytesWriter) -> None:
+        """Append all rows, back to back."""
+        for i in range(i64(len(self.chunks))):
+            write_span(out, self.chunks[i], 0, len(lent(self.chunks[i])))
+
+    def fill(self, data: bytes, start: i64, end: i64) -> None:
+        """Take the rows that write() has put into a range; there are none yet."""
+        width: i64 = self.width
+        self.count = (end - start) // width
+        while start < end:
+            stop: i64 = min(start + ROWS_PER_CHUNK * width, end)
+            self.chunks.append(cut(data, start, stop))
+            self.lasts.append(cut(data, stop - width, stop - width + ID_BYTES))
+            start = stop
         self.tally.bytes += self.bytes_held()
 
     def clear(self) -> None:

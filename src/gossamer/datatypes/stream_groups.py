@@ -5,6 +5,11 @@ Owns groups, consumers and their pending entries; knows neither the stream nor k
     row of a group's pending entries:     id | delivery time in ms | delivery count | number of the consumer
     row of a consumer's pending entries:  id
 
+A group of a resting stream (stream_packing.py) is packed, and a command unpacks only the consumers that it needs.
+
+    group:     size u32 | name size u32 | name | last id | entries read | next number | pending | row ... | consumer ...
+    consumer:  size u32 | name size u32 | name | number | seen time | active time | row ...       numbers are i64
+
 Invariants: every pending entry of a group is pending for exactly one consumer, the one whose number stands in its
 row, or for NOBODY, and then it is in `released`; a consumer's number belongs to it alone as long as the group lives.
 """
@@ -15,6 +20,7 @@ from typing import Final, final
 from librt.strings import BytesWriter, read_i64_le, write_i64_le
 from mypy_extensions import i64, mypyc_attr
 
+from gossamer.base.intrinsics import cut, load, same_bytes, write_number, write_span
 from gossamer.datatypes.pending_rows import PendingRows, Tally
 from gossamer.datatypes.stream_ids import ID_BYTES
 from gossamer.datatypes.value import BYTES_OVERHEAD, OBJECT_BYTES
@@ -24,10 +30,25 @@ NEVER_MS: Final = -1
 NOBODY: Final = -1  # as the number of a consumer
 RELEASED_BYTES: Final = BYTES_OVERHEAD + ID_BYTES + 56
 
+SIZE_BYTES: Final = 4
 GROUP_ROW_BYTES: Final = ID_BYTES + 3 * 8
 # The objects behind a group and behind a consumer, with their share of the dictionaries.
-GROUP_BYTES: Final = 3 * OBJECT_BYTES + BYTES_OVERHEAD + 4 * 64 + 200
+GROUP_BYTES: Final = 3 * OBJECT_BYTES + BYTES_OVERHEAD + 6 * 64 + 400
 CONSUMER_BYTES: Final = 2 * OBJECT_BYTES + BYTES_OVERHEAD + 2 * 64 + 200
+
+
+def name_end(packed: bytes, at: i64) -> i64:
+    """Of the packed group or consumer at an offset, as are the two below."""
+    return at + 2 * SIZE_BYTES + load(packed, at + SIZE_BYTES, SIZE_BYTES)
+
+
+def name_at(packed: bytes, at: i64) -> bytes:
+    return cut(packed, at + 2 * SIZE_BYTES, name_end(packed, at))
+
+
+def has_name(packed: bytes, at: i64, name: bytes) -> bool:
+    start: i64 = at + 2 * SIZE_BYTES
+    return name_end(packed, at) - start == len(name) and same_bytes(packed, start, name, 0, len(name))
 
 
 @final
@@ -54,6 +75,7 @@ class PendingEntry:
 
 
 @final
+@mypyc_attr(acyclic=True)
 class Consumer:
     """A member of a group; `active_time_ms` is NEVER_MS until the consumer gets an entry."""
 
@@ -66,8 +88,18 @@ class Consumer:
         self.active_time_ms: i64 = active_time_ms
         self.pending: PendingRows = PendingRows(ID_BYTES, tally)
 
+    def pack(self, out: BytesWriter) -> None:
+        write_number(out, SIZE_BYTES, 2 * SIZE_BYTES + len(self.name) + 24 + self.pending.count * ID_BYTES)
+        write_number(out, SIZE_BYTES, len(self.name))
+        out.write(self.name)
+        write_i64_le(out, self.number)
+        write_i64_le(out, self.seen_time_ms)
+        write_i64_le(out, self.active_time_ms)
+        self.pending.write(out)
+
 
 @final
+@mypyc_attr(acyclic=True)
 class ConsumerGroup:
     """`entries_read` is the logical position of `last_id` in the stream, or ENTRIES_READ_UNKNOWN."""
 
@@ -77,7 +109,8 @@ class ConsumerGroup:
         self.tally: Tally = tally
         self.pending: PendingRows = PendingRows(GROUP_ROW_BYTES, tally)
         self.consumers: dict[bytes, Consumer] = {}
-        self.names: dict[i64, bytes] = {}
+        self.numbered: dict[i64, Consumer] = {}
+        self.packed_consumers: bytes = b""  # unless empty, the two above have only those that were asked for
         self.next_number: i64 = 0
         self.released: dict[bytes, None] = {}  # by XNACK, in that order
         # A heap of (delivery time, id), kept once XREADGROUP CLAIM is used. It may hold outdated items.
@@ -85,12 +118,84 @@ class ConsumerGroup:
 
     def add_consumer(self, name: bytes, seen_time_ms: i64, active_time_ms: i64) -> Consumer:
         """Add a consumer under a name that is free."""
+        self.unpack_consumers()
         consumer = Consumer(name, self.next_number, seen_time_ms, active_time_ms, self.tally)
         self.next_number += 1
-        self.consumers[name] = consumer
-        self.names[consumer.number] = name
-        self.tally.bytes += CONSUMER_BYTES + len(name)
+        self._put_consumer(consumer)
         return consumer
+
+    def _put_consumer(self, consumer: Consumer) -> None:
+        self.consumers[consumer.name] = consumer
+        self.numbered[consumer.number] = consumer
+        self.tally.bytes += CONSUMER_BYTES + len(consumer.name)
+
+    def named_consumer(self, name: bytes) -> Consumer | None:
+        consumer = self.consumers.get(name)
+        packed = self.packed_consumers
+        at: i64 = 0
+        while consumer is None and at < len(packed):
+            if has_name(packed, at, name):
+                return self._unpack_consumer(at, name)
+            at += load(packed, at, SIZE_BYTES)
+        return consumer
+
+    def _owner(self, number: i64) -> Consumer:
+        consumer = self.numbered.get(number)
+        if consumer is not None:
+            return consumer
+        packed = self.packed_consumers
+        at: i64 = 0
+        while read_i64_le(packed, name_end(packed, at)) != number:
+            at += load(packed, at, SIZE_BYTES)
+        return self._unpack_consumer(at, name_at(packed, at))
+
+    def _unpack_consumer(self, at: i64, name: bytes) -> Consumer:
+        packed = self.packed_consumers
+        pos = name_end(packed, at)
+        seen_time_ms: i64 = read_i64_le(packed, pos + 8)
+        active_time_ms: i64 = read_i64_le(packed, pos + 16)
+        consumer = Consumer(name, read_i64_le(packed, pos), seen_time_ms, active_time_ms, self.tally)
+        consumer.pending.fill(packed, pos + 24, at + load(packed, at, SIZE_BYTES))
+        self._put_consumer(consumer)
+        return consumer
+
+    def unpack_consumers(self) -> None:
+        """Complete `consumers`, in the order of their creation."""
+        packed = self.packed_consumers
+        if len(packed) == 0:
+            return
+        consumers: dict[bytes, Consumer] = {}
+        at: i64 = 0
+        while at < len(packed):
+            name = name_at(packed, at)
+            consumers[name] = self.consumers.get(name) or self._unpack_consumer(at, name)
+            at += load(packed, at, SIZE_BYTES)
+        self.consumers = consumers
+        self.packed_consumers = b""
+
+    def pack(self, out: BytesWriter, name: bytes) -> None:
+        """Append the group without its released entries; the caller fills in the size."""
+        write_number(out, SIZE_BYTES, 0)
+        write_number(out, SIZE_BYTES, len(name))
+        out.write(name)
+        out.write(self.last_id)
+        write_i64_le(out, self.entries_read)
+        write_i64_le(out, self.next_number)
+        write_i64_le(out, self.pending.count)
+        self.pending.write(out)
+        packed = self.packed_consumers
+        if len(packed) == 0:
+            for each in self.consumers.values():
+                each.pack(out)
+        at: i64 = 0
+        while at < len(packed):
+            end: i64 = at + load(packed, at, SIZE_BYTES)
+            consumer = self.numbered.get(read_i64_le(packed, name_end(packed, at)))
+            if consumer is None:
+                write_span(out, packed, at, end)
+            else:
+                consumer.pack(out)
+            at = end
 
     def remove_consumer(self, consumer: Consumer) -> None:
         """Remove a consumer and forget its pending entries."""
@@ -98,16 +203,16 @@ class ConsumerGroup:
             self.pending.remove(stream_id)
         consumer.pending.clear()
         del self.consumers[consumer.name]
-        del self.names[consumer.number]
+        del self.numbered[consumer.number]
         self.tally.bytes -= CONSUMER_BYTES + len(consumer.name)
 
     def owner_name(self, entry: PendingEntry) -> bytes:
         """Empty for a released entry."""
-        return self.names.get(entry.consumer_number, b"")
+        return b"" if entry.consumer_number == NOBODY else self._owner(entry.consumer_number).name
 
     def _disown(self, stream_id: bytes, entry: PendingEntry) -> None:
         if entry.consumer_number != NOBODY:
-            self.consumers[self.names[entry.consumer_number]].pending.remove(stream_id)
+            self._owner(entry.consumer_number).pending.remove(stream_id)
         elif stream_id in self.released:
             del self.released[stream_id]
             self.tally.bytes -= RELEASED_BYTES
@@ -184,3 +289,18 @@ class ConsumerGroup:
         twin.released = self.released.copy()
         tally.bytes += RELEASED_BYTES * len(self.released)
         return twin
+
+
+def packed_pending_count(packed: bytes) -> i64:
+    return read_i64_le(packed, name_end(packed, 0) + ID_BYTES + 16)
+
+
+def unpack_group(packed: bytes, tally: Tally) -> ConsumerGroup:
+    """A group whose consumers are still packed."""
+    at: i64 = name_end(packed, 0) + ID_BYTES
+    group = ConsumerGroup(cut(packed, at - ID_BYTES, at), read_i64_le(packed, at), tally)
+    group.next_number = read_i64_le(packed, at + 8)
+    end: i64 = at + 24 + packed_pending_count(packed) * GROUP_ROW_BYTES
+    group.pending.fill(packed, at + 24, end)
+    group.packed_consumers = cut(packed, end, len(packed))
+    return group

@@ -1,16 +1,17 @@
-"""The nodes of a stream: neighbouring entries in one listpack, behind the id of the first of them.
+"""The nodes of a stream: neighbouring entries in one listpack, with the id of the first of them.
 
 Owns the layout of a node: reading it entry by entry, checking a foreign one, marking entries as deleted, and the
 node at the end that is still being filled. Knows no streams.
 
-    node listpack: master entry, then entries
+    node:    listpack | id
+    listpack: master entry, then entries
     master:  count | deleted | number of fields | field ... | 0
     entry:   flags | ms - master's ms | seq - master's seq | [number of fields] | [field] value ... | back count
 
     flags    1 deleted    2 the fields are the master's, in its order: only values follow
     back count: how many listpack elements the entry has before this one
 
-1-1 {a: x} and 1-2 {a: y} are the elements  2 0 1 a 0 | 2 0 0 x 4 | 2 0 1 y 4  behind the id 1-1.
+1-1 {a: x} and 1-2 {a: y} are the elements  2 0 1 a 0 | 2 0 0 x 4 | 2 0 1 y 4  and the id 1-1.
 
 Invariants: `count` and `deleted` of a node count its entries without and with flag 1; live entries ascend by
 id. Differences are taken modulo 2^64.
@@ -18,18 +19,27 @@ id. Differences are taken modulo 2^64.
 
 from typing import Final, final
 
-from librt.strings import BytesWriter
+from librt.strings import BytesWriter, read_i64_be
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import CorruptError
-from gossamer.base.intrinsics import spliced
+from gossamer.base.intrinsics import cut, lent, splice_item, spliced, write_number
 from gossamer.datatypes import listpack
-from gossamer.datatypes.stream_ids import id_milliseconds, id_sequence, make_id, signed64
+from gossamer.datatypes.stream_ids import (
+    ID_BYTES,
+    id_milliseconds,
+    id_sequence,
+    make_id,
+    signed64,
+    unsigned64,
+)
 
 ENTRY_DELETED: Final = 1
 ENTRY_SAME_FIELDS: Final = 2
 INLINE_BYTES: Final = 256  # a BytesWriter holds so much within its object
 
+_DELETED_ELEMENT: Final = b"\x01\x01"
+_DELETED_SAME_ELEMENT: Final = b"\x03\x01"
 _TWO_TO_64: Final = 1 << 64
 _UNBOXED_MAX: Final = (1 << 61) - 1
 
@@ -65,12 +75,12 @@ class NodeCursor:
         self.values_at: i64 = 0
         self.next_at: i64 = -1  # where the next entry is, once that was found
 
-    def open(self, node_id: bytes, node: bytes) -> None:
+    def open(self, node: bytes) -> None:
         """Stand before the first entry of a node."""
         self.node = node
-        self.end = len(node) - 1
-        self.base_milliseconds = id_milliseconds(node_id)
-        self.base_sequence = id_sequence(node_id)
+        self.end = len(node) - ID_BYTES - 1
+        self.base_milliseconds = unsigned64(read_i64_be(node, self.end + 1))
+        self.base_sequence = unsigned64(read_i64_be(node, self.end + 9))
         pos: i64 = listpack.HEADER_BYTES
         pos += listpack.entry_bytes(node, pos)
         pos += listpack.entry_bytes(node, pos)
@@ -174,72 +184,97 @@ def live_count(node: bytes) -> i64:
     return listpack.integer_at(node, listpack.HEADER_BYTES)
 
 
-def with_deleted(node: bytes, positions: list[i64], live: i64) -> bytes:
-    """The node with some of its `live` live entries marked as deleted: those at these ascending positions."""
-    deleted_at: i64 = listpack.HEADER_BYTES + listpack.entry_bytes(node, listpack.HEADER_BYTES)
-    deleted: i64 = listpack.integer_at(node, deleted_at)
-    changed: i64 = len(positions)
+def id_of(node: bytes) -> bytes:
+    return cut(node, len(node) - ID_BYTES, len(node))
+
+
+def listpack_of(node: bytes) -> bytes:
+    return cut(node, 0, len(node) - ID_BYTES)
+
+
+def begins_above(node: bytes, stream_id: bytes) -> bool:
+    """id_of(node) > stream_id, without an object."""
+    at: i64 = len(node) - ID_BYTES
+    for i in range(i64(ID_BYTES)):
+        if node[at + i] != stream_id[i]:
+            return node[at + i] > stream_id[i]
+    return False
+
+
+def empty_listpack(argv: list[bytes], start: i64) -> bytes:
+    """The master entry alone, with the fields that stand from argv[start] on, each before a value."""
+    count: i64 = (len(argv) - start) >> 1
     writer = BytesWriter()
-    writer.write(b"\x00\x00\x00\x00\x00\x00")
-    listpack.write_integer(writer, live - changed)
-    listpack.write_integer(writer, deleted + changed)
-    kept: i64 = deleted_at + listpack.entry_bytes(node, deleted_at)
-    for pos in positions:
-        writer.write(node[kept:pos])
-        listpack.write_integer(writer, listpack.integer_at(node, pos) | ENTRY_DELETED)
-        kept = pos + listpack.entry_bytes(node, pos)
-    writer.write(node[kept : len(node) - 1])
-    return listpack.finish(writer, listpack.header_count(node))
+    writer.write(b"\x00\x00\x00\x00\x00\x00\x00\x01\x00\x01")
+    listpack.write_integer(writer, count)
+    for i in range(count):
+        listpack.write_element(writer, argv[start + 2 * i])
+    listpack.write_integer(writer, 0)
+    return listpack.finish(writer, count + 4)
+
+
+def _write_counts(out: BytesWriter, node: bytes, added: i64, deleted: i64, elements: i64) -> i64:
+    """Write the header and counts of a node that got and lost so many entries; where the old ones end."""
+    pos: i64 = listpack.HEADER_BYTES
+    live: i64 = listpack.integer_at(node, pos) + added - deleted
+    pos += listpack.entry_bytes(node, pos)
+    deleted += listpack.integer_at(node, pos)
+    pos += listpack.entry_bytes(node, pos)
+    head: i64 = listpack.HEADER_BYTES + listpack.integer_bytes(live) + listpack.integer_bytes(deleted) + 2
+    write_number(out, 4, head + len(node) - ID_BYTES - pos)
+    write_number(out, 2, min(listpack.header_count(node) + elements, i64(listpack.COUNT_UNKNOWN)))
+    listpack.write_integer(out, live)
+    listpack.write_integer(out, deleted)
+    return pos
+
+
+def _recount(nodes: list[bytes], index: i64, added: i64, deleted: i64, elements: i64) -> None:
+    out = BytesWriter()
+    end = _write_counts(out, lent(nodes[index]), added, deleted, elements)
+    splice_item(nodes, index, 0, end, out)
+
+
+def mark_deleted(nodes: list[bytes], index: i64, positions: list[i64]) -> None:
+    """Mark the live entries at these ascending positions as deleted: in place, unless the node is shared."""
+    i: i64 = len(positions)
+    while i > 0:  # from the end, because a foreign node may have flags in a longer encoding
+        i -= 1
+        pos = positions[i]
+        same: bool = listpack.integer_at(lent(nodes[index]), pos) & ENTRY_SAME_FIELDS != 0
+        end: i64 = pos + listpack.entry_bytes(lent(nodes[index]), pos)
+        splice_item(nodes, index, pos, end, _DELETED_SAME_ELEMENT if same else _DELETED_ELEMENT)
+    _recount(nodes, index, 0, len(positions), 0)
 
 
 @final
 @mypyc_attr(acyclic=True)
 class OpenNode:
-    """The last node of a stream while entries are added to it: the listpack behind its first two elements."""
+    """The entries that were added to the last node of a stream and are not in it yet."""
 
-    def __init__(self, node_id: bytes) -> None:
-        self.node_id: bytes = node_id
-        self.milliseconds: int = id_milliseconds(node_id)
-        self.sequence: int = id_sequence(node_id)
-        self.fields: list[bytes] = []
-        self.live: i64 = 0
-        self.deleted: i64 = 0
-        self.elements: i64 = 0  # of the listpack; COUNT_UNKNOWN as its header has it
-        self.body: BytesWriter = BytesWriter()
-
-    def begin(self, argv: list[bytes], start: i64) -> None:
-        """Give the new node the fields of its first entry, which stand from argv[start] on, each before a value."""
-        size: i64 = len(argv)
-        body = self.body
-        listpack.write_integer(body, (size - start) >> 1)
-        i: i64 = start
-        while i < size:
-            field = argv[i]
-            self.fields.append(field)
-            listpack.write_element(body, field)
-            i += 2
-        listpack.write_integer(body, 0)
-        self.elements = len(self.fields) + 4
-
-    def reopen(self, node: bytes) -> None:
-        """Go on filling a node that was sealed."""
+    def __init__(self, node: bytes) -> None:
+        self.milliseconds: int = unsigned64(read_i64_be(node, len(node) - ID_BYTES))
+        self.sequence: int = unsigned64(read_i64_be(node, len(node) - 8))
         pos: i64 = listpack.HEADER_BYTES
-        self.live = listpack.integer_at(node, pos)
+        self.live: i64 = listpack.integer_at(node, pos)  # with the added ones
         pos += listpack.entry_bytes(node, pos)
-        self.deleted = listpack.integer_at(node, pos)
+        self.deleted: i64 = listpack.integer_at(node, pos)
         pos += listpack.entry_bytes(node, pos)
-        self.body.write(node[pos : len(node) - 1])
+        self.kept_bytes: i64 = len(node) - ID_BYTES - pos  # of the listpack behind its counts
+        self.added: i64 = 0
+        self.elements: i64 = 0  # of `body`
+        self.body: BytesWriter = BytesWriter()
+        fields: list[bytes] = []
         count: i64 = listpack.integer_at(node, pos)
         while count > 0:
             pos += listpack.entry_bytes(node, pos)
-            self.fields.append(listpack.element_at(node, pos))
+            fields.append(listpack.element_at(node, pos))
             count -= 1
-        self.elements = listpack.header_count(node)
+        self.fields: list[bytes] = fields
 
     def size(self) -> i64:
-        """Bytes of the node as a listpack."""
+        """Bytes of the node's listpack with the added entries."""
         counts: i64 = listpack.integer_bytes(self.live) + listpack.integer_bytes(self.deleted) + 2
-        return listpack.HEADER_BYTES + counts + len(self.body) + 1
+        return listpack.HEADER_BYTES + counts + self.kept_bytes + len(self.body)
 
     def has_fields(self, argv: list[bytes], start: i64) -> bool:
         """Whether the fields from argv[start] on are the master's, in its order."""
@@ -278,19 +313,19 @@ class OpenNode:
                 i += 1
         listpack.write_integer(body, added)
         self.live += 1
-        if self.elements != listpack.COUNT_UNKNOWN:
-            self.elements = min(self.elements + added + 1, listpack.COUNT_UNKNOWN)
+        self.added += 1
+        self.elements += added + 1
 
-    def sealed(self) -> bytes:
-        """The node as a listpack."""
-        writer = BytesWriter()
-        writer.write(b"\x00\x00\x00\x00\x00\x00")
-        listpack.write_integer(writer, self.live)
-        listpack.write_integer(writer, self.deleted)
-        at: i64 = len(writer)
-        writer.append(0xFF)
-        header: i64 = self.size() | min(self.elements, i64(listpack.COUNT_UNKNOWN)) << 32
-        return spliced(writer.getvalue(), at, at, self.body, listpack.HEADER_BYTES, header)
+    def seal(self, nodes: list[bytes], index: i64) -> None:
+        """Put the added entries into the node."""
+        end: i64 = len(lent(nodes[index])) - ID_BYTES - 1
+        splice_item(nodes, index, end, end, self.body)
+        _recount(nodes, index, self.added, 0, self.elements)
+
+    def to_walk(self, node: bytes) -> bytes:
+        """A copy of the node with the added entries, only to be walked: its header and counts are the old ones."""
+        end: i64 = len(node) - ID_BYTES - 1
+        return spliced(node, end, end, self.body, 0, 0)
 
     def buffer_bytes(self) -> i64:
         """What `body` has allocated: it doubles."""
@@ -361,7 +396,7 @@ class NodeFacts:
 
 
 def check_node(node_id: bytes, node: bytes, offset: i64) -> NodeFacts:
-    """Raise CorruptError unless the whole node is sound; both ids are empty in a node without live entries.
+    """Raise CorruptError unless a node's listpack is sound; both ids are empty in a node without live entries.
 
     The listpack's own structure must have been checked.
     """

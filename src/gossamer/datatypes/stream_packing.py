@@ -1,107 +1,251 @@
-"""A small stream as one byte string, so that it costs no objects between commands.
+"""A stream between commands, where streams are many: byte strings in place of its objects.
 
-last id | first id | largest deleted id | entries added i64 | number of nodes i64 | node ... | groups
+The objects of a stream with a group take about 2 KB, which a forked child has to copy. A RestingStream is two lists of
+blocks, and a short one is stored as those blocks joined. A command gets a Stream that shares the list of nodes, and
+unpacks only the groups that it names. So it must store the stream after any change, or the head would be outdated.
 
-    node    id | size i64 | listpack
+    joined:  head | group ... | node ...          each begins with its size as u32 (a node's is without its id)
+    head:    size | number of groups u32 | last id | first id | largest deleted id | entries added i64 |
+             entries i64 | bytes of the nodes i64 | 1 if the last entry has the last id, else 0
 
-This form is never saved.
+Groups are stream_groups.py's. These forms are never saved.
 """
 
-import marshal
-from typing import Any, Final
+from typing import Any, Final, final
 
 from librt.strings import BytesWriter, read_i64_le, write_i64_le
-from mypy_extensions import i64
+from mypy_extensions import i64, mypyc_attr
 
-from gossamer.datatypes.stream_groups import ConsumerGroup
+from gossamer.base.intrinsics import cut, lent, load, splice_item, store_in_item, write_number
+from gossamer.datatypes.stream_groups import (
+    SIZE_BYTES,
+    ConsumerGroup,
+    has_name,
+    name_at,
+    packed_pending_count,
+    unpack_group,
+)
 from gossamer.datatypes.stream_ids import ID_BYTES
-from gossamer.datatypes.stream_nodes import live_count
-from gossamer.datatypes.streams import Stream
-from gossamer.datatypes.value import COMPACT_MAX_BYTES
+from gossamer.datatypes.streams import COPIED_NODE_MAX_BYTES, NODE_OVERHEAD_BYTES, Stream
+from gossamer.datatypes.value import OBJECT_BYTES, Value, heap_bytes
 
-_HEAD_BYTES: Final = 3 * ID_BYTES + 16
-_NODE_HEAD_BYTES: Final = ID_BYTES + 8
-# Groups take long to unpack, so a stream with large ones, or a busy one, becomes an object and stays one.
-GROUPS_MAX_BYTES: Final = 8192
-GROUPED_MAX_ADDED: Final = 128
-# Each command copies all nodes, so a busy stream with more than one becomes an object too.
-NODES_MAX: Final = 8
-SEVERAL_NODES_MAX_ADDED: Final = 512
+# A write copies all of a joined stream. Above this size the objects of a resting one are under 5% of it.
+JOINED_MAX_BYTES: Final = 5120
+# Above this size the same holds for a stream with some dozens of consumers.
+RESTING_MAX_BYTES: Final = 256 * 1024
+# A command searches the groups, and copies the one that it names.
+GROUPS_MAX: Final = 256
+GROUP_MAX_BYTES: Final = 32 * 1024
+RESTING_BYTES: Final = 3 * OBJECT_BYTES + 32
+
+_IDS_AT: Final = 2 * SIZE_BYTES
+_ADDED_AT: Final = _IDS_AT + 3 * ID_BYTES
+_COUNT_AT: Final = _ADDED_AT + 8
+_NODES_BYTES_AT: Final = _COUNT_AT + 8
+_HEAD_BYTES: Final = _NODES_BYTES_AT + 9
 
 
-def pack_stream(stream: Stream) -> bytes | None:
-    """None unless the stream has a few small nodes, small groups, and nothing that needs a newer RDB version."""
-    count: i64 = len(stream.nodes)
-    if count > NODES_MAX or (count > 1 and stream.entries_added > SEVERAL_NODES_MAX_ADDED):
-        return None
-    if stream.producers is not None or stream.tally.bytes > GROUPS_MAX_BYTES:
-        return None
-    groups = b""
-    if stream.groups:
-        if stream.entries_added > GROUPED_MAX_ADDED or any(
-            [bool(group.released) for group in stream.groups.values()]
-        ):
-            return None
-        groups = marshal.dumps([group_fields(name, group) for name, group in stream.groups.items()], 2)
+@final
+@mypyc_attr(acyclic=True)
+class RestingStream(Value):
+    """What a database holds of a stream; commands never see it. `blocks` has the head, then the groups."""
+
+    def __init__(self, blocks: list[bytes], nodes: list[bytes]) -> None:
+        super().__init__()
+        self.blocks: list[bytes] = blocks
+        self.nodes: list[bytes] = nodes
+
+    def type_name(self) -> bytes:
+        return b"stream"
+
+    def encoding(self) -> bytes:
+        return b"stream"
+
+    def length(self) -> i64:
+        return load(self.blocks[0], _COUNT_AT, 8)
+
+    def is_void(self) -> bool:
+        return False
+
+    def nodes_bytes(self) -> i64:
+        return load(self.blocks[0], _NODES_BYTES_AT, 8)
+
+    def memory_bytes(self) -> i64:
+        total: i64 = RESTING_BYTES + self.nodes_bytes() + i64(len(self.nodes)) * NODE_OVERHEAD_BYTES
+        for i in range(i64(len(self.blocks))):
+            total += heap_bytes(len(lent(self.blocks[i]))) + 8
+        return total
+
+    def copy(self) -> "RestingStream":
+        return RestingStream(self.blocks[:], self.nodes[:])
+
+    def free_effort(self) -> i64:
+        pieces: i64 = len(self.nodes)
+        for i in range(1, i64(len(self.blocks))):
+            pieces += 1 + packed_pending_count(lent(self.blocks[i]))
+        return pieces
+
+    def add_blocks(self, lists: list[list[Any]]) -> None:
+        lists.append(self.blocks)
+        lists.append(self.nodes)
+
+    def place_of(self, name: bytes) -> i64:
+        """The index of a group in `blocks`; 0 if there is none of that name."""
+        index: i64 = len(self.blocks) - 1
+        while index > 0 and not has_name(lent(self.blocks[index]), 0, name):
+            index -= 1
+        return index
+
+    def opened(self) -> Stream:
+        """The stream without its groups, which named_group() or unpack_groups() add."""
+        stream = Stream()
+        stream.origin = self
+        stream.lacks_groups = len(self.blocks) > 1
+        stream.nodes = self.nodes
+        _read_head(lent(self.blocks[0]), stream)
+        return stream
+
+    def unpacked(self) -> Stream:
+        """The whole stream."""
+        stream = self.opened()
+        unpack_groups(stream)
+        return stream
+
+
+def _read_head(head: bytes, stream: Stream) -> None:
+    stream.last_id = cut(head, _IDS_AT, _IDS_AT + ID_BYTES)
+    stream.first_id = cut(head, _IDS_AT + ID_BYTES, _IDS_AT + 2 * ID_BYTES)
+    stream.max_deleted_id = cut(head, _IDS_AT + 2 * ID_BYTES, _ADDED_AT)
+    stream.entries_added = read_i64_le(head, _ADDED_AT)
+    stream.entry_count = read_i64_le(head, _COUNT_AT)
+    stream.nodes_bytes = read_i64_le(head, _NODES_BYTES_AT)
+    stream.top_id = stream.last_id if head[_HEAD_BYTES - 1] else b""
+
+
+def _write_head(stream: Stream, blocks: list[bytes]) -> None:
     out = BytesWriter()
+    write_number(out, SIZE_BYTES, _HEAD_BYTES)
+    write_number(out, SIZE_BYTES, len(blocks) - 1)
     out.write(stream.last_id)
     out.write(stream.first_id)
     out.write(stream.max_deleted_id)
     write_i64_le(out, stream.entries_added)
-    write_i64_le(out, count)
-    size: i64 = 0
-    live: i64 = 0
-    for index in range(count):
-        node = stream.node(index)
-        size += len(node)
-        if size > COMPACT_MAX_BYTES:
-            return None
-        live += live_count(node)
-        out.write(stream.node_ids[index])
-        write_i64_le(out, len(node))
-        out.write(node)
-    if live != stream.entry_count:
-        return None
-    out.write(groups)
-    return out.getvalue()
+    write_i64_le(out, stream.entry_count)
+    write_i64_le(out, stream.nodes_bytes)
+    write_number(out, 1, i64(stream.top_id == stream.last_id))
+    splice_item(blocks, 0, 0, len(lent(blocks[0])), out)
 
 
-def unpack_stream(packed: bytes) -> Stream:
-    stream = Stream()
-    stream.last_id = packed[:ID_BYTES]
-    stream.top_id = b""
-    stream.first_id = packed[ID_BYTES : 2 * ID_BYTES]
-    stream.max_deleted_id = packed[2 * ID_BYTES : 3 * ID_BYTES]
-    stream.entries_added = read_i64_le(packed, 3 * ID_BYTES)
-    left: i64 = read_i64_le(packed, 3 * ID_BYTES + 8)
-    end: i64 = _HEAD_BYTES
-    while left > 0:
-        node_id = packed[end : end + ID_BYTES]
-        start: i64 = end + _NODE_HEAD_BYTES
-        end = start + read_i64_le(packed, end + ID_BYTES)
-        node = packed[start:end]
-        stream.append_node(node_id, node)
-        stream.entry_count += live_count(node)
-        left -= 1
-    if end < len(packed):
-        for fields in marshal.loads(packed[end:]):
-            restore_group(stream, fields)
+def _origin_of(stream: Stream) -> RestingStream:
+    origin = stream.origin
+    assert isinstance(origin, RestingStream)
+    return origin
+
+
+def named_group(stream: Stream, name: bytes) -> ConsumerGroup | None:
+    """A group of a stream that may lack groups. It may lack consumers in turn."""
+    group = stream.groups.get(name)
+    if group is None and stream.lacks_groups:
+        origin = _origin_of(stream)
+        index = origin.place_of(name)
+        if index > 0:
+            group = unpack_group(lent(origin.blocks[index]), stream.tally)
+            stream.put_group(name, group)
+    return group
+
+
+def unpack_groups(stream: Stream) -> None:
+    """Give a stream all groups and consumers that it lacks, in the order of their creation."""
+    if not stream.lacks_groups:
+        return
+    blocks = _origin_of(stream).blocks
+    groups: dict[bytes, ConsumerGroup] = {}
+    for i in range(1, i64(len(blocks))):
+        name = name_at(lent(blocks[i]), 0)
+        group = stream.groups.get(name)
+        if group is None:
+            group = unpack_group(lent(blocks[i]), stream.tally)
+            stream.put_group(name, group)
+        group.unpack_consumers()
+        groups[name] = group
+    stream.groups = groups
+    stream.lacks_groups = False
+
+
+def to_hold(stream: Stream) -> Stream:
+    """The stream, complete in itself."""
+    unpack_groups(stream)
+    stream.origin = None
     return stream
 
 
-def group_fields(name: bytes, group: ConsumerGroup) -> Any:
-    consumers = [
-        (each.name, each.number, each.seen_time_ms, each.active_time_ms, each.pending.chunks)
-        for each in group.consumers.values()
-    ]
-    return name, group.last_id, group.entries_read, group.next_number, group.pending.chunks, consumers
+def put_to_rest(stream: Stream) -> Value:
+    """The RestingStream that it came from, brought up to date, or a new one; the stream itself if it cannot rest."""
+    stream.settle()
+    if not _may_rest(stream):
+        return to_hold(stream)
+    if stream.origin is None:
+        stream.origin = RestingStream([b""], stream.nodes)
+    origin = _origin_of(stream)
+    blocks = origin.blocks
+    if not stream.lacks_groups and len(blocks) > 1:
+        del blocks[1:]
+    if len(stream.groups) > 0:
+        for name, group in stream.groups.items():
+            out = BytesWriter()
+            group.pack(out, name)
+            if len(out) > GROUP_MAX_BYTES:
+                return to_hold(stream)
+            index: i64 = origin.place_of(name) if stream.lacks_groups else i64(len(blocks))
+            if index == len(blocks):
+                blocks.append(b"")
+            splice_item(blocks, index, 0, len(lent(blocks[index])), out)
+            store_in_item(blocks, index, 0, SIZE_BYTES, len(out))
+    _write_head(stream, blocks)
+    return origin
 
 
-def restore_group(stream: Stream, fields: Any) -> None:
-    name, last_id, entries_read, next_number, chunks, consumers = fields
-    group = stream.add_group(name, last_id, entries_read)
-    group.pending.fill(chunks)
-    for name, number, seen_time_ms, active_time_ms, chunks in consumers:
-        group.next_number = number
-        group.add_consumer(name, seen_time_ms, active_time_ms).pending.fill(chunks)
-    group.next_number = next_number
+def _may_rest(stream: Stream) -> bool:
+    """What needs a newer RDB version (producers, released entries) stays an object, where a snapshot looks for it."""
+    if stream.producers is not None or len(stream.groups) > GROUPS_MAX:
+        return False
+    if len(stream.groups) > 0:
+        for group in stream.groups.values():
+            if len(group.released) > 0:
+                return False
+    last: i64 = len(stream.nodes) - 1
+    if last >= 0 and len(lent(stream.nodes[last])) > COPIED_NODE_MAX_BYTES:
+        return False
+    return stream.nodes_bytes <= RESTING_MAX_BYTES and stream.tally.bytes <= RESTING_MAX_BYTES
+
+
+def has_shrunk(stream: Stream) -> bool:
+    """Whether a held stream is small enough that its objects weigh, and could rest."""
+    return stream.accounted < GROUP_MAX_BYTES and _may_rest(stream)
+
+
+def pack_stream(resting: RestingStream) -> bytes | None:
+    """The blocks joined; None if they are too long."""
+    size: i64 = resting.nodes_bytes()
+    index: i64 = 0
+    while index < len(resting.blocks) and size <= JOINED_MAX_BYTES:
+        size += len(lent(resting.blocks[index]))
+        index += 1
+    return b"".join(resting.blocks + resting.nodes) if size <= JOINED_MAX_BYTES else None
+
+
+def split_stream(packed: bytes) -> RestingStream:
+    """The reverse of pack_stream()."""
+    blocks: list[bytes] = []
+    nodes: list[bytes] = []
+    groups: i64 = load(packed, SIZE_BYTES, SIZE_BYTES)
+    at: i64 = 0
+    while at < len(packed):
+        end: i64 = at + load(packed, at, SIZE_BYTES)
+        if len(blocks) <= groups:
+            blocks.append(cut(packed, at, end))
+        else:
+            end += ID_BYTES
+            nodes.append(cut(packed, at, end))
+        at = end
+    return RestingStream(blocks, nodes)

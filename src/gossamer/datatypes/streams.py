@@ -4,16 +4,15 @@ Owns the order of nodes and which one an entry goes to (by Redis's rules, so tha
 ranges, deleting and trimming, and the counters of a stream. The layout of a node is stream_nodes.py's, groups are
 stream_groups.py's. Knows no keys and no clients.
 
-    node_ids[i] < every live entry of nodes[i] after the first < node_ids[i + 1]
+    the id of nodes[i] < every live entry of it after the first < the id of nodes[i + 1]
 
-The last node may stand open (`open_node`): entries are added to it without copying it. Code that reads
+The last node may stand open (`open_node`): entries are added beside it without copying it. Code that reads
 `nodes` must call `settle()` first, which brings them up to date, or use `node()`.
 
 Invariants: nodes ascend by id; `entry_count` is the sum of the nodes' live counts; no live entry is above `last_id`;
-every byte of a group is counted in `tally`.
+every byte of a group in `groups` is counted in `tally`.
 """
 
-from bisect import bisect_right
 from typing import Any, Final, final
 
 from librt.strings import BytesWriter
@@ -42,19 +41,23 @@ from gossamer.datatypes.stream_nodes import (
     ENTRY_DELETED,
     NodeCursor,
     OpenNode,
+    begins_above,
+    empty_listpack,
+    id_of,
+    listpack_of,
     live_count,
-    with_deleted,
+    mark_deleted,
 )
 from gossamer.datatypes.stream_producers import Producers
 from gossamer.datatypes.stream_replies import write_entry
 from gossamer.datatypes.value import BYTES_OVERHEAD, OBJECT_BYTES, Value
 
 NODE_BYTES_MAX: Final = 1 << 30  # of a node, and of the fields and values of one entry
-NODE_OVERHEAD_BYTES: Final = 2 * BYTES_OVERHEAD + ID_BYTES + 16
+NODE_OVERHEAD_BYTES: Final = BYTES_OVERHEAD + 16
 OPEN_NODE_BYTES: Final = 2 * OBJECT_BYTES + 560
 COPIED_NODE_MAX_BYTES: Final = 16384
 STEPS_FROM_END: Final = 8
-STREAM_BYTES: Final = 4 * OBJECT_BYTES + 3 * 64 + 3 * (BYTES_OVERHEAD + ID_BYTES)
+STREAM_BYTES: Final = 4 * OBJECT_BYTES + 2 * 64 + 3 * (BYTES_OVERHEAD + ID_BYTES)
 
 _INT64_MAX: Final = i64(0x7FFFFFFFFFFFFFFF)
 _TWO_TO_64: Final = 1 << 64
@@ -84,10 +87,8 @@ class Stream(Value):
 
     def __init__(self) -> None:
         super().__init__()
-        self.node_ids: list[bytes] = []
         self.nodes: list[bytes] = []
         self.open_node: OpenNode | None = None
-        self.open_changed: bool = False  # the last of `nodes` is older than the open node
         self.entry_count: i64 = 0
         self.last_id: bytes = ID_MIN
         self.top_id: bytes = ID_MIN  # of the last entry; empty where it must be looked for
@@ -98,6 +99,8 @@ class Stream(Value):
         self.nodes_bytes: i64 = 0
         self.tally: Tally = Tally()
         self.producers: Producers | None = None  # None stands for an unused one
+        self.origin: Value | None = None  # the RestingStream that it stands for (stream_packing.py)
+        self.lacks_groups: bool = False  # `groups` has only those that were asked for
 
     def type_name(self) -> bytes:
         return b"stream"
@@ -125,7 +128,6 @@ class Stream(Value):
         """An independent stream with the same content."""
         self.settle()
         stream = Stream()
-        stream.node_ids = self.node_ids[:]
         stream.nodes = self.nodes[:]
         stream.entry_count = self.entry_count
         stream.last_id = self.last_id
@@ -136,8 +138,7 @@ class Stream(Value):
         stream.nodes_bytes = self.nodes_bytes
         stream.producers = None if self.producers is None else self.producers.copy()
         for name, group in self.groups.items():
-            stream.groups[name] = group.copy(stream.tally)
-            stream.tally.bytes += GROUP_BYTES + len(name)
+            stream.put_group(name, group.copy(stream.tally))
         return stream
 
     def free_effort(self) -> i64:
@@ -154,68 +155,81 @@ class Stream(Value):
 
     def hand_over(self, lists: list[list[Any]]) -> None:
         lists.append(self.nodes)
-        lists.append(self.node_ids)
         for group in self.groups.values():
             lists.append(group.pending.chunks)
             lists.append(group.pending.lasts)
         self.nodes = []
-        self.node_ids = []
         self.open_node = None
-        self.open_changed = False
         self.groups = {}
 
     # -- nodes --------------------------------------------------------------------------------------------
 
     def settle(self) -> None:
-        """Bring `nodes` up to date; the open node stays open."""
-        if not self.open_changed:
-            return
-        self.open_changed = False
+        """Bring `nodes` up to date, and close the open node."""
         open_node = self.open_node
-        assert open_node is not None
-        self.put_node(i64(len(self.nodes)) - 1, open_node.sealed())
+        self.open_node = None
+        if open_node is not None and open_node.added > 0:
+            last: i64 = len(self.nodes) - 1
+            self.nodes_bytes -= len(lent(self.nodes[last]))
+            open_node.seal(self.nodes, last)
+            self.nodes_bytes += len(lent(self.nodes[last]))
 
     def node(self, index: i64) -> bytes:
-        """A node to read. Unlike settle(), this writes to no page that a forked child shares."""
-        if self.open_changed and index == len(self.nodes) - 1:
-            assert self.open_node is not None
-            if self.open_node.size() <= COPIED_NODE_MAX_BYTES:
-                return self.open_node.sealed()
+        """A node to walk. Unlike settle(), this writes to no page that a forked child shares."""
+        open_node = self.open_node
+        if open_node is not None and index == len(self.nodes) - 1:
+            if open_node.size() <= COPIED_NODE_MAX_BYTES:
+                return open_node.to_walk(lent(self.nodes[index]))
             self.settle()
         return detached(self.nodes[index])
 
-    def close_last(self) -> None:
-        """Seal the open node: it is about to be changed in `nodes`, or another node follows."""
+    def node_id(self, index: i64) -> bytes:
+        return id_of(lent(self.nodes[index]))
+
+    def node_listpack(self, index: i64) -> bytes:
+        """A node as RDB has it; like node(), this changes nothing."""
+        if self.open_node is None or index < len(self.nodes) - 1:
+            return listpack_of(lent(self.nodes[index]))
+        last = [detached(self.nodes[index])]
+        self.open_node.seal(last, 0)
+        return listpack_of(last[0])
+
+    def settle_node(self, index: i64) -> None:
+        if index == len(self.nodes) - 1:
+            self.settle()
+
+    def delete_in_node(self, index: i64, positions: list[i64]) -> None:
+        """Mark entries of a settled node as deleted; they are counted by the caller."""
+        self.nodes_bytes -= len(lent(self.nodes[index]))
+        mark_deleted(self.nodes, index, positions)
+        self.nodes_bytes += len(lent(self.nodes[index]))
+
+    def append_node(self, node_id: bytes, content: bytes) -> None:
+        """Add a listpack behind all others; its entries are counted by the caller."""
         self.settle()
-        self.open_node = None
-
-    def put_node(self, index: i64, node: bytes) -> None:
-        self.nodes_bytes += i64(len(node)) - i64(len(self.nodes[index]))
-        self.nodes[index] = node
-
-    def append_node(self, node_id: bytes, node: bytes) -> None:
-        """Add a node behind all others; its entries are counted by the caller."""
-        self.close_last()
-        self.node_ids.append(node_id)
-        self.nodes.append(node)
-        self.nodes_bytes += len(node)
+        self.nodes.append(content + node_id)
+        self.nodes_bytes += len(content) + ID_BYTES
 
     def drop_nodes(self, start: i64, stop: i64) -> None:
-        """Remove nodes[start:stop]; their entries are counted by the caller."""
-        if stop == len(self.nodes):
-            self.close_last()
+        """Remove the settled nodes[start:stop]; their entries are counted by the caller."""
         i: i64 = start
         while i < stop:
             self.nodes_bytes -= len(self.nodes[i])
             i += 1
         del self.nodes[start:stop]
-        del self.node_ids[start:stop]
 
     def node_of(self, stream_id: bytes) -> i64:
         """Index of the node in which an entry of that id would stand, -1 if it is below all."""
-        if self.node_ids and self.node_ids[-1] <= stream_id:
-            return len(self.node_ids) - 1
-        return bisect_right(self.node_ids, stream_id) - 1
+        low: i64 = 0
+        high: i64 = len(self.nodes)
+        middle: i64 = high - 1  # most readers follow the end
+        while low < high:
+            if begins_above(lent(self.nodes[middle]), stream_id):
+                high = middle
+            else:
+                low = middle + 1
+            middle = (low + high) >> 1
+        return low - 1
 
     # -- adding -------------------------------------------------------------------------------------------
 
@@ -225,11 +239,9 @@ class Stream(Value):
         """Add an entry above all others; its fields and values, content_bytes in sum, stand from argv[start] on."""
         node = self.node_to_fill(content_bytes, limits)
         if node is None:
-            self.append_node(stream_id, b"")
-            node = OpenNode(stream_id)
-            node.begin(argv, start)
+            self.append_node(stream_id, empty_listpack(argv, start))
+            node = OpenNode(self.nodes[-1])
             self.open_node = node
-        self.open_changed = True
         node.append(id_milliseconds(stream_id), id_sequence(stream_id), argv, start)
         self.entry_count += 1
         self.entries_added = plus_one(self.entries_added)
@@ -245,8 +257,7 @@ class Stream(Value):
             last: i64 = i64(len(self.nodes)) - 1
             if last < 0:
                 return None
-            node = OpenNode(self.node_ids[last])
-            node.reopen(self.nodes[last])
+            node = OpenNode(self.nodes[last])
             self.open_node = node
         most_bytes: i64 = limits.stream_node_max_bytes
         if most_bytes == 0 or most_bytes > NODE_BYTES_MAX:
@@ -281,15 +292,10 @@ class Stream(Value):
 
     def entries(self) -> list[StreamEntry]:
         """All entries, in order."""
-        return self.entries_from(ID_MIN, -1)
-
-    def entries_from(self, start: bytes, limit: i64) -> list[StreamEntry]:
-        """Up to `limit` (-1: all) entries whose ids are not below start."""
         result: list[StreamEntry] = []
-        walk = StreamWalk(self, start, ID_MAX, False)
-        while limit != 0 and walk.next():
+        walk = StreamWalk(self, ID_MIN, ID_MAX, False)
+        while walk.next():
             result.append(StreamEntry(walk.cursor.stream_id(), walk.cursor.flat()))
-            limit -= 1
         return result
 
     def contains(self, stream_id: bytes) -> bool:
@@ -309,7 +315,7 @@ class Stream(Value):
 
     def first_kept_id(self) -> bytes:
         """The id of the first entry that is still held, even if it is deleted; ID_MAX where none is."""
-        return self.node_ids[0] if self.node_ids else ID_MAX
+        return self.node_id(0) if self.nodes else ID_MAX
 
     # -- removing -----------------------------------------------------------------------------------------
 
@@ -319,14 +325,12 @@ class Stream(Value):
         if not walk.next():
             return False
         index: i64 = walk.index
-        node = walk.cursor.node
-        live: i64 = live_count(node)
-        if live == 1:
+        self.settle_node(index)  # which may move the entry, by widening the node's count
+        if live_count(lent(self.nodes[index])) == 1:
             self.drop_nodes(index, index + 1)
         else:
-            if index == i64(len(self.nodes)) - 1:
-                self.close_last()
-            self.put_node(index, with_deleted(node, [walk.cursor.at], live))
+            moved: i64 = len(lent(self.nodes[index])) - len(walk.cursor.node)
+            self.delete_in_node(index, [walk.cursor.at + moved])
         self.entry_count -= 1
         self.top_id = b""
         if stream_id > self.max_deleted_id:
@@ -356,20 +360,18 @@ class Stream(Value):
         index: i64 = 0
         n: i64 = len(self.nodes)
         while index < n and (least_id is not None or self.entry_count > most):
-            if index == n - 1:
-                self.settle()
-            node = self.nodes[index]
-            live: i64 = live_count(node)
+            self.settle_node(index)
+            live: i64 = live_count(lent(self.nodes[index]))
             if limit > 0 and removed + live > limit:
                 break
             whole: bool = self.entry_count - live >= most
             if least_id is not None:
-                cursor.open(self.node_ids[index], node)
+                cursor.open(self.nodes[index])
                 cursor.read(cursor.before(cursor.end))
                 whole = cursor.stream_id() < least_id
             if not whole:
                 if not approximately:
-                    cursor.open(self.node_ids[index], node)
+                    cursor.open(self.nodes[index])
                     removed += self.trim_node(index, cursor, most, least_id)
                 break
             self.entry_count -= live
@@ -391,7 +393,6 @@ class Stream(Value):
         Sets the stream's first id, to ID_MIN if the node has no live entry left.
         """
         positions: list[i64] = []
-        live: i64 = live_count(cursor.node)
         pos: i64 = cursor.first_at
         while pos < cursor.end:
             cursor.read(pos)
@@ -411,17 +412,15 @@ class Stream(Value):
             pos = cursor.after()
         if positions:
             self.first_id = cursor.stream_id() if pos < cursor.end else ID_MIN
-            if index == i64(len(self.nodes)) - 1:
-                self.close_last()
-            self.put_node(index, with_deleted(cursor.node, positions, live))
+            cursor.node = b""  # a second reference would force a copy
+            self.delete_in_node(index, positions)
         return len(positions)
 
     def node_content(self, index: i64) -> tuple[dict[bytes, int], bytes]:
         """The position of each live entry of a node by its id, and the node's last id even if that is deleted."""
-        if index == i64(len(self.nodes)) - 1:
-            self.close_last()
+        self.settle_node(index)
         cursor = NodeCursor()
-        cursor.open(self.node_ids[index], self.nodes[index])
+        cursor.open(self.nodes[index])
         live: dict[bytes, int] = {}
         pos: i64 = cursor.first_at
         while pos < cursor.end:
@@ -440,7 +439,7 @@ class Stream(Value):
             self.drop_nodes(index, index + 1)
             return False
         if positions:
-            self.put_node(index, with_deleted(self.nodes[index], positions, live))
+            self.delete_in_node(index, positions)
         return True
 
     # -- groups -------------------------------------------------------------------------------------------
@@ -448,9 +447,12 @@ class Stream(Value):
     def add_group(self, name: bytes, last_id: bytes, entries_read: i64) -> ConsumerGroup:
         """A new group under a name that is free."""
         group = ConsumerGroup(last_id, entries_read, self.tally)
+        self.put_group(name, group)
+        return group
+
+    def put_group(self, name: bytes, group: ConsumerGroup) -> None:
         self.groups[name] = group
         self.tally.bytes += GROUP_BYTES + len(name)
-        return group
 
     def remove_group(self, name: bytes) -> None:
         group = self.groups.pop(name)
@@ -505,7 +507,6 @@ class StreamWalk:
     def __init__(self, stream: Stream, start: bytes, stop: bytes, backward: bool) -> None:
         self.stream: Stream = stream
         self.cursor: NodeCursor = NodeCursor()
-        self.node_ids: list[bytes] = stream.node_ids
         self.nodes: list[bytes] = stream.nodes
         self.backward: bool = backward
         self.start_milliseconds: int = id_milliseconds(start)
@@ -538,7 +539,7 @@ class StreamWalk:
                 if self.index >= n:
                     self.index = n
                     return False
-                cursor.open(lent(self.node_ids[self.index]), self.stream.node(self.index))
+                cursor.open(self.stream.node(self.index))
                 pos = self.begin_near_end() if self.outside else cursor.first_at
                 continue
             cursor.read(pos)
@@ -582,7 +583,7 @@ class StreamWalk:
                 if self.index < 0:
                     self.index = -1
                     return False
-                cursor.open(lent(self.node_ids[self.index]), self.stream.node(self.index))
+                cursor.open(self.stream.node(self.index))
                 pos = cursor.before(cursor.end)
                 continue
             cursor.read(pos)

@@ -387,6 +387,9 @@ class Database(Storage):
             self.account(value)
             if isinstance(value, Hash):
                 self.timed_hashes.schedule(key, value)
+            elif self.is_due_to_rest(value) and self.locate(key):
+                self.keep_access()
+                self.replace_found_value(key, value, self.table.at_expire)
             return
         there: bool = self.find(key)
         table = self.table

@@ -13,7 +13,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.crc16 import key_slot
-from gossamer.base.intrinsics import splice_item
+from gossamer.base.intrinsics import lent, splice_item
 from gossamer.datatypes.arena import charged_bytes
 from gossamer.datatypes.buckets import (
     DIRECTORY_SLOT_BYTES,
@@ -29,6 +29,7 @@ from gossamer.datatypes.packed_content import all_keys, keys_in
 from gossamer.datatypes.packed_expiry import average_expire_ms, live_keys_in
 from gossamer.datatypes.packed_random import find_random
 from gossamer.datatypes.packed_table import ACCESS_BYTES, PackedTable
+from gossamer.datatypes.stream_packing import RestingStream, has_shrunk, put_to_rest, split_stream, to_hold
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.strings import StringBuffer
 from gossamer.datatypes.value import (
@@ -37,6 +38,7 @@ from gossamer.datatypes.value import (
     KIND_LAST_STRING,
     KIND_MODULE_INLINE,
     KIND_OBJECT,
+    KIND_STREAM_PACKED,
     Value,
 )
 from gossamer.keyspace.entries import decode_packed, encode_packed, packed_type_name
@@ -53,6 +55,7 @@ BUCKET_SHARE_BYTES: Final = 6  # a key's part of its bucket's header and list sl
 AVERAGE_TTL_BUCKETS: Final = 100
 FEW_STREAMS: Final = 512
 FEW_MODULE_VALUES: Final = 1024
+QUIET_MAX_ADDED: Final = 64  # entries of a stream
 
 
 class Storage:
@@ -117,10 +120,23 @@ class Storage:
             if isinstance(held, StringBuffer):
                 return held.value()
             assert isinstance(held, Value)
-            return held
+            return held.unpacked() if isinstance(held, RestingStream) else held
         if table.at_meta & META_OBJECT and not self.state.has_child:
             return decode_packed(kind, table.outside.strings[table.found_reference()], self.state)
         return decode_packed(kind, table.found_payload(), self.state)
+
+    def found_stream(self) -> Stream | None:
+        """The stream found last, which may lack groups; None for another type."""
+        table = self.table
+        kind: i64 = table.at_meta & META_KIND
+        if kind == KIND_STREAM_PACKED:
+            if table.at_meta & META_OBJECT:
+                return split_stream(lent(table.outside.strings[table.found_reference()])).opened()
+            return split_stream(table.found_payload()).opened()
+        held = table.found_object() if kind == KIND_OBJECT else None
+        if isinstance(held, RestingStream):
+            return held.opened()
+        return held if isinstance(held, Stream) else None
 
     def found_type_name(self) -> bytes:
         """The type of the entry found last, as TYPE answers."""
@@ -164,9 +180,7 @@ class Storage:
             table.splice_found(table.at_payload + at, table.at_payload + at + len(piece), piece)
 
     def encoded(self, value: Value) -> tuple[i64, bytes]:
-        """encode_packed(), except that what takes long to unpack (groups, module values) is held while it is rare."""
-        if isinstance(value, Stream) and len(value.groups) > 0 and self.held_streams < FEW_STREAMS:
-            return KIND_OBJECT, b""
+        """encode_packed(), except that module values, which take long to unpack, are held while they are rare."""
         if isinstance(value, ModuleValue):
             if value.data_type.state_class.path:
                 self.state.listener.on_state_needed(value.data_type.state_class)
@@ -174,8 +188,22 @@ class Storage:
                 return KIND_OBJECT, b""
         return encode_packed(value)
 
+    def stored_form(self, value: Value) -> Value:
+        """The value, or a stream at rest. The first few busy ones stay objects, which are quicker."""
+        if not isinstance(value, Stream):
+            return value
+        if self.held_streams < FEW_STREAMS:
+            if value.lacks_groups or len(value.groups) > 0 or value.entries_added > QUIET_MAX_ADDED:
+                return to_hold(value)
+        return put_to_rest(value)
+
+    def is_due_to_rest(self, held: Value) -> bool:
+        return self.held_streams > FEW_STREAMS and isinstance(held, Stream) and has_shrunk(held)
+
     def insert_value(self, key: bytes, value: Value, expire_ms: i64) -> None:
         """Add a value that is not held, under a key that was just not found."""
+        value = self.stored_form(value)
+        assert value.ref < 0, "a held value belongs to one key"
         kind, packed = self.encoded(value)
         if kind == KIND_OBJECT:
             self.note_held(key, value, self.table.insert_object(key, kind, value, expire_ms))
@@ -187,8 +215,14 @@ class Storage:
                 self.packed_arrays += 1
 
     def replace_found_value(self, key: bytes, value: Value, expire_ms: i64) -> None:
-        """Put a value that is not held in place of that of the entry found last."""
+        """Put a value that is not held, or the entry's own stream, in place of that of the entry found last."""
+        value = self.stored_form(value)
         kind, packed = self.encoded(value)
+        if kind == KIND_OBJECT and value.ref >= 0:  # a stream that keeps its form
+            assert self.table.found_object() is value, "a held value belongs to one key"
+            self.account(value)
+            self.table.set_found_head(self.table.at_meta, expire_ms)
+            return
         same_kind: bool = kind == self.table.at_meta & META_KIND
         if kind == KIND_OBJECT or kind == KIND_ARRAY_PACKED or not same_kind:
             self.discard_found_value()

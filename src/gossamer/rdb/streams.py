@@ -232,8 +232,8 @@ def write_stream(output: Output, stream: Stream) -> None:
     value_type = stream_type(output.version)
     output.length(len(stream.nodes))
     for i in range(len(stream.nodes)):
-        output.string(detached(stream.node_ids[i]))
-        output.string(stream.node(i))
+        output.string(stream.node_id(i))
+        output.string(stream.node_listpack(i))
         output.flush_if_large()
     output.length(stream.entry_count)
     _write_id(output, stream.last_id)
@@ -369,10 +369,11 @@ class StreamType(ValueType):
         write_stream(output, cast(Stream, value))
 
     def version_for(self, value: Value, version: int, for_valkey: bool) -> int:
-        stream = cast(Stream, value)
-        if _has_released(stream):
+        if not isinstance(value, Stream):
+            return version  # a resting stream has neither released entries nor producers
+        if _has_released(value):
             return at_least(version, VERSION_WITH_ARRAYS)
-        return version if stream.producers is None else at_least(version, VERSION_WITH_IDEMPOTENCE)
+        return version if value.producers is None else at_least(version, VERSION_WITH_IDEMPOTENCE)
 
     def downgrade(
         self, value: Value, type_byte: i64, version: int, now_ms: i64, lost: list[str]

@@ -124,7 +124,8 @@ class Digester(ElementVisitor):
             counters.append(group.entries_read)
             for row in group.pending.rows():
                 pending = PendingEntry.of_row(row)
-                self.chain(row[:ID_BYTES], pending.delivery_count, group.names.get(pending.consumer_number))
+                owner = group.numbered.get(pending.consumer_number)
+                self.chain(row[:ID_BYTES], pending.delivery_count, None if owner is None else owner.name)
         self.counters = hash(tuple(counters))
 
     def other(self, value_type: ValueType, value: Value) -> None:
