@@ -36,6 +36,8 @@ GROUP_ROW_BYTES: Final = ID_BYTES + 3 * 8
 GROUP_BYTES: Final = 3 * OBJECT_BYTES + BYTES_OVERHEAD + 6 * 64 + 400
 CONSUMER_BYTES: Final = 2 * OBJECT_BYTES + BYTES_OVERHEAD + 2 * 64 + 200
 
+_NONE_RELEASED: Final[dict[bytes, None]] = {}  # of every group that never had any; never filled
+
 
 def name_end(packed: bytes, at: i64) -> i64:
     """Of the packed group or consumer at an offset, as are the two below."""
@@ -110,9 +112,10 @@ class ConsumerGroup:
         self.pending: PendingRows = PendingRows(GROUP_ROW_BYTES, tally)
         self.consumers: dict[bytes, Consumer] = {}
         self.numbered: dict[i64, Consumer] = {}
-        self.packed_consumers: bytes = b""  # unless empty, the two above have only those that were asked for
+        self.packed_consumers: bytes = b""  # unless empty, it stands for the two above
+        self.asked_for: list[Consumer] = []  # of the packed consumers, whose packed form they supersede
         self.next_number: i64 = 0
-        self.released: dict[bytes, None] = {}  # by XNACK, in that order
+        self.released: dict[bytes, None] = _NONE_RELEASED  # by XNACK, in that order
         # A heap of (delivery time, id), kept once XREADGROUP CLAIM is used. It may hold outdated items.
         self.deliveries: list[tuple[int, bytes]] | None = None
 
@@ -130,48 +133,48 @@ class ConsumerGroup:
         self.tally.bytes += CONSUMER_BYTES + len(consumer.name)
 
     def named_consumer(self, name: bytes) -> Consumer | None:
-        consumer = self.consumers.get(name)
         packed = self.packed_consumers
+        if len(packed) == 0:
+            return self.consumers.get(name)
         at: i64 = 0
-        while consumer is None and at < len(packed):
+        while at < len(packed):
             if has_name(packed, at, name):
-                return self._unpack_consumer(at, name)
+                return self._consumer_at(at)
             at += load(packed, at, SIZE_BYTES)
-        return consumer
+        return None
 
     def _owner(self, number: i64) -> Consumer:
-        consumer = self.numbered.get(number)
-        if consumer is not None:
-            return consumer
         packed = self.packed_consumers
+        if len(packed) == 0:
+            return self.numbered[number]
         at: i64 = 0
         while read_i64_le(packed, name_end(packed, at)) != number:
             at += load(packed, at, SIZE_BYTES)
-        return self._unpack_consumer(at, name_at(packed, at))
+        return self._consumer_at(at)
 
-    def _unpack_consumer(self, at: i64, name: bytes) -> Consumer:
-        packed = self.packed_consumers
-        pos = name_end(packed, at)
-        seen_time_ms: i64 = read_i64_le(packed, pos + 8)
-        active_time_ms: i64 = read_i64_le(packed, pos + 16)
-        consumer = Consumer(name, read_i64_le(packed, pos), seen_time_ms, active_time_ms, self.tally)
-        consumer.pending.fill(packed, pos + 24, at + load(packed, at, SIZE_BYTES))
-        self._put_consumer(consumer)
+    def _asked_for_at(self, at: i64) -> Consumer | None:
+        number: i64 = read_i64_le(self.packed_consumers, name_end(self.packed_consumers, at))
+        for consumer in self.asked_for:
+            if consumer.number == number:
+                return consumer
+        return None
+
+    def _consumer_at(self, at: i64) -> Consumer:
+        consumer = self._asked_for_at(at)
+        if consumer is None:
+            consumer = unpack_consumer(self.packed_consumers, at, self.tally)
+            self.asked_for.append(consumer)
         return consumer
 
     def unpack_consumers(self) -> None:
-        """Complete `consumers`, in the order of their creation."""
+        """Fill `consumers`, in the order of their creation."""
         packed = self.packed_consumers
-        if len(packed) == 0:
-            return
-        consumers: dict[bytes, Consumer] = {}
         at: i64 = 0
         while at < len(packed):
-            name = name_at(packed, at)
-            consumers[name] = self.consumers.get(name) or self._unpack_consumer(at, name)
+            self._put_consumer(self._asked_for_at(at) or unpack_consumer(packed, at, self.tally))
             at += load(packed, at, SIZE_BYTES)
-        self.consumers = consumers
         self.packed_consumers = b""
+        self.asked_for.clear()
 
     def pack(self, out: BytesWriter, name: bytes) -> None:
         """Append the group without its released entries; the caller fills in the size."""
@@ -190,7 +193,7 @@ class ConsumerGroup:
         at: i64 = 0
         while at < len(packed):
             end: i64 = at + load(packed, at, SIZE_BYTES)
-            consumer = self.numbered.get(read_i64_le(packed, name_end(packed, at)))
+            consumer = self._asked_for_at(at)
             if consumer is None:
                 write_span(out, packed, at, end)
             else:
@@ -221,6 +224,8 @@ class ConsumerGroup:
         """Keep an entry pending for nobody, so that any consumer can claim it at once."""
         self._disown(stream_id, entry)
         self.pending.put(PendingEntry(0, entry.delivery_count, NOBODY).row(stream_id))
+        if self.released is _NONE_RELEASED:
+            self.released = {}
         self.released[stream_id] = None
         self.tally.bytes += RELEASED_BYTES
 
@@ -289,6 +294,15 @@ class ConsumerGroup:
         twin.released = self.released.copy()
         tally.bytes += RELEASED_BYTES * len(self.released)
         return twin
+
+
+def unpack_consumer(packed: bytes, at: i64, tally: Tally) -> Consumer:
+    pos = name_end(packed, at)
+    seen_time_ms: i64 = read_i64_le(packed, pos + 8)
+    active_time_ms: i64 = read_i64_le(packed, pos + 16)
+    consumer = Consumer(name_at(packed, at), read_i64_le(packed, pos), seen_time_ms, active_time_ms, tally)
+    consumer.pending.fill(packed, pos + 24, at + load(packed, at, SIZE_BYTES))
+    return consumer
 
 
 def packed_pending_count(packed: bytes) -> i64:

@@ -4,7 +4,7 @@ The objects of a stream with a group take about 2 KB, which a forked child has t
 blocks, and a short one is stored as those blocks joined. A command gets a Stream that shares the list of nodes, and
 unpacks only the groups that it names. So it must store the stream after any change, or the head would be outdated.
 
-    joined:  head | group ... | node ...          each begins with its size as u32 (a node's is without its id)
+    joined:  head | group ... | node ... | padding       a block begins with its size as u32, a node's without its id
     head:    size | number of groups u32 | last id | first id | largest deleted id | entries added i64 |
              entries i64 | bytes of the nodes i64 | 1 if the last entry has the last id, else 0
 
@@ -16,7 +16,7 @@ from typing import Any, Final, final
 from librt.strings import BytesWriter, read_i64_le, write_i64_le
 from mypy_extensions import i64, mypyc_attr
 
-from gossamer.base.intrinsics import cut, lent, load, splice_item, store_in_item, write_number
+from gossamer.base.intrinsics import cut, lent, load, same_bytes, splice_item, store_in_item, write_number
 from gossamer.datatypes.stream_groups import (
     SIZE_BYTES,
     ConsumerGroup,
@@ -25,19 +25,23 @@ from gossamer.datatypes.stream_groups import (
     packed_pending_count,
     unpack_group,
 )
-from gossamer.datatypes.stream_ids import ID_BYTES
+from gossamer.datatypes.stream_ids import ID_BYTES, ID_MIN
 from gossamer.datatypes.streams import COPIED_NODE_MAX_BYTES, NODE_OVERHEAD_BYTES, Stream
 from gossamer.datatypes.value import OBJECT_BYTES, Value, heap_bytes
 
 # A write copies all of a joined stream. Above this size the objects of a resting one are under 5% of it.
 JOINED_MAX_BYTES: Final = 5120
-# Above this size the same holds for a stream with some dozens of consumers.
+# From this size on, a joined stream is padded to a multiple of the step, so that most writes fit where it is.
+PADDED_FROM_BYTES: Final = 1024
+PADDING_STEP_BYTES: Final = 512
+# Above this size the objects of a stream with some dozens of consumers are under 5% of it.
 RESTING_MAX_BYTES: Final = 256 * 1024
 # A command searches the groups, and copies the one that it names.
 GROUPS_MAX: Final = 256
 GROUP_MAX_BYTES: Final = 32 * 1024
 RESTING_BYTES: Final = 3 * OBJECT_BYTES + 32
 
+_PADDING: Final = bytes(PADDING_STEP_BYTES)
 _IDS_AT: Final = 2 * SIZE_BYTES
 _ADDED_AT: Final = _IDS_AT + 3 * ID_BYTES
 _COUNT_AT: Final = _ADDED_AT + 8
@@ -76,6 +80,17 @@ class RestingStream(Value):
             total += heap_bytes(len(lent(self.blocks[i]))) + 8
         return total
 
+    def joined_bytes(self) -> i64:
+        """Its size as pack_stream() joins it; -1 if it is too long for that."""
+        size: i64 = self.nodes_bytes()
+        index: i64 = 0
+        while index < len(self.blocks) and size <= JOINED_MAX_BYTES:
+            size += len(lent(self.blocks[index]))
+            index += 1
+        if size > JOINED_MAX_BYTES:
+            return -1
+        return size if size < PADDED_FROM_BYTES else (size + PADDING_STEP_BYTES - 1) & -PADDING_STEP_BYTES
+
     def copy(self) -> "RestingStream":
         return RestingStream(self.blocks[:], self.nodes[:])
 
@@ -96,18 +111,18 @@ class RestingStream(Value):
             index -= 1
         return index
 
-    def opened(self) -> Stream:
+    def opened(self, may_have_child: bool) -> Stream:
         """The stream without its groups, which named_group() or unpack_groups() add."""
-        stream = Stream()
+        stream = Stream(self.nodes)
+        stream.copies_nodes = may_have_child
         stream.origin = self
         stream.lacks_groups = len(self.blocks) > 1
-        stream.nodes = self.nodes
         _read_head(lent(self.blocks[0]), stream)
         return stream
 
     def unpacked(self) -> Stream:
         """The whole stream."""
-        stream = self.opened()
+        stream = self.opened(self.ref >= 0)
         unpack_groups(stream)
         return stream
 
@@ -115,7 +130,8 @@ class RestingStream(Value):
 def _read_head(head: bytes, stream: Stream) -> None:
     stream.last_id = cut(head, _IDS_AT, _IDS_AT + ID_BYTES)
     stream.first_id = cut(head, _IDS_AT + ID_BYTES, _IDS_AT + 2 * ID_BYTES)
-    stream.max_deleted_id = cut(head, _IDS_AT + 2 * ID_BYTES, _ADDED_AT)
+    if not same_bytes(head, _IDS_AT + 2 * ID_BYTES, ID_MIN, 0, ID_BYTES):
+        stream.max_deleted_id = cut(head, _IDS_AT + 2 * ID_BYTES, _ADDED_AT)
     stream.entries_added = read_i64_le(head, _ADDED_AT)
     stream.entry_count = read_i64_le(head, _COUNT_AT)
     stream.nodes_bytes = read_i64_le(head, _NODES_BYTES_AT)
@@ -176,6 +192,7 @@ def to_hold(stream: Stream) -> Stream:
     """The stream, complete in itself."""
     unpack_groups(stream)
     stream.origin = None
+    stream.copies_nodes = True
     return stream
 
 
@@ -190,17 +207,16 @@ def put_to_rest(stream: Stream) -> Value:
     blocks = origin.blocks
     if not stream.lacks_groups and len(blocks) > 1:
         del blocks[1:]
-    if len(stream.groups) > 0:
-        for name, group in stream.groups.items():
-            out = BytesWriter()
-            group.pack(out, name)
-            if len(out) > GROUP_MAX_BYTES:
-                return to_hold(stream)
-            index: i64 = origin.place_of(name) if stream.lacks_groups else i64(len(blocks))
-            if index == len(blocks):
-                blocks.append(b"")
-            splice_item(blocks, index, 0, len(lent(blocks[index])), out)
-            store_in_item(blocks, index, 0, SIZE_BYTES, len(out))
+    for name, group in stream.groups.items():
+        out = BytesWriter()
+        group.pack(out, name)
+        if len(out) > GROUP_MAX_BYTES:
+            return to_hold(stream)
+        index: i64 = origin.place_of(name) if stream.lacks_groups else i64(len(blocks))
+        if index == len(blocks):
+            blocks.append(b"")
+        splice_item(blocks, index, 0, len(lent(blocks[index])), out)
+        store_in_item(blocks, index, 0, SIZE_BYTES, len(out))
     _write_head(stream, blocks)
     return origin
 
@@ -209,10 +225,9 @@ def _may_rest(stream: Stream) -> bool:
     """What needs a newer RDB version (producers, released entries) stays an object, where a snapshot looks for it."""
     if stream.producers is not None or len(stream.groups) > GROUPS_MAX:
         return False
-    if len(stream.groups) > 0:
-        for group in stream.groups.values():
-            if len(group.released) > 0:
-                return False
+    for group in stream.groups.values():
+        if len(group.released) > 0:
+            return False
     last: i64 = len(stream.nodes) - 1
     if last >= 0 and len(lent(stream.nodes[last])) > COPIED_NODE_MAX_BYTES:
         return False
@@ -226,12 +241,15 @@ def has_shrunk(stream: Stream) -> bool:
 
 def pack_stream(resting: RestingStream) -> bytes | None:
     """The blocks joined; None if they are too long."""
-    size: i64 = resting.nodes_bytes()
-    index: i64 = 0
-    while index < len(resting.blocks) and size <= JOINED_MAX_BYTES:
-        size += len(lent(resting.blocks[index]))
-        index += 1
-    return b"".join(resting.blocks + resting.nodes) if size <= JOINED_MAX_BYTES else None
+    padding = resting.joined_bytes()
+    if padding < 0:
+        return None
+    pieces = resting.blocks + resting.nodes
+    for piece in pieces:
+        padding -= len(piece)
+    if padding > 0:
+        pieces.append(cut(_PADDING, 0, padding))
+    return b"".join(pieces)
 
 
 def split_stream(packed: bytes) -> RestingStream:
@@ -240,12 +258,13 @@ def split_stream(packed: bytes) -> RestingStream:
     nodes: list[bytes] = []
     groups: i64 = load(packed, SIZE_BYTES, SIZE_BYTES)
     at: i64 = 0
-    while at < len(packed):
+    while len(blocks) <= groups:
         end: i64 = at + load(packed, at, SIZE_BYTES)
-        if len(blocks) <= groups:
-            blocks.append(cut(packed, at, end))
-        else:
-            end += ID_BYTES
-            nodes.append(cut(packed, at, end))
+        blocks.append(cut(packed, at, end))
+        at = end
+    stop: i64 = at + read_i64_le(packed, _NODES_BYTES_AT)
+    while at < stop:
+        end = at + load(packed, at, SIZE_BYTES) + ID_BYTES
+        nodes.append(cut(packed, at, end))
         at = end
     return RestingStream(blocks, nodes)

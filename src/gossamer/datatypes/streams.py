@@ -85,9 +85,10 @@ class Stream(Value):
     It is large because entries, groups and what is pending change together.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, nodes: list[bytes] | None = None) -> None:
         super().__init__()
-        self.nodes: list[bytes] = []
+        self.nodes: list[bytes] = [] if nodes is None else nodes
+        self.copies_nodes: bool = True  # to read them, because a forked child may share their pages
         self.open_node: OpenNode | None = None
         self.entry_count: i64 = 0
         self.last_id: bytes = ID_MIN
@@ -127,8 +128,7 @@ class Stream(Value):
     def copy(self) -> "Stream":
         """An independent stream with the same content."""
         self.settle()
-        stream = Stream()
-        stream.nodes = self.nodes[:]
+        stream = Stream(self.nodes[:])
         stream.entry_count = self.entry_count
         stream.last_id = self.last_id
         stream.top_id = self.top_id
@@ -181,7 +181,7 @@ class Stream(Value):
             if open_node.size() <= COPIED_NODE_MAX_BYTES:
                 return open_node.to_walk(lent(self.nodes[index]))
             self.settle()
-        return detached(self.nodes[index])
+        return detached(self.nodes[index]) if self.copies_nodes else self.nodes[index]
 
     def node_id(self, index: i64) -> bytes:
         return id_of(lent(self.nodes[index]))

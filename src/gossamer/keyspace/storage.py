@@ -131,11 +131,11 @@ class Storage:
         kind: i64 = table.at_meta & META_KIND
         if kind == KIND_STREAM_PACKED:
             if table.at_meta & META_OBJECT:
-                return split_stream(lent(table.outside.strings[table.found_reference()])).opened()
-            return split_stream(table.found_payload()).opened()
+                return split_stream(lent(table.outside.strings[table.found_reference()])).opened(False)
+            return split_stream(table.found_payload()).opened(False)
         held = table.found_object() if kind == KIND_OBJECT else None
         if isinstance(held, RestingStream):
-            return held.opened()
+            return held.opened(self.state.has_child)
         return held if isinstance(held, Stream) else None
 
     def found_type_name(self) -> bytes:
@@ -217,6 +217,9 @@ class Storage:
     def replace_found_value(self, key: bytes, value: Value, expire_ms: i64) -> None:
         """Put a value that is not held, or the entry's own stream, in place of that of the entry found last."""
         value = self.stored_form(value)
+        if isinstance(value, RestingStream) and self.overwrite_found_stream(value):
+            self.table.set_found_head(self.table.at_meta, expire_ms)
+            return
         kind, packed = self.encoded(value)
         if kind == KIND_OBJECT and value.ref >= 0:  # a stream that keeps its form
             assert self.table.found_object() is value, "a held value belongs to one key"
@@ -236,6 +239,20 @@ class Storage:
                 self.schedule_anew(key, value)
             elif kind == KIND_ARRAY_PACKED:
                 self.packed_arrays += 1
+
+    def overwrite_found_stream(self, resting: RestingStream) -> bool:
+        """Write a stream over the joined one found last; False, and nothing done, unless its size is the same."""
+        table = self.table
+        if table.at_meta & META_KIND != KIND_STREAM_PACKED or resting.joined_bytes() != table.found_length():
+            return False
+        at: i64 = 0
+        for block in resting.blocks:
+            self.overwrite_found_payload(at, block)
+            at += len(block)
+        for block in resting.nodes:
+            self.overwrite_found_payload(at, block)
+            at += len(block)
+        return True
 
     def schedule_anew(self, key: bytes, value: Value) -> None:
         if isinstance(value, Hash):
