@@ -2,7 +2,8 @@
 
 A pass walks the data twice. The first walk adds up how much of each region is in use, and the emptiest regions become
 sources. The second replaces each block in a source by a copy. The allocator cannot be told where to put it, so a copy
-that lands in a source is kept to fill that hole, as are the originals, and all are freed at the end.
+that lands in a source is kept to fill that hole, as are the originals, and all are freed at the end. Until then a pass
+adds resident memory, in proportion to its sources.
 
 Commands run between the steps. They may make a pass miss blocks or meet them twice, which does no harm: a step only
 replaces bytes by equal ones.
@@ -20,11 +21,10 @@ from gossamer.datatypes.stream_nodes import INLINE_BYTES, OpenNode
 from gossamer.datatypes.value import Value, heap_bytes
 from gossamer.keyspace.keyspace import Keyspace
 
-REGION_SHIFT: Final = 16
+REGION_SHIFT: Final = 15
 REGION_BYTES: Final = 1 << REGION_SHIFT
 REGIONS_MIN: Final = 1 << 14
-MOVED_MAX_BYTES: Final = 32 * 1024  # a larger block shares only its first and last page
-GRADE_SHIFT: Final = 8  # regions are compared in steps of 256 bytes in use
+GRADE_SHIFT: Final = 7  # regions are compared in steps of 128 bytes in use
 SOURCE_GRADE_MAX: Final = (REGION_BYTES >> GRADE_SHIFT) * 7 // 8
 FRESH_BYTES: Final = 1 << 20  # so much may be moved although there is no hole for it
 BLOCKS_PER_STEP: Final = 256
@@ -47,10 +47,12 @@ class Defragmenter:
         self.left: vec[i64] = vec[i64]()  # how many items of each
         self.in_use: vec[i64] = vec[i64]()  # bytes by region; regions that are far apart may share an item
         self.source_bytes: i64 = 0  # a region with no more than this in use is a source
+        self.moved_max_bytes: i64 = 0
         self.kept: list[object] = []
 
-    def start(self, span_bytes: i64) -> None:
-        """Begin a pass over a heap that has been up to that large."""
+    def start(self, span_bytes: i64, moved_max_bytes: i64) -> None:
+        """Begin a pass that moves about so much at most, over a heap that has been up to that large."""
+        self.moved_max_bytes = moved_max_bytes
         regions: i64 = REGIONS_MIN
         while regions << REGION_SHIFT < 2 * span_bytes:
             regions *= 2
@@ -109,13 +111,13 @@ class Defragmenter:
         if isinstance(item, bytes):
             if self.must_move(address_of(item), len(item)):
                 copy = heap_copy(item)
-                if not self.accepts(address_of(copy), copy, item):
+                if not self.accepts(address_of(copy), len(copy), copy, item):
                     return False
                 items[index] = copy
         elif isinstance(item, Node):
             if self.must_move(address_of(item.data), len(item.data)):
                 copy = heap_copy(item.data)
-                if not self.accepts(address_of(copy), copy, item.data):
+                if not self.accepts(address_of(copy), len(copy), copy, item.data):
                     return False
                 item.data = copy
         elif isinstance(item, OpenNode):
@@ -124,7 +126,7 @@ class Defragmenter:
             ):
                 body = BytesWriter()
                 body.write(item.body.getvalue())
-                if not self.accepts(address_of(body), body, item.body):
+                if not self.accepts(address_of(body), len(body), body, item.body):
                     return False
                 item.body = body
         elif isinstance(item, Value):
@@ -139,11 +141,12 @@ class Defragmenter:
         return address >> REGION_SHIFT & (len(self.in_use) - 1)
 
     def count(self, address: i64, size: i64) -> None:
-        """Regions that a block covers entirely are left out: they are neither sources nor have holes."""
-        head: i64 = min(size, REGION_BYTES - (address & (REGION_BYTES - 1)))
-        self.in_use[self.region_of(address)] += head
-        if head < size:
-            self.in_use[self.region_of(address + size)] += (address + size) & (REGION_BYTES - 1)
+        """A block counts in full at both its ends: emptying either region means moving all of it."""
+        first = self.region_of(address)
+        last = self.region_of(address + size)
+        self.in_use[first] += size
+        if last != first:
+            self.in_use[last] += size
 
     def choose_sources(self) -> None:
         """The emptiest regions, as many as fit well into the holes of the others."""
@@ -163,11 +166,16 @@ class Defragmenter:
             if moving > FRESH_BYTES + holes * 2 // 3:
                 return
             self.source_bytes = most
+            if moving > self.moved_max_bytes:
+                return
 
     # -- moving -------------------------------------------------------------------------------------------
 
-    def is_in_source(self, address: i64) -> bool:
-        return 0 < self.in_use[self.region_of(address)] <= self.source_bytes
+    def is_in_source(self, address: i64, size: i64) -> bool:
+        return (
+            0 < self.in_use[self.region_of(address)] <= self.source_bytes
+            or 0 < self.in_use[self.region_of(address + size)] <= self.source_bytes
+        )
 
     def must_move(self, address: i64, size: i64) -> bool:
         """In the first walk, count a block; in the second, tell whether it is to be moved."""
@@ -176,14 +184,14 @@ class Defragmenter:
         if self.phase == COUNTING:
             self.count(address, heap_bytes(size))
             return False
-        if size <= MOVED_MAX_BYTES and self.is_in_source(address):
+        if size <= self.source_bytes and self.is_in_source(address, size):
             return True
         self.keyspace.state.defrag_misses += 1
         return False
 
-    def accepts(self, address: i64, copy: object, original: object) -> bool:
+    def accepts(self, address: i64, size: i64, copy: object, original: object) -> bool:
         """Whether a copy at that address is to replace its original. The other one stays allocated until the end."""
-        if self.is_in_source(address):
+        if self.is_in_source(address, size):
             self.kept.append(copy)
             return False
         self.kept.append(original)

@@ -62,6 +62,7 @@ class ServerLoopHooks(LoopHooks):
         server.cron.fast_expire()
         if server.evictor.unfinished:
             server.free_memory()
+        server.allocator.after_evictions()
         failover = server.replication.role.failover
         if failover.state == WAITS_FOR_SYNC:
             failover.advance()  # writes wait no longer than the failover's timeout

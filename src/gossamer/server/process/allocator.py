@@ -19,10 +19,11 @@ WORTHWHILE_BYTES: Final = 2 << 20
 PAUSE_FACTOR: Final = 50  # trimming takes at most this fraction of the server's time
 PAUSE_MAX_US: Final = 5_000_000
 SLICE_MAX_US: Final = 3000  # of defragmentation
-BUSY_MS: Final = 10  # between two looks at resident memory while clients write under `maxmemory`
-IDLE_MS: Final = 100
+IDLE_MS: Final = 100  # between two looks at resident memory
+EVICTING_LOOK_US: Final = 2000  # the same while keys are being evicted
 EVICTING_US: Final = 1_000_000  # for so long after an eviction the server counts as full
 FULL_FACTOR: Final = 3  # and defragments so much faster
+FULL_MOVED_SHARE: Final = 20  # in passes that move this fraction of its data, which they hold twice
 
 
 def is_worthwhile(gain: i64, used: i64) -> bool:
@@ -70,7 +71,7 @@ class Allocator:
         self.pass_excess: i64 = 0  # when the running pass began
         self.pass_us: i64 = 0  # that it has taken
         self.slice_ended_us: i64 = 0
-        self.seen_changes: i64 = 0
+        self.looked_us: i64 = 0  # when watch() last ended
         self.seen_evictions: i64 = 0
         self.evicted_us: i64 = -EVICTING_US  # when an eviction was last seen
 
@@ -90,13 +91,25 @@ class Allocator:
         if now_ms * 1000 >= self.next_us and is_worthwhile(self.highest_bytes - used, used):
             self.return_pages()
 
+    def after_evictions(self) -> None:
+        """Each iteration of the loop: values that do not fit the holes of evicted ones can outrun the timer."""
+        engine = self.memory.engine
+        if self.owns_process and engine.state.evicted_keys != self.seen_evictions:
+            if engine.turn.now_us >= self.looked_us + EVICTING_LOOK_US:
+                self.watch()
+
     def watch(self) -> int:
         """A timer: returns the ms until the next turn. Moving blocks would copy the pages that a child shares."""
         engine = self.memory.engine
-        state = engine.state
-        if state.has_child or engine.debug.cron_paused:
+        if engine.state.has_child or engine.debug.cron_paused:
             return IDLE_MS
-        now_us: i64 = engine.clock.now_us()
+        self.reduce_excess(engine.clock.now_us())
+        self.looked_us = engine.clock.now_us()
+        return 1 if engine.state.defrag_share > 0 else IDLE_MS
+
+    def reduce_excess(self, now_us: i64) -> None:
+        engine = self.memory.engine
+        state = engine.state
         if state.evicted_keys != self.seen_evictions:
             self.seen_evictions = state.evicted_keys
             self.evicted_us = now_us
@@ -107,21 +120,18 @@ class Allocator:
             if is_full and is_worthwhile(excess - self.trimmed_excess, used):
                 self.return_pages()
             self.defragment(now_us, is_full)
-            return 1
+            return
         self.least_excess = min(self.least_excess, excess)
         if is_worthwhile(excess - self.least_excess, used) and (is_full or now_us >= self.next_attempt_us):
             self.return_pages()
             self.slice_ended_us = engine.clock.now_us()
             self.next_attempt_us = max(self.next_us, self.slice_ended_us + 1_000_000)
             if is_worthwhile(2 * (self.trimmed_excess - self.least_excess), used):
-                self.defragmenter.start(self.memory.peak_bytes + excess)
+                span: i64 = self.memory.peak_bytes + excess
+                self.defragmenter.start(span, used // FULL_MOVED_SHARE if is_full else span)
                 self.pass_excess = self.trimmed_excess
                 self.pass_us = 0
                 self.defragment(self.slice_ended_us, is_full)
-                return 1
-        is_busy: bool = state.dirty != self.seen_changes and engine.limits.maxmemory_bytes > 0
-        self.seen_changes = state.dirty
-        return BUSY_MS if is_busy else IDLE_MS
 
     def defragment(self, started_us: i64, is_full: bool) -> None:
         """One slice, in proportion to the time since the last."""
