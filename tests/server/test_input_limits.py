@@ -61,3 +61,15 @@ def test_who_sends_too_much_at_once_is_closed(
             client.send("PING")
         while client.read().raw != b"+PONG\r\n":
             pass
+
+
+def test_the_limits_before_a_login_apply_right_behind_a_reset(server: ServerProcess) -> None:
+    with server.client() as admin, server.client() as client:
+        assert not admin.call("CONFIG", "SET", "requirepass", "secret").is_error
+        try:
+            assert not client.call("AUTH", "secret").is_error
+            client.send_raw(encode(["RESET"]) + b"*11\r\n")
+            assert client.read().plain() == b"RESET"
+            assert b"unauthenticated multibulk length" in client.read().raw
+        finally:
+            assert not admin.call("CONFIG", "SET", "requirepass", "").is_error

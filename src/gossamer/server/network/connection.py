@@ -245,8 +245,7 @@ class Connection(ClientEndpoint):
                 if client.gate != 0 or is_blocked(client) or is_closed(self):
                     if is_closed(self) or client.close_after_reply or is_blocked(client):
                         break
-                if not parser.authenticated:
-                    parser.authenticated = client.authenticated
+                parser.authenticated = client.authenticated
                 if i64(len(reply.out)) > self.loop.reply_watch_bytes:
                     if self.is_over_output_limit():
                         break
