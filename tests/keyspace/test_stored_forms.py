@@ -148,7 +148,7 @@ def test_defragmentation_between_commands_changes_no_data(by_slot: bool) -> None
             server.engine.state.lazyfree.free_step()
         if not defragmenter.step():
             passes += 1
-            defragmenter.start(0)
+            defragmenter.start(0, 1 << 30 if passes % 2 else 50_000)
         if seed % 50 == 48:
             assert everything(servers[0]) == everything(servers[1])
             assert servers[0].db.used_bytes() == servers[1].db.used_bytes()
@@ -160,7 +160,7 @@ def test_defragmentation_holds_nothing_after_a_flush_in_mid_pass() -> None:
     for number in range(20_000):
         server("SET", number, LONG)
     defragmenter = Defragmenter(server.engine.keyspace)
-    defragmenter.start(0)
+    defragmenter.start(0, 1 << 30)
     while defragmenter.phase != MOVING:
         defragmenter.step()
     defragmenter.step()
@@ -263,6 +263,26 @@ def test_a_small_hash_with_expiring_fields_is_packed_with_its_long_values(name: 
             assert (server.db.values_bytes == 0) == (name == b"token")
     assert server.db.values_bytes > 0
     assert server("HTTL", "k", "FIELDS", 1, name) == [100]
+
+
+@pytest.mark.parametrize(
+    "loss", [("HSET", "k", "a", 3), ("HPERSIST", "k", "FIELDS", 1, "a"), ("HDEL", "k", "a"), ("PING",)]
+)
+def test_a_small_hash_stays_packed_without_its_last_expire_time(loss: tuple) -> None:
+    server = Server()
+    for _ in range(2):
+        server("HSET", "k", "a", 1, "b", 2)
+        server("HPEXPIRE", "k", 100, "FIELDS", 1, "a")
+        assert server.db.timed_hashes.count() == 1
+        server(*loss)
+        server.wait(200)
+        ExpireCycle(server.engine.keyspace, server.clock).slow()
+        assert server.db.timed_hashes.count() == 0
+        server("HSET", "k", "b", 4)
+        rest = {"HSET": {b"a": b"3"}, "HPERSIST": {b"a": b"1"}}.get(loss[0], {})
+        server("RESTORE", "twin", 0, server("DUMP", "k"), "REPLACE")
+        assert server.content(b"k") == server.content(b"twin") == {b"b": b"4", **rest}
+        assert server.db.values_bytes == 0
 
 
 @pytest.mark.parametrize(

@@ -135,6 +135,7 @@ def from_one_bucket(bucket: bytes) -> PackedTable:
     """The reverse of as_one_bucket()."""
     table = PackedTable(0)
     table.set_bucket(0, bucket)
+    table.note_expire(0, NEVER)  # so that it is stored in the same way again
     there: bool = table.note_first(0)
     while there:
         table.count += 1

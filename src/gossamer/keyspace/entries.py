@@ -112,7 +112,7 @@ def encode_packed(value: Value) -> tuple[i64, bytes]:
     if packed is not None:
         return KIND_MODULE_INLINE, packed
     table = value.table if isinstance(value, Hash) else None
-    if table is not None and table.expires_count > 0 and fits_compact(table.count, table.bytes_used):
+    if table is not None and table.tracks_expires and fits_compact(table.count, table.bytes_used):
         if table.outside.count > 0:
             embed_payloads(table)
         if table.outside.count == 0:  # else a long field name is outside

@@ -53,15 +53,15 @@ class FieldExpiry:
         if is_empty:
             if database.locate(key):
                 database.discard_found()
-        elif value.ref < 0:
-            value.scheduled_ms = 0
-            database.locate(key)
-            database.table.new_extra = database.table.at_extra
-            database.replace_found_value(key, value, database.table.at_expire)
         else:
-            database.account(value)
             value.scheduled_ms = 0
-            database.timed_hashes.schedule(key, value)
+            if value.ref < 0:
+                database.locate(key)
+                database.table.new_extra = database.table.at_extra
+                database.replace_found_value(key, value, database.table.at_expire)
+            else:
+                database.account(value)
+                database.timed_hashes.schedule(key, value)
             if value.scheduled_ms == 0:
                 database.timed_hashes.unschedule(key, value)
         if removed:
