@@ -13,6 +13,7 @@ from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
 from gossamer.base.errors import CommandError
+from gossamer.base.intrinsics import upper
 from gossamer.base.numbers import INT64_MAX, NotANumber, to_int64
 from gossamer.commands.arguments import integer_argument, integer_argument_or
 from gossamer.commands.key_positions import bitfield_keys
@@ -154,7 +155,7 @@ class BitRange:
 
     def parse_unit(self, argv: list[bytes], at: i64) -> None:
         if len(argv) > at:
-            unit = argv[at].upper()
+            unit = upper(argv[at])
             if unit == b"BIT":
                 self.in_bits = True
             elif unit != b"BYTE":
@@ -305,7 +306,7 @@ def masked(byte: i64, outside: i64, bit: i64) -> i64:
 
 def bitop(session: Session, argv: list[bytes]) -> None:
     """BITOP AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE destkey key [key ...]"""
-    operation = argv[1].upper()
+    operation = upper(argv[1])
     newer: bool = operation in (b"DIFF", b"DIFF1", b"ANDOR", b"ONE")
     if not newer and operation not in (b"AND", b"OR", b"XOR", b"NOT"):
         raise CommandError(SYNTAX)
@@ -400,20 +401,20 @@ class FieldOperation:
 
 def field_bits(argument: bytes) -> i64:
     """The width in a type such as i16 or u8; raises CommandError."""
-    sign: bytes = argument[:1]
-    if sign != b"i" and sign != b"u":
+    is_signed: bool = argument.startswith(b"i")
+    if not is_signed and not argument.startswith(b"u"):
         raise CommandError(_NO_FIELD_TYPE)
     try:
         bits: i64 = to_int64(argument[1:])
     except NotANumber:
         raise CommandError(_NO_FIELD_TYPE) from None
-    if bits < 1 or bits > (64 if sign == b"i" else 63):
+    if bits < 1 or bits > (64 if is_signed else 63):
         raise CommandError(_NO_FIELD_TYPE)
     return bits
 
 
 def overflow_kind(argument: bytes) -> i64:
-    word = argument.upper()
+    word = upper(argument)
     if word == b"WRAP":
         return _WRAP
     if word == b"SAT":
@@ -431,7 +432,7 @@ def field_operations(session: Session, argv: list[bytes], only_get: bool) -> lis
     size: i64 = len(argv)
     i: i64 = 2
     while i < size:
-        word = argv[i].upper()
+        word = upper(argv[i])
         following: i64 = size - i - 1
         if word == b"OVERFLOW" and following >= 1:
             overflow = overflow_kind(argv[i + 1])

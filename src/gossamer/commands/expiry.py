@@ -5,6 +5,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.base.intrinsics import upper
 from gossamer.base.numbers import I64_MAX, INT64_MAX, format_int
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.session import Session
@@ -21,7 +22,7 @@ _LT: Final = 8
 
 def expire_option(word: bytes) -> i64:
     """The option that a word names; 0 where it names none."""
-    word = word.upper()
+    word = upper(word)
     if word == b"NX":
         return _NX
     if word == b"XX":

@@ -10,6 +10,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.base.intrinsics import upper
 from gossamer.base.numbers import INT64_MAX, parse_int64
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.expiry import expire_option, parse_expire_options
@@ -33,14 +34,14 @@ class FieldRequest:
 
     def __init__(self, name: bytes) -> None:
         self.name: bytes = name
-        self.is_expire: bool = name in EXPIRE_UNITS
+        self.unit: bytes = EXPIRE_UNITS.get(name, b"")  # one of UNITS, KEEPTTL or PERSIST
+        self.is_expire: bool = len(self.unit) > 0
         self.is_set: bool = name == b"hsetex"
         self.has_options: bool = self.is_set or name == b"hgetex"
         self.items: list[bytes] = []  # fields; of HSETEX fields and values
         self.conditions: i64 = 0  # NX, XX, GT and LT of HEXPIRE
         self.field_condition: bytes = b""  # FNX or FXX
         self.key_condition: bytes = b""  # NX or XX of HSETEX
-        self.unit: bytes = EXPIRE_UNITS.get(name, b"")  # one of UNITS, KEEPTTL or PERSIST
         self.expire_ms: i64 = 0  # Unix time, at least 1; 0: none given
 
     def set_time(self, argument: bytes, now_ms: i64, latest_ms: i64) -> None:
@@ -56,7 +57,7 @@ class FieldRequest:
 
     def set_option(self, argument: bytes, may_repeat: bool) -> bytes:
         """Take an option of HGETEX or HSETEX; returns Redis's error for it, or nothing."""
-        word = argument.upper()
+        word = upper(argument)
         flag = b"KEEPTTL" if self.is_set else b"PERSIST"
         if self.is_set and (word == b"FNX" or word == b"FXX"):
             before, choices = self.field_condition, b"FXX or FNX"
@@ -112,7 +113,7 @@ def parse_redis(argv: list[bytes], name: bytes, now_ms: i64, any_order: bool) ->
     if request.is_expire:
         request.conditions = expire_option(argv[3])
         index = 4 if request.conditions else 3
-    if argv[index].upper() != b"FIELDS":
+    if upper(argv[index]) != b"FIELDS":
         raise CommandError(FIELDS_MISSING)
     request.items = argv[index + 2 :]
     message = EXPIRE_FIELDS_NOT_POSITIVE if request.is_expire else FIELDS_NOT_POSITIVE
@@ -123,7 +124,7 @@ def parse_redis(argv: list[bytes], name: bytes, now_ms: i64, any_order: bool) ->
 
 def parse_any_order(request: FieldRequest, argv: list[bytes], index: i64, now_ms: i64) -> None:
     while index < len(argv):
-        word = argv[index].upper()
+        word = upper(argv[index])
         if word == b"FIELDS":
             take_fields(request, argv, index)
             index += 1 + i64(len(request.items))
@@ -170,11 +171,11 @@ def parse_valkey(session: Session, argv: list[bytes], name: bytes) -> FieldReque
     index: i64 = 3 if request.is_expire else 2
     time = argv[2]
     if request.is_expire or request.has_options:
-        while argv[index].upper() != b"FIELDS":
+        while upper(argv[index]) != b"FIELDS":
             index += 1
             if index >= len(argv) - 1:
                 raise CommandError(VALKEY_FIELDS)
-    elif argv[2].upper() != b"FIELDS" and not session.state.is_replaying():  # Valkey 9.1.0 takes any word
+    elif upper(argv[2]) != b"FIELDS" and not session.state.is_replaying():  # Valkey 9.1.0 takes any word
         raise CommandError(SYNTAX)
     if request.is_expire:
         request.conditions = parse_expire_options(argv, index)
@@ -183,7 +184,7 @@ def parse_valkey(session: Session, argv: list[bytes], name: bytes) -> FieldReque
         while at < index:
             if request.set_option(argv[at], True):
                 raise CommandError(SYNTAX)
-            if argv[at].upper() in UNITS:
+            if upper(argv[at]) in UNITS:
                 at += 1
                 if at == index:
                     raise CommandError(SYNTAX)

@@ -15,6 +15,7 @@ from mypy_extensions import i64
 from gossamer.base.compat import Compat
 from gossamer.base.errors import CommandError
 from gossamer.base.glob import match
+from gossamer.base.intrinsics import upper
 from gossamer.base.numbers import NotANumber, is_int64, to_int64
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command
@@ -79,7 +80,7 @@ def parse_scan_options(argv: list[bytes], start: i64, kind: i64, compat: Compat)
     n: i64 = len(argv)
     i: i64 = start
     while i < n:
-        name = argv[i].upper()
+        name = upper(argv[i])
         has_value = i + 1 < n
         if name == b"COUNT" and has_value:
             try:

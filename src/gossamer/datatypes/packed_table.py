@@ -29,6 +29,7 @@ from gossamer.base.intrinsics import (
     hash_of,
     lent,
     load,
+    prefetch_item,
     same_bytes,
     splice_item,
     store_in_item,
@@ -59,6 +60,7 @@ from gossamer.datatypes.value import KIND_LAST_STRING, heap_bytes, in_heap
 
 ENTRIES_PER_BUCKET: Final = 8
 MIN_ENTRIES_PER_BUCKET: Final = 3
+BUCKET_TYPICAL_BYTES: Final = 256
 KEY_EMBED_MAX_BYTES: Final = 254
 PAYLOAD_EMBED_MAX_BYTES: Final = 512
 ARENA_FROM_BYTES: Final = 97
@@ -123,6 +125,8 @@ class PackedTable:
         index: i64 = hashed & self.mask
         if index < self.split:
             index = hashed & (2 * self.mask + 1)
+        if self.extra == 0:  # a database's are prefetched by batch
+            prefetch_item(self.buckets, index, BUCKET_TYPICAL_BYTES)
         self.at_bucket = index
         self.at_tag = hashed >> TAG_SHIFT & 0xFF
         return self.search(lent(self.buckets[index]), key)

@@ -24,7 +24,7 @@ from librt.strings import BytesWriter, read_f64_le, read_i64_be, read_i64_le, wr
 from librt.vecs import append, pop, vec
 from mypy_extensions import i64, mypyc_attr, u8
 
-from gossamer.base.intrinsics import detached, lent, spliced
+from gossamer.base.intrinsics import detached, lent, prefetch_item, splice_item, spliced
 from gossamer.datatypes.value import in_heap
 
 __all__: Final = [
@@ -45,6 +45,7 @@ MAX_CHUNK_ENTRIES: Final = 32
 MAX_CHUNK_BYTES: Final = 1280
 SMALL_CHUNK_ENTRIES: Final = 8  # a chunk that falls below this is joined with a neighbour if possible
 MAX_PAGE_CHUNKS: Final = 512
+PREFETCHED_BYTES: Final = 512  # of a chunk that was chosen: its entries can only be read one after another
 SMALL_PAGE_CHUNKS: Final = 64
 
 LONG_LENGTH: Final = 255  # the length byte that announces an i64 length
@@ -170,9 +171,12 @@ class Page:
         self.total += count
 
     def set_chunk(self, at: i64, chunk: bytes, count: i64) -> None:
-        self.total += count - i64(self.counts[at])
         self.chunks[at] = in_heap(chunk)
-        self.scores[at] = read_f64_le(chunk, 0)
+        self.note_chunk(at, count)
+
+    def note_chunk(self, at: i64, count: i64) -> None:
+        self.total += count - i64(self.counts[at])
+        self.scores[at] = read_f64_le(lent(self.chunks[at]), 0)
         self.counts[at] = u8(count)
 
     def drop_chunk(self, at: i64) -> None:
@@ -197,6 +201,7 @@ class Page:
                 low = middle
             else:
                 high = middle
+        prefetch_item(self.chunks, low, PREFETCHED_BYTES)
         return low
 
     def chunk_for_cut(self, kind: i64, score: float, member: bytes) -> i64:
@@ -210,6 +215,7 @@ class Page:
                     low = middle
                 else:
                     high = middle
+            prefetch_item(self.chunks, low, PREFETCHED_BYTES)
             return low
         while high - low > 1:
             middle = (low + high) >> 1
@@ -270,6 +276,10 @@ class ScoreIndex:
         self.add_blocks(lists)
         self.pages = []
 
+    def prefetch(self, score: float) -> None:
+        if len(self.pages) == 1:
+            self.pages[0].chunk_for_cut(BEFORE_SCORE, score, b"")
+
     def insert(self, score: float, member: bytes) -> None:
         """Add an entry that is not there yet."""
         entry_bytes: i64 = len(member) + (SHORT_HEAD if len(member) < LONG_LENGTH else LONG_HEAD)
@@ -289,7 +299,9 @@ class ScoreIndex:
         size: i64 = len(chunk)
         count = i64(page.counts[at])
         if count < MAX_CHUNK_ENTRIES and size + entry_bytes <= MAX_CHUNK_BYTES:
-            page.chunks[at] = in_heap(with_entry(chunk, position, score, member))
+            entry = BytesWriter()
+            write_entry(entry, score, member)
+            splice_item(page.chunks, at, position, position, entry)
             page.counts[at] = u8(count + 1)
             page.total += 1
             if position == 0:
@@ -544,14 +556,14 @@ class ScoreIndex:
     def _cut_chunk(self, number: i64, at: i64, begin: i64, end: i64, removed: i64) -> None:
         """Remove `removed` entries, the bytes begin..end of a chunk."""
         page = self.pages[number]
-        chunk = page.chunks[at]
         count = i64(page.counts[at]) - removed
         self.length -= removed
         self.payload_bytes -= end - begin
         if count == 0:
             self._drop_chunk(number, at)
             return
-        page.set_chunk(at, spliced(chunk, begin, end, b"", 0, 0), count)
+        splice_item(page.chunks, at, begin, end, b"")
+        page.note_chunk(at, count)
         if count < SMALL_CHUNK_ENTRIES:
             if not self._join_chunks(number, at):
                 self._join_chunks(number, at - 1)

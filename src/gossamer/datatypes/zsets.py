@@ -270,6 +270,8 @@ class ZSet(Value):
         table = self.table
         position: i64 = -1
         if table is not None:
+            if not options & ADD_INCREMENT:
+                self.index.prefetch(score)
             found = table.find(member)
         else:
             position = listpack.find(self.pairs, listpack.first(self.pairs), member, 1)
