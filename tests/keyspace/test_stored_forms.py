@@ -9,7 +9,7 @@ from gossamer.base.clock import ManualClock
 from gossamer.base.limits import POLICIES
 from gossamer.datatypes.stream_packing import RestingStream
 from gossamer.datatypes.streams import Stream
-from gossamer.keyspace.defrag import MOVING, Defragmenter
+from gossamer.keyspace.defrag import MOVING, REGION_SHIFT, Defragmenter
 from gossamer.keyspace.expiry import ExpireCycle
 from gossamer.keyspace.storage import FEW_STREAMS
 from gossamer.persistence.aof_content import write_commands
@@ -233,6 +233,41 @@ def test_a_long_element_changes_the_reported_encoding_but_costs_only_its_bytes(
         assert (server("OBJECT", "ENCODING", "k"), server("DUMP", "k")[0]) == (encoding, rdb_type)
         server(*add(number))
     assert len(server.content(b"k")) == 101
+
+
+@pytest.mark.parametrize("by_slot", [False, True])
+@pytest.mark.parametrize(
+    ("add", "remove", "encoding"),
+    [("HSET", "HDEL", b"hashtable"), ("SADD", "SREM", b"hashtable"), ("ZADD", "ZREM", b"skiplist")],
+)
+def test_a_large_collection_that_has_shrunk_is_packed_again(
+    add: str, remove: str, encoding: bytes, by_slot: bool
+) -> None:
+    server = Server(by_slot)
+    model = {b"m%d" % n: [b"-0", b"inf", b"0.1", b"7"][n % 4] for n in range(600)}
+    for left in (600, 20, 600, 1):
+        for name, text in model.items():
+            server(add, "k", *{"HSET": (name, text), "SADD": (name,), "ZADD": (text, name)}[add])
+        server("EXPIRE", "k", 100)
+        before = server.content(b"k")
+        gone = list(model)[left:]
+        server(remove, "k", "absent", *gone)
+        kept = before - set(gone) if add == "SADD" else {k: v for k, v in before.items() if k not in gone}
+        assert len(kept) == left and server.content(b"k") == kept
+        assert (server("OBJECT", "ENCODING", "k"), server("TTL", "k")) == (encoding, 100)
+        assert (server.db.values_bytes == 0) == (left < 600)
+
+
+def test_a_pass_of_defragmentation_takes_the_emptiest_regions_up_to_its_limit() -> None:
+    defragmenter = Defragmenter(Server().engine.keyspace)
+    chosen = []
+    for limit in (10_000, 50_000, 1 << 30):
+        defragmenter.start(0, limit)
+        for region in range(1, 21):
+            defragmenter.count(region << REGION_SHIFT, 1000 * region)
+        defragmenter.choose_sources()
+        chosen.append([n for n in range(1, 21) if defragmenter.is_in_source(n << REGION_SHIFT, 1)])
+    assert chosen == [list(range(1, most + 1)) for most in (4, 10, 20)]
 
 
 def test_a_compact_sorted_set_keeps_the_sign_of_zero_as_a_skiplist_does() -> None:

@@ -42,6 +42,7 @@ from gossamer.datatypes.value import (
     Value,
     all_fit_compact,
     fits_compact,
+    has_few_left,
 )
 
 __all__: Final = ["Hash"]
@@ -391,6 +392,17 @@ class Hash(Value):
         """Become large if a listpack from elsewhere has more fields than the thresholds allow here."""
         if self.table is None and self.length() > self.limits.hash_max_listpack_entries:
             self.become_large()
+
+    def return_to_compact(self) -> bool:
+        table = self.table
+        if table is None or table.expires_count != 0:
+            return False
+        if not has_few_left(table.count, self.limits.hash_max_listpack_entries):
+            return False
+        self.pairs = listpack.encode(all_items(table))
+        self.compact = True
+        self.table = None
+        return True
 
     def become_large(self) -> PackedTable:
         """Move everything into the large form."""

@@ -7,8 +7,8 @@ Owns the forms and the switches between them; knows no keys and no clients.
     compact    a listpack of a few members that Redis would keep in a hash table; it is reported as the large form
     large      a PackedTable whose payloads are empty
 
-A set that left a form never returns to it by losing members. A new set starts as an intset if its first
-member is an integer.
+A set that loses members goes from the large form to the compact one, and to no other.
+A new set starts as an intset if its first member is an integer.
 
 Invariants: exactly one form holds the members; every member stands there once.
 """
@@ -33,6 +33,7 @@ from gossamer.datatypes.value import (
     OBJECT_BYTES,
     Value,
     fits_compact,
+    has_few_left,
 )
 
 __all__: Final = ["Set"]
@@ -369,6 +370,15 @@ class Set(Value):
         self.data = listpack.EMPTY
         self.is_intset = False
         self.compact = True
+
+    def return_to_compact(self) -> bool:
+        table = self.table
+        if table is None or not has_few_left(table.count, self.limits.set_max_listpack_entries):
+            return False
+        self.data = listpack.encode(all_keys(table))
+        self.compact = True
+        self.table = None
+        return True
 
     def fits_listpack(self, members: list[bytes]) -> bool:
         """Whether these members, some of them no integers, are within the thresholds of a listpack."""

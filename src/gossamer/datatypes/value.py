@@ -38,10 +38,17 @@ SMALL_MAX_BYTES: Final = 512 - 33  # a longer `bytes` comes from malloc by itsel
 # The bounds of the compact form: a command searches and copies all of it.
 COMPACT_MAX_ENTRIES: Final = 64
 COMPACT_MAX_BYTES: Final = 16384
+# A large form returns to it when it has shrunk to this, far enough below the bounds not to change back and forth.
+SHRUNK_ENTRIES: Final = 32
+SHRUNK_BYTES: Final = 8192
 
 
 def fits_compact(entries: i64, size: i64) -> bool:
     return entries <= COMPACT_MAX_ENTRIES and size <= COMPACT_MAX_BYTES
+
+
+def has_few_left(entries: i64, listpack_max_entries: i64) -> bool:
+    return entries <= SHRUNK_ENTRIES and 2 * entries <= listpack_max_entries
 
 
 def all_fit_compact(entries: i64, elements: list[bytes]) -> bool:
@@ -92,6 +99,10 @@ class Value:
 
     def packed_kind(self) -> i64:
         return KIND_OBJECT
+
+    def return_to_compact(self) -> bool:
+        """Take the compact form if few elements are left in the large one; asked up to SHRUNK_BYTES of memory."""
+        return False
 
     def memory_bytes(self) -> i64:
         raise NotImplementedError

@@ -10,7 +10,7 @@ Owns the forms and the switches between them; knows no keys and no clients.
 Every range is a range of ranks here (0 is the lowest): `cut` turns a score or a member into a rank.
 
 Invariants: exactly one form holds the members; in the large form table and index hold the same pairs; no
-score is NaN. A sorted set that became large stays large.
+score is NaN. A sorted set that became large is reported as large from then on.
 """
 
 import math
@@ -44,6 +44,7 @@ from gossamer.datatypes.value import (
     Value,
     all_fit_compact,
     fits_compact,
+    has_few_left,
 )
 
 __all__: Final = [
@@ -450,6 +451,18 @@ class ZSet(Value):
             if not limits.compat.zset_presizes_by_length or longest <= limits.zset_max_listpack_value:
                 return False
         self.become_large()
+        return True
+
+    def return_to_compact(self) -> bool:
+        if self.table is None or not has_few_left(self.length(), self.limits.zset_max_listpack_entries):
+            return False
+        members: list[bytes] = []
+        scores: list[float] = []
+        self.collect(0, self.length(), members, scores)
+        self.compact = True
+        self.pairs = encode_pairs(members, scores, self)
+        self.table = None
+        self.index = EMPTY_INDEX
         return True
 
     def become_large(self) -> PackedTable:

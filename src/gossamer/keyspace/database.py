@@ -35,6 +35,7 @@ from gossamer.datatypes.value import (
     KIND_STRING,
     KIND_STRING_EMBSTR,
     KIND_STRING_RAW,
+    SHRUNK_BYTES,
     Value,
 )
 from gossamer.datatypes.zsets import ZSet
@@ -387,9 +388,8 @@ class Database(Storage):
             self.account(value)
             if isinstance(value, Hash):
                 self.timed_hashes.schedule(key, value)
-            elif self.is_due_to_rest(value) and self.locate(key):
-                self.keep_access()
-                self.replace_found_value(key, value, self.table.at_expire)
+            if self.is_due_to_rest(value) or (value.accounted <= SHRUNK_BYTES and value.return_to_compact()):
+                self.pack_held(key, value)
             return
         there: bool = self.find(key)
         table = self.table
@@ -412,6 +412,13 @@ class Database(Storage):
         self.insert_value(key, value, expire_ms)
         if self.state.notify_mask & NOTIFY_NEW:
             self.state.notify(NOTIFY_NEW, b"new", key, self.index)
+
+    def pack_held(self, key: bytes, value: Value) -> None:
+        """Store a held value that has shrunk in the form that suits it now."""
+        there: bool = self.locate(key)
+        assert there and self.table.found_object() is value, "a held value belongs to one key"
+        self.keep_access()
+        self.replace_found_value(key, value, self.table.at_expire)
 
     def delete(self, key: bytes) -> bool:
         """Remove a live key; False where there was none."""
