@@ -24,6 +24,7 @@ EVICTING_LOOK_US: Final = 2000  # the same while keys are being evicted
 EVICTING_US: Final = 1_000_000  # for so long after an eviction the server counts as full
 FULL_FACTOR: Final = 3  # and defragments so much faster
 FULL_MOVED_SHARE: Final = 20  # in passes that move this fraction of its data, which they hold twice
+FULL_ATTEMPTS: Final = 4  # of which so many in a row must gain little: writes meanwhile can hide a gain
 
 
 def is_worthwhile(gain: i64, used: i64) -> bool:
@@ -70,6 +71,7 @@ class Allocator:
         self.next_attempt_us: i64 = 0  # to reduce the excess, unless keys are being evicted
         self.pass_excess: i64 = 0  # when the running pass began
         self.pass_us: i64 = 0  # that it has taken
+        self.poor_passes: i64 = 0  # in a row
         self.slice_ended_us: i64 = 0
         self.looked_us: i64 = 0  # when watch() last ended
         self.seen_evictions: i64 = 0
@@ -149,12 +151,17 @@ class Allocator:
         state.defrag_us += self.slice_ended_us - started_us
         state.defrag_share = share if more else 0
         if not more:
-            self.end_pass()
+            self.end_pass(is_full)
 
-    def end_pass(self) -> None:
-        """Another pass may follow one that gained much. What a pass cannot reduce is accepted."""
+    def end_pass(self, is_full: bool) -> None:
+        """Another pass may follow one that gained much. What passes cannot reduce is accepted."""
         self.next_attempt_us = self.slice_ended_us
-        if not is_worthwhile(4 * (self.pass_excess - self.trimmed_excess), self.memory.used_bytes()):
+        if is_worthwhile(4 * (self.pass_excess - self.trimmed_excess), self.memory.used_bytes()):
+            self.poor_passes = 0
+            return
+        self.poor_passes += 1
+        if not is_full or self.poor_passes >= FULL_ATTEMPTS:
+            self.poor_passes = 0
             self.least_excess = self.trimmed_excess
             self.next_attempt_us += PAUSE_FACTOR * self.pass_us
 
