@@ -88,7 +88,7 @@ def test_streams_among_many_behave_as_objects_do(monkeypatch, node_entries, size
             if step % 8 == 0:
                 seen += [*map(server, CHECKS), server.rewritten()]
             if step % 50 == 0:
-                defragmenter.start(0)
+                defragmenter.start(0, 1 << 30)
                 while defragmenter.step():
                     pass
             for database in server.databases:
