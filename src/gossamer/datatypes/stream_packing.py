@@ -38,7 +38,8 @@ PADDING_STEP_BYTES: Final = 512
 RESTING_MAX_BYTES: Final = 256 * 1024
 # A command searches the groups, and copies the one that it names.
 GROUPS_MAX: Final = 256
-GROUP_MAX_BYTES: Final = 32 * 1024
+GROUP_MAX_BYTES: Final = 8 * 1024
+SHRUNK_MAX_BYTES: Final = 32 * 1024  # of a held stream that is put to rest again
 RESTING_BYTES: Final = 3 * OBJECT_BYTES + 32
 
 _PADDING: Final = bytes(PADDING_STEP_BYTES)
@@ -236,7 +237,7 @@ def _may_rest(stream: Stream) -> bool:
 
 def has_shrunk(stream: Stream) -> bool:
     """Whether a held stream is small enough that its objects weigh, and could rest."""
-    return stream.accounted < GROUP_MAX_BYTES and _may_rest(stream)
+    return stream.accounted < SHRUNK_MAX_BYTES and stream.tally.bytes < GROUP_MAX_BYTES and _may_rest(stream)
 
 
 def pack_stream(resting: RestingStream) -> bytes | None:
