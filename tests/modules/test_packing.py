@@ -172,3 +172,14 @@ def test_top_k_finds_its_items_with_and_without_a_dictionary(k):
         server("RESTORE", "t", 0, server("DUMP", "t").value, "REPLACE")
     assert server("TOPK.LIST", "t").plain() == [b"%d" % item for item in range(40, 40 - k, -1)]
     assert server("TOPK.QUERY", "t", *range(1, 41)).plain() == [0] * (40 - k) + [1] * k
+
+
+def test_the_label_index_finds_what_is_left_after_most_series_are_deleted():
+    server = Server(0)
+    for number in range(200):
+        server("TS.CREATE", number, "LABELS", "odd", number % 2, "own", number)
+    for number in range(195):
+        server("DEL", number)
+    server("TS.CREATE", 1, "LABELS", "odd", 1)
+    assert server("TS.QUERYINDEX", "odd=1").plain() == [b"1", b"195", b"197", b"199"]
+    assert server("TS.QUERYINDEX", "own=(3,196)").plain() == [b"196"]

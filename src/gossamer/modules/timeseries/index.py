@@ -4,6 +4,7 @@ from typing import Final, final
 
 from gossamer.base.errors import CommandError
 from gossamer.datatypes.module_packing import Fields
+from gossamer.datatypes.value import in_heap
 from gossamer.modules.api import (
     Database,
     Keyspace,
@@ -27,6 +28,7 @@ _KEY_BYTES: Final = 128
 _POSTING_BYTES: Final = 48
 _LIST_BYTES: Final = 336
 _SCAN_STEPS: Final = 64
+_SHRINK_FACTOR: Final = 8
 
 
 @final
@@ -35,6 +37,7 @@ class DatabaseIndex:
         self.labels: dict[bytes, bytes] = {}
         self.keys: dict[bytes, set[bytes]] = {}  # by single label
         self.entry_bytes = 0
+        self.most_keys = 0  # since the tables were made
         self.cursor: int | None = None  # of the scan that follows a load
 
     def update(self, db: Database, key: bytes, value: bytes | Value | None) -> None:
@@ -56,11 +59,21 @@ class DatabaseIndex:
                 if not self.keys[label]:
                     del self.keys[label]
         if new:
-            self.labels[key] = new
+            key = in_heap(key)
+            self.labels[key] = in_heap(new)
             each = set(single_labels(new))
             self.entry_bytes += _KEY_BYTES + len(key) + len(new) + _POSTING_BYTES * len(each)
             for label in each:
                 self.keys.setdefault(label, set()).add(key)
+            self.most_keys = max(self.most_keys, len(self.labels))
+        elif len(self.labels) < self.most_keys // _SHRINK_FACTOR:
+            self.shrink()
+
+    def shrink(self) -> None:
+        """Python's dictionaries and sets keep their size when items are removed."""
+        self.labels = dict(self.labels)
+        self.keys = {label: set(keys) for label, keys in self.keys.items()}
+        self.most_keys = len(self.labels)
 
     def scan(self, db: Database) -> bool:
         """Index some more of the loaded keys; False if there were none left."""
