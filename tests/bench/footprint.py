@@ -37,7 +37,7 @@ class Shape:
     times: int = 1  # writes for each key
     must_be_leanest: bool = False
     afterwards: Sequence[str] = ()  # each once for each key
-    on_valkey: bool = True
+    peers: Sequence[str] = ("redis", "valkey")  # that have the type without a module
 
 
 def string(size: int, keys: int, removal: str) -> Shape:
@@ -115,14 +115,34 @@ SHAPES = (
         afterwards=GROUP,
     ),
     Shape(
+        "stream, capped at 20 x 100 B, a group",
+        50_000,
+        f"XADD {EACH} MAXLEN 20 * body {text(100)}",
+        f"XRANGE {ANY} - +",
+        DELETE,
+        70,
+        afterwards=GROUP,
+    ),
+    Shape(
         "HyperLogLog, dense",
         15_000,
         several("PFADD", 2000, "#"),
         f"PFCOUNT {ANY}",
         afterwards=[f"PFCOUNT {EACH}"],  # the first one is a write: it stores the count
     ),
-    Shape("array, 5 x 100 B", 200_000, several("ARINSERT", 5, text(100)), f"ARGET {ANY} 2", on_valkey=False),
-    Shape("array, 500 x 100 B", 2500, several("ARINSERT", 500, text(100)), f"ARGET {ANY} 2", on_valkey=False),
+    Shape("array, 5 x 100 B", 200_000, several("ARINSERT", 5, text(100)), f"ARGET {ANY} 2", peers=["redis"]),
+    Shape("array, 500 x 100 B", 2500, several("ARINSERT", 500, text(100)), f"ARGET {ANY} 2", peers=["redis"]),
+    Shape("JSON, 500 B", 300_000, f'JSON.SET {EACH} $ {{"a":"{text(492)}"}}', f"JSON.GET {ANY}", peers=[]),
+    Shape("Bloom filter, default", 700_000, f"BF.ADD {EACH} x", f"BF.EXISTS {ANY} x", DELETE, peers=[]),
+    Shape(
+        "time series, 10 samples",
+        400_000,
+        f"TS.ADD {EACH} 1{NUMBER} 1.5 LABELS room {text(12)}",
+        f"TS.RANGE {ANY} - +",
+        DELETE,
+        10,
+        peers=[],
+    ),
 )
 DRIFT = ((60, 1_500_000), (2000, 70_000), (20_000, 7000), (50_000, 3000), (300, 400_000))  # bytes, keys
 LIMITED = {
@@ -206,10 +226,10 @@ def measure(commands: dict[str, list[str]], shape: Shape) -> tuple[list[str], li
     """The cells of a row, the bounds that it misses, and who took part."""
     per_key, servers = {}, []
     for name, command in commands.items():
-        if "valkey" in name and not shape.on_valkey:
+        if name != SUBJECT and not any(peer in name for peer in shape.peers):
             continue
         options = "--aof-use-rdb-preamble no --repl-diskless-sync-delay 0"
-        if name == SUBJECT and not shape.on_valkey:
+        if name == SUBJECT and "valkey" not in shape.peers:
             options += " --compat redis:8.8"
         with BenchmarkServer(name, command, options.split()) as server:
             server.start()
