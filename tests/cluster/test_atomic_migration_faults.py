@@ -217,6 +217,44 @@ def test_sort_reads_keys_that_were_not_sent_yet(cluster: ClusterOfProcesses) -> 
         assert client.call("LRANGE", KEY, 0, -1).plain() == [b"%d" % number for number in range(100)]
 
 
+@pytest.mark.parametrize(
+    "writes",
+    [
+        "TS.ADD @raw# 10 1",
+        "TS.MADD @raw# 10 1 @other# 10 1",
+        "RENAME @raw# @new#; TS.ADD @new# 10 1",
+        "TS.CREATERULE @raw# @other# AGGREGATION max 10; TS.ADD @raw# 10 1",
+        "TS.ADD @raw# 10 1; TS.DELETERULE @raw# @sums#",
+    ],
+)
+def test_a_write_reaches_the_other_key_of_a_compaction_rule(cluster: ClusterOfProcesses, writes: str) -> None:
+    def run(client: WireClient, lines: str) -> list[object]:
+        each = [line.replace("@", TAG).replace("#", str(n)) for n in range(100) for line in lines.split(";")]
+        replies = client.pipeline(line.split() for line in each)
+        assert not any(reply.is_error for reply in replies)
+        return [reply.plain() for reply in replies]
+
+    reads = "TS.GET @sums#; DUMP @sums#; DUMP @raw#; DUMP @new#; DUMP @other#"
+    with cluster.nodes[0].client() as client:
+        run(client, "SETRANGE @filler# 200000 x")  # more than the connection holds
+        run(client, "TS.CREATE @raw#; TS.CREATE @sums#; TS.CREATE @other#")
+        run(client, "TS.CREATERULE @raw# @sums# AGGREGATION sum 10; TS.ADD @raw# 1 7")
+        with as_target(cluster) as target:
+            requests: list[list[bytes]] = []
+            while sum(request[0] == b"RESTORE" for request in requests) < 60:
+                requests += [request for request in [target.read().plain()] if request[0] != b"CLUSTER"]
+            run(client, writes)
+            wanted = run(client, reads)
+            requests += read_until(target, b"SNAPSHOT-EOF")
+            target.send(*SYNC, "REQUEST-PAUSE")
+            requests += read_until(target, b"PAUSED")
+    with as_source(cluster) as source, cluster.nodes[1].client() as client:
+        for request in requests:
+            source.send(*request)
+        hand_over(cluster, source)
+        assert run(client, reads) == wanted and wanted[::5] == [[0, b"7"]] * 100
+
+
 def test_what_a_script_writes_for_replicas_only_is_sent(cluster: ClusterOfProcesses) -> None:
     with as_target(cluster) as target:
         read_until(target, b"SNAPSHOT-EOF")

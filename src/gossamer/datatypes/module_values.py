@@ -124,6 +124,10 @@ class ModuleValue(Value):
     def copy(self) -> Value:
         return ModuleValue(self.data_type, self.data_type.codec().copy(self.content))
 
+    def linked_keys(self) -> list[bytes]:
+        keys: list[bytes] = self.data_type.codec().linked_keys(self.content)
+        return keys
+
     def free_effort(self) -> i64:
         return 0
 

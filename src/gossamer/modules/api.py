@@ -47,6 +47,10 @@ class Codec:
     def length(self, content: Any) -> int:
         return 1
 
+    def linked_keys(self, content: Any) -> list[bytes]:
+        """A new list of the other keys that a write to this value may read or change."""
+        return []
+
     def pairs(self, content: Any) -> list[bytes]:
         """Name, text, name, text ... for digests and exports: equal for equal data, whichever server wrote it."""
         raise NotImplementedError
@@ -111,11 +115,13 @@ def save(session: Session, key: bytes, value: ModuleValue, event: bytes) -> None
 
 
 def is_live(db: Database, key: bytes) -> bool:
-    """Whether a query may return a key: it exists, has not expired, and its slot is not being imported."""
-    if not db.locate(key) or db.is_hidden(key):
+    """Whether a key exists, has not expired, and its slot is not being imported. A replayed write sees every key."""
+    if not db.locate(key):
         return False
+    if db.state.is_replaying():
+        return True
     expire_ms = db.found_expire()
-    return expire_ms == 0 or expire_ms >= db.state.now_ms or db.state.is_replaying()
+    return (expire_ms == 0 or expire_ms >= db.state.now_ms) and not db.is_hidden(key)
 
 
 def require_all_slots(session: Session, name: bytes) -> None:

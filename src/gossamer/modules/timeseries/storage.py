@@ -196,6 +196,10 @@ class SeriesCodec(RoundTripCodec):
     def length(self, content: Series) -> int:
         return content.count
 
+    def linked_keys(self, content: Series) -> list[bytes]:
+        sources = [] if content.source is None else [content.source]
+        return sources + [rule.destination for rule in content.rules]
+
     def pairs(self, content: Series) -> list[bytes]:
         """Rules are left out, since Redis's DUMP omits them."""
         pairs = [b"retention", b"%d" % content.retention, b"duplicate_policy", POLICIES[content.policy]]

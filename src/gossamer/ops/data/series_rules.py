@@ -28,7 +28,7 @@ def linked_keys(entry: Entry) -> set[Name]:
     value = decoded_module(entry.value) if is_series(entry) else None
     if value is None:
         return set()
-    keys = {value.content.source, *(rule.destination for rule in value.content.rules)} - {None}
+    keys = value.linked_keys()
     return {(entry.db_index, key) for key in (entry.key, *keys)} if keys else set()
 
 

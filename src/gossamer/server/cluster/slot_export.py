@@ -5,7 +5,8 @@ Owns which keys were sent. cluster/migration/jobs.py decides what the migration 
 Keys are sent one by one, slot after slot, between commands. No process is forked, and no more keys are read
 than the other side takes. If a client writes to a key that was sent, the command is sent as well. If the key
 is still to come, nothing more is needed. If a command touches keys of both kinds, all its keys are sent
-again, as they are at the end of the loop's turn.
+again, as they are at the end of the loop's turn. Linked keys, such as those of a compaction rule, are always
+sent together, since a write to one can change the others.
 
 Invariant: at the end of each turn the target, once it has read everything, has every sent key as it is here.
 """
@@ -25,6 +26,7 @@ from gossamer.cluster.nodes import Node
 from gossamer.cluster.routing import Router
 from gossamer.commands.key_positions import find_keys
 from gossamer.config.config import Config
+from gossamer.datatypes.module_values import ModuleValue
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
 from gossamer.engine.doors import HEARS_AOF, HEARS_REPLICAS, WriteFeed
@@ -237,7 +239,7 @@ class SlotExport(OutgoingHandler):
         while clock.now_us() < until_us:
             if self.pending:
                 place = self.pending.popitem()[0]  # to find the first one takes longer each time
-                self.send_key(place, False)
+                self.send_group(place, False)
             elif self.coming:
                 self.begin_slot(self.coming.pop())
             else:
@@ -254,18 +256,34 @@ class SlotExport(OutgoingHandler):
             for key in database.keys_in_slot(slot, -1):
                 self.pending[int(database.index), key] = None
 
-    def send_key(self, place: Place, may_be_there: bool) -> None:
-        """Send a key as it is now; it replaces what the target has of it."""
+    def send_group(self, first: Place, may_be_there: bool) -> None:
+        """Send a key, and those of its slot that are linked to it directly or through others."""
+        index, first_key = first
+        linked = self.send_key(first, may_be_there)
+        sent = {first_key}
+        while linked:
+            key = linked.pop()
+            if key not in sent and key_slot(key) == key_slot(first_key):
+                sent.add(key)
+                self.pending.pop((index, key), None)
+                linked += self.send_key((index, key), True)
+
+    def send_key(self, place: Place, may_be_there: bool) -> list[bytes]:
+        """Send a key as it is now; it replaces what the target has of it. Returns the keys that it links to."""
         index, key = place
         database = self.links.engine.keyspace.databases[index]
         self.select(index)
         if may_be_there:
             write_request(self.out, [b"DEL", key])
-        if database.locate(key):
-            expire_ms: i64 = database.found_expire()
-            self.send_value(key, database.found_value())
-            if expire_ms:
-                write_request(self.out, [b"PEXPIREAT", key, b"%d" % expire_ms])
+        self.changed.pop(place, None)
+        if not database.locate(key):
+            return []
+        expire_ms: i64 = database.found_expire()
+        value = database.found_value()
+        self.send_value(key, value)
+        if expire_ms:
+            write_request(self.out, [b"PEXPIREAT", key, b"%d" % expire_ms])
+        return value.linked_keys() if isinstance(value, ModuleValue) else []
 
     def send_value(self, key: bytes, value: bytes | Value) -> None:
         """A stream with pending entries goes whole if it can: XCLAIM drops those of deleted messages."""
@@ -322,9 +340,6 @@ class SlotExport(OutgoingHandler):
 
     def settle(self) -> None:
         """At the end of the loop's turn, send changed keys again, and everything that still waits."""
-        if self.changed:
-            changed = self.changed
-            self.changed = {}
-            for place in changed:
-                self.send_key(place, True)
+        while self.changed:
+            self.send_group(self.changed.popitem()[0], True)
         self.flush()
