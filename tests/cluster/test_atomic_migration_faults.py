@@ -225,6 +225,8 @@ def test_sort_reads_keys_that_were_not_sent_yet(cluster: ClusterOfProcesses) -> 
         "RENAME @raw# @new#; TS.ADD @new# 10 1",
         "TS.CREATERULE @raw# @other# AGGREGATION max 10; TS.ADD @raw# 10 1",
         "TS.ADD @raw# 10 1; TS.DELETERULE @raw# @sums#",
+        "TS.MADD @raw# 10 1 @other# 10 1; DEL @raw#",
+        "MULTI; TS.MADD @raw# 10 1 @other# 10 1; RENAME @raw# @new#; DEL @new#; EXEC",
     ],
 )
 def test_a_write_reaches_the_other_key_of_a_compaction_rule(cluster: ClusterOfProcesses, writes: str) -> None:

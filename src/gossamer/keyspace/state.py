@@ -73,6 +73,8 @@ class KeyspaceState:
         self.may_need_newer_rdb: bool = False  # once a value needed more than RDB 12: snapshots then look
         self.routed_key: bytes | None = None  # the key whose hash slot was asked for last, and that slot
         self.routed_slot: i64 = 0
+        # One for each slot export: database and key of what commands have written without naming it.
+        self.unnamed_writes: list[set[tuple[int, bytes]]] = []
 
     def removes_expired(self) -> bool:
         """Whether this server may delete expired keys and fields now. Otherwise they are at most hidden."""
@@ -85,6 +87,10 @@ class KeyspaceState:
     def is_replaying(self) -> bool:
         """Whether the running command was already accepted elsewhere: by a primary, an import source or an AOF."""
         return not (self.expires_now or self.hides_expired)
+
+    def note_unnamed_write(self, db_index: i64, key: bytes) -> None:
+        for places in self.unnamed_writes:
+            places.add((int(db_index), key))
 
     def set_time(self, now_ms: i64) -> None:
         """Move the time; the access clock follows."""

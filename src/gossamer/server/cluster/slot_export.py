@@ -6,7 +6,8 @@ Keys are sent one by one, slot after slot, between commands. No process is forke
 than the other side takes. If a client writes to a key that was sent, the command is sent as well. If the key
 is still to come, nothing more is needed. If a command touches keys of both kinds, all its keys are sent
 again, as they are at the end of the loop's turn. Linked keys, such as those of a compaction rule, are always
-sent together, since a write to one can change the others.
+sent together, since a write to one can change the others. A link may be gone by the end of the turn, so after
+a command that was not sent, every key that the turn has written without naming it is sent again too.
 
 Invariant: at the end of each turn the target, once it has read everything, has every sent key as it is here.
 """
@@ -133,6 +134,8 @@ class SlotExport(OutgoingHandler):
         self.not_begun: set[int] = set()
         self.pending: dict[Place, None] = {}  # keys of the present slot that are still to be sent
         self.changed: dict[Place, None] = {}  # keys to be sent again, as they are then
+        self.unnamed: set[Place] = set()  # keys that this turn has written without naming them
+        self.has_left_out: bool = False  # a command of this turn
 
     # -- the connection -----------------------------------------------------------------------------------
 
@@ -204,6 +207,9 @@ class SlotExport(OutgoingHandler):
         if self.feed is not None:
             self.links.engine.effects.switch_feed(self.feed, False)
         self.feed = None
+        state = self.links.engine.state
+        state.unnamed_writes = [places for places in state.unnamed_writes if places is not self.unnamed]
+        self.has_left_out = False
         self.coming = []
         self.pending = {}
         self.changed = {}
@@ -217,6 +223,7 @@ class SlotExport(OutgoingHandler):
         self.coming = sorted(self.job.slots, reverse=True)
         self.not_begun = set(self.job.slots)
         self.feed = ExportFeed(self)
+        self.links.engine.state.unnamed_writes.append(self.unnamed)
         self.links.engine.effects.switch_feed(self.feed, True)
         self.links.loop.add_timer(0, self.go_on)
 
@@ -312,10 +319,7 @@ class SlotExport(OutgoingHandler):
         if self.job.record is not None:  # only expiry and eviction touch fenced slots
             return
         keys = [argv[reference.position] for reference in find_keys(command, argv)]
-        if not keys:
-            return
-        slot = int(key_slot(keys[0]))
-        if slot not in self.job.slots or slot in self.not_begun:
+        if not keys or not self.is_begun(keys[0]):
             return
         indices = range(len(engine.keyspace.databases)) if name in BETWEEN_DATABASES else [index]
         places = [(i, key) for i in indices for key in keys]
@@ -327,6 +331,7 @@ class SlotExport(OutgoingHandler):
             if place in self.pending or place in self.changed:
                 is_mixed = True
         if is_mixed:
+            self.has_left_out = True
             for place in places:
                 self.pending.pop(place, None)
                 self.changed[place] = None
@@ -334,12 +339,22 @@ class SlotExport(OutgoingHandler):
             self.select(index)
             write_request(self.out, argv)
 
+    def is_begun(self, key: bytes) -> bool:
+        slot = int(key_slot(key))
+        return slot in self.job.slots and slot not in self.not_begun
+
     def on_flushed(self) -> int:
         self.links.router.slot_jobs.on_flushed()
         return -1
 
     def settle(self) -> None:
         """At the end of the loop's turn, send changed keys again, and everything that still waits."""
+        if self.has_left_out:
+            for place in self.unnamed:
+                if self.is_begun(place[1]) and place not in self.pending:
+                    self.changed[place] = None
+        self.has_left_out = False
+        self.unnamed.clear()
         while self.changed:
             self.send_group(self.changed.popitem()[0], True)
         self.flush()
