@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from support.sentinels import NAME, SentinelGroup, SentinelProcess
+from support.sentinels import NAME, SentinelGroup, SentinelProcess, read_from
 from support.servers import ServerAbsent, ServerProcess, free_port, wait_until
 
 pytestmark = pytest.mark.peers
@@ -44,12 +44,10 @@ def test_three_of_ours_fail_over_and_take_the_old_primary_back() -> None:
             old.crash()
             port = made.wait_switch(old.port)
             made.wait_following(port)
-            with made.server_at(port).client() as client:
-                assert client.call("GET", "kept").value == b"1"
+            assert read_from(made.server_at(port), "GET", "kept").value == b"1"
             old.start()
             made.wait_following(port)
-            with old.client() as client:
-                assert client.call("ROLE").plain()[:3] == [b"slave", b"127.0.0.1", port]
+            assert read_from(old, "ROLE").plain()[:3] == [b"slave", b"127.0.0.1", port]
             wait_until(
                 lambda: any(each.said("+convert-to-slave") for each in made.sentinels), what="a demotion"
             )
@@ -92,8 +90,7 @@ def test_servers_of_ours_are_failed_over(watchers: tuple[str, str]) -> None:
         old.crash()
         port = made.wait_switch(old.port)
         made.wait_following(port)
-        with made.server_at(port).client() as client:
-            assert client.call("GET", "kept").value == b"1"
+        assert read_from(made.server_at(port), "GET", "kept").value == b"1"
         old.start()
         made.wait_following(port)
 

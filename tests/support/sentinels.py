@@ -7,6 +7,7 @@ Invariants: as in servers.py; a group is ready when every Sentinel knows all rep
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Iterable, Sequence
 
@@ -16,6 +17,14 @@ from support.wire import Argument, Reply, WireClient
 NAME = "mymaster"
 # Real ones wait for seconds here and there; tests need not.
 QUICK_TIMINGS = ("info-period", "500", "publish-period", "300", "ping-period", "200", "ask-period", "300")
+
+
+def read_from(server: ServerProcess, *words: Argument) -> Reply:
+    """The reply to a read, asked again if need be: each Sentinel that changes a role has the clients closed."""
+    for _ in range(5):
+        with contextlib.suppress(ConnectionError), server.client() as client:
+            return client.call(*words)
+    raise ConnectionError("the server closed every connection")
 
 
 class SentinelProcess(ServerProcess):
