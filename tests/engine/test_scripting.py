@@ -11,6 +11,7 @@ from gossamer.engine.memory import MemoryAccount
 from support import engines
 from support.engines import Ticking
 from support.fakes import Tape
+from support.sanitizer import SANITIZED
 
 
 class Killing(EngineHooks):
@@ -339,6 +340,7 @@ def resident_bytes() -> int:
         return int(file.read().split()[1]) * 4096
 
 
+@pytest.mark.skipif(SANITIZED, reason="measures resident memory, and AddressSanitizer keeps what is freed")
 def test_a_flush_gives_the_runtime_back() -> None:
     engine = new_engine()
 
