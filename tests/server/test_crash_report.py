@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from support.engines import new_client
+from support.sentinels import SentinelProcess
 from support.servers import ServerProcess, wait_until
 
 
@@ -38,18 +39,49 @@ def test_a_process_that_is_killed_from_outside_by_such_a_signal_reports_too() ->
         assert "No command ran." in (server.directory / "own.log").read_text()
 
 
+def rotate_log(server: ServerProcess) -> None:
+    """Move own.log away and wait until the cron has opened a new one."""
+    log = server.directory / "own.log"
+    with server.client() as client:
+        client.call("PING")
+        log.rename(log.with_name("old.log"))
+        wait_until(log.exists, what="a new log")
+        client.call("PING")  # that run of the cron is over
+
+
 def test_no_report_is_written_where_the_configuration_says_so() -> None:
-    with ServerProcess("gossamer", ["--enable-debug-command", "yes"]) as server:
-        with server.client() as client, pytest.raises(ConnectionError):
+    with ServerProcess("gossamer", ["--enable-debug-command", "yes", "--logfile", "own.log"]) as server:
+        with server.client() as client:
             client.call("CONFIG", "SET", "crash-log-enabled", "no")
-            client.call("DEBUG", "SEGFAULT")
+            rotate_log(server)
+            with pytest.raises(ConnectionError):
+                client.call("DEBUG", "SEGFAULT")
         assert server.process is not None
         assert server.process.wait(10) == -signal.SIGSEGV
-        assert "crashed" not in server.log_tail() and "Fatal" not in server.log_tail()
+        logs = server.log_tail() + "".join(path.read_text() for path in server.directory.glob("o*.log"))
+        assert "crashed" not in logs and "Fatal" not in logs
 
 
-def test_the_watchdog_writes_the_stack_of_a_server_that_stands_still() -> None:
-    with ServerProcess("gossamer", ["--enable-debug-command", "yes"]) as server, server.client() as client:
+@pytest.mark.parametrize("sentinel", [False, True])
+def test_a_report_goes_into_the_new_file_of_a_rotated_log(sentinel: bool) -> None:
+    if sentinel:
+        server = SentinelProcess("gossamer", ["logfile own.log"])
+        server.start()
+    else:
+        server = ServerProcess("gossamer", ["--logfile", "own.log"])
+    with server:
+        rotate_log(server)
+        assert server.process is not None
+        server.process.send_signal(signal.SIGSEGV)
+        assert server.process.wait(10) == -signal.SIGSEGV
+        log = (server.directory / "own.log").read_text()
+        assert "Fatal Python error" in log and "crashed by signal" in log
+
+
+@pytest.mark.parametrize("crash_log", ["yes", "no"])
+def test_the_watchdog_writes_the_stack_of_a_server_that_stands_still(crash_log: str) -> None:
+    directives = ["--enable-debug-command", "yes", "--crash-log-enabled", crash_log]
+    with ServerProcess("gossamer", directives) as server, server.client() as client:
         client.call("CONFIG", "SET", "watchdog-period", "200")
         client.call("DEBUG", "SLEEP", "0.7")
         wait_until(lambda: "the server stood still for" in server.log_tail(), what="the watchdog's line")

@@ -60,22 +60,25 @@ class CrashReport:
         enabled = self.engine.config.settings.crash_log_enabled
         for number in FATAL:
             self.library.signal(int(number), self.handler if enabled else None)
+        self.reopen()  # the watchdog writes there too
         if enabled:
-            self.reopen()
+            if self.descriptor >= 0:
+                faulthandler.enable(self.descriptor)
             place = ctypes.cast(self.stack, ctypes.c_void_p).value
             self.library.sigaltstack(ctypes.byref(SignalStack(place, 0, STACK_BYTES)), None)
 
     def reopen(self) -> None:
-        """Let C code write into the file that is the log now."""
-        before = self.descriptor
+        """Let C code write into the file that is the log now, by the descriptor that faulthandler holds."""
         try:
             flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
-            self.descriptor = os.open(self.log.path, flags, 0o644) if self.log.path else os.dup(1)
+            opened = os.open(self.log.path, flags, 0o644) if self.log.path else os.dup(1)
         except OSError:
             return  # the log cannot be written now; what was open stays
-        faulthandler.enable(self.descriptor)
-        if before >= 0:
-            os.close(before)
+        if self.descriptor < 0:
+            self.descriptor = opened
+        else:
+            os.dup2(opened, self.descriptor, inheritable=False)
+            os.close(opened)
 
     def on_signal(self, number: int) -> None:
         """The second handler: whatever fails here, the process ends by the signal."""
