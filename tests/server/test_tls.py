@@ -11,7 +11,8 @@ from gossamer.base.compat import REDIS_72
 from gossamer.config.config import Config
 from gossamer.server.network.connection import TlsError
 from gossamer.server.network.reception import wants_tls
-from gossamer.server.network.tls import TlsTransport, client_context, server_context
+from gossamer.server.network.tls import client_context, server_context
+from gossamer.server.network.tls_transport import TlsTransport
 from support.certificates import make_certificates
 from support.servers import ServerAbsent, ServerProcess, free_port, start_gossamer, start_peer, wait_until
 

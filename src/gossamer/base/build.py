@@ -186,6 +186,7 @@ FAST_MODULES: Final = (
     "gossamer.server.network.outgoing",
     "gossamer.server.network.poller",
     "gossamer.server.network.reception",
+    "gossamer.server.network.tls_transport",
 )
 
 

@@ -1,22 +1,11 @@
-"""TLS: contexts made from the tls-* directives, and a transport from ciphertext to plaintext and back.
-
-Owns: what each directive means to OpenSSL; the handshake's progress.
-Must not know: sockets. The event loop moves the bytes:
-
-    plaintext = transport.receive(what arrived)     then send transport.output()
-    send transport.send(reply)
-
-Invariants: plaintext given before the handshake is over is kept and encrypted when it is; after a TlsError
-the output may hold an alert that is worth sending before the connection is closed.
-"""
+"""TLS contexts, made from the tls-* directives. Owns what each directive means to OpenSSL."""
 
 import ssl
-from typing import Any, Final
+from typing import Final
 
 from gossamer.config.config import Config
-from gossamer.server.network.connection import TlsError, Transport
-
-READ_CHUNK_BYTES: Final = 64 * 1024
+from gossamer.server.network.connection import TlsError
+from gossamer.server.network.tls_transport import TlsTransport
 
 _PROTOCOLS: Final = (
     (b"tlsv1", ssl.TLSVersion.TLSv1, ssl.OP_NO_TLSv1),
@@ -147,120 +136,6 @@ def load_authorities(context: ssl.SSLContext, config: Config) -> None:
 
 def path_text(path: bytes) -> str:
     return path.decode("utf-8", "surrogateescape")
-
-
-class TlsTransport(Transport):
-    """One connection's TLS state. `established`: the handshake is over; `ended`: the peer sends no more."""
-
-    def __init__(self, context: ssl.SSLContext, server_side: bool = True) -> None:
-        super().__init__()
-        self.arriving = ssl.MemoryBIO()
-        self.leaving = ssl.MemoryBIO()
-        self.object = context.wrap_bio(self.arriving, self.leaving, server_side=server_side)
-        self.waiting: list[bytes] = []
-        self.established = False
-        self.ended = False
-        self.closed = False
-
-    def start(self) -> bytes:
-        self.shake_hands()
-        return self.output()
-
-    def is_established(self) -> bool:
-        return self.established
-
-    def receive(self, ciphertext: bytes) -> bytes:
-        """The plaintext in what arrived (empty while the handshake goes on); then call output().
-
-        Raises TlsError if the peer breaks the protocol or is refused.
-        """
-        self.arriving.write(ciphertext)
-        if not self.established and not self.shake_hands():
-            return b""
-        pieces: list[bytes] = []
-        size = min(max(len(ciphertext), 256), READ_CHUNK_BYTES)  # so much is allocated for each read
-        try:
-            while True:
-                piece = self.object.read(size)
-                if not piece:
-                    self.ended = True
-                    break
-                pieces.append(piece)
-                if len(piece) < size and not self.arriving.pending:
-                    break  # another read would only raise, which costs more than decrypting
-        except ssl.SSLWantReadError:
-            pass
-        except ssl.SSLZeroReturnError:
-            self.ended = True
-        except ssl.SSLError as error:
-            raise TlsError(reason_of(error)) from None
-        return pieces[0] if len(pieces) == 1 else b"".join(pieces)
-
-    def shake_hands(self) -> bool:
-        """Go on with the handshake as far as the bytes reach; True when it is over."""
-        try:
-            self.object.do_handshake()
-        except ssl.SSLWantReadError:
-            return False
-        except ssl.SSLError as error:
-            raise TlsError(reason_of(error)) from None
-        self.established = True
-        for plaintext in self.waiting:
-            self.encrypt(plaintext)
-        self.waiting = []
-        return True
-
-    def send(self, plaintext: bytes) -> bytes:
-        """The ciphertext to send for it, with whatever else is to be sent."""
-        if not self.established:
-            self.waiting.append(plaintext)
-        elif not self.closed:
-            self.encrypt(plaintext)
-        return self.output()
-
-    def encrypt(self, plaintext: bytes) -> None:
-        written = self.object.write(plaintext) if plaintext else 0
-        while written < len(plaintext):
-            written += self.object.write(memoryview(plaintext)[written:])
-
-    def output(self) -> bytes:
-        """What is to be sent to the peer now: handshake, alerts, session tickets."""
-        return self.leaving.read() if self.leaving.pending else b""
-
-    def close(self) -> bytes:
-        """The bytes that say goodbye; the connection may be closed once they are sent."""
-        if self.established and not self.closed:
-            self.closed = True
-            try:
-                self.object.unwrap()
-            except ssl.SSLError:
-                pass  # the peer has not said goodbye yet, and need not
-        return self.output()
-
-    def peer_certificate(self) -> bytes | None:
-        """The peer's certificate in DER, if it showed one."""
-        return self.object.getpeercert(True)
-
-    def peer_names(self, field: bytes) -> list[bytes]:
-        if field == b"off" or not self.object.server_side:
-            return []
-        certificate: Any = self.object.getpeercert() or {}
-        pairs = [pair for part in certificate.get("subject", ()) for pair in part]
-        pairs += certificate.get("subjectAltName", ())
-        wanted = "URI" if field == b"URI" else "commonName"
-        return [name.encode() for kind, name in pairs if kind == wanted]
-
-    def describe(self) -> str:
-        """Version and cipher in use, for the log."""
-        cipher = self.object.cipher()
-        return f"{self.object.version()} {cipher[0] if cipher else 'no cipher'}"
-
-
-def reason_of(error: ssl.SSLError) -> str:
-    """OpenSSL's reason in few words."""
-    if isinstance(error, ssl.SSLCertVerificationError):
-        return f"certificate verify failed: {error.verify_message}"
-    return (error.reason or str(error)).lower().replace("_", " ")
 
 
 def new_transport(context: object) -> TlsTransport:
