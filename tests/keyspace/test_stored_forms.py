@@ -7,7 +7,7 @@ import pytest
 
 from gossamer.base.clock import ManualClock
 from gossamer.base.limits import POLICIES
-from gossamer.datatypes.stream_packing import RestingStream
+from gossamer.datatypes.stream_packing import PackedStream
 from gossamer.datatypes.streams import Stream
 from gossamer.keyspace.defrag import MOVING, REGION_SHIFT, Defragmenter
 from gossamer.keyspace.expiry import ExpireCycle
@@ -322,7 +322,7 @@ def test_a_small_hash_stays_packed_without_its_last_expire_time(loss: tuple) -> 
 
 @pytest.mark.parametrize(
     ("entries", "size", "most", "form"),
-    [(10, 300, 10, bytes), (300, 20, 20, bytes), (60, 300, 60, RestingStream), (600, 300, 20, RestingStream),
+    [(10, 300, 10, bytes), (300, 20, 20, bytes), (60, 300, 60, PackedStream), (600, 300, 20, PackedStream),
      (90, 3000, 90, Stream), (2, 20_000, 2, Stream)],
 )  # fmt: skip
 def test_the_form_of_a_stream_among_many_follows_from_its_size(

@@ -5,7 +5,7 @@ Owns groups, consumers and their pending entries; knows neither the stream nor k
     row of a group's pending entries:     id | delivery time in ms | delivery count | number of the consumer
     row of a consumer's pending entries:  id
 
-A group of a resting stream (stream_packing.py) is packed, and a command unpacks only the consumers that it needs.
+A group of a PackedStream (stream_packing.py) is bytes, and a command unpacks only the consumers that it needs.
 
     group:     size u32 | name size u32 | name | last id | entries read | next number | pending | row ... | consumer ...
     consumer:  size u32 | name size u32 | name | number | seen time | active time | row ...       numbers are i64

@@ -1,6 +1,6 @@
 """A stream between commands, where streams are many: byte strings in place of its objects.
 
-The objects of a stream with a group take about 2 KB, which a forked child has to copy. A RestingStream is two lists of
+The objects of a stream with a group take about 2 KB, which a forked child has to copy. A PackedStream is two lists of
 blocks, and a short one is stored as those blocks joined. A command gets a Stream that shares the list of nodes, and
 unpacks only the groups that it names. So it must store the stream after any change, or the head would be outdated.
 
@@ -29,18 +29,18 @@ from gossamer.datatypes.stream_ids import ID_BYTES, ID_MIN
 from gossamer.datatypes.streams import COPIED_NODE_MAX_BYTES, NODE_OVERHEAD_BYTES, Stream
 from gossamer.datatypes.value import OBJECT_BYTES, Value, heap_bytes
 
-# A write copies all of a joined stream. Above this size the objects of a resting one are under 5% of it.
+# A write copies all of a joined stream. Above this size the objects of a packed one are under 5% of it.
 JOINED_MAX_BYTES: Final = 5120
 # From this size on, a joined stream is padded to a multiple of the step, so that most writes fit where it is.
 PADDED_FROM_BYTES: Final = 1024
 PADDING_STEP_BYTES: Final = 512
 # Above this size the objects of a stream with some dozens of consumers are under 5% of it.
-RESTING_MAX_BYTES: Final = 256 * 1024
+PACKED_MAX_BYTES: Final = 256 * 1024
 # A command searches the groups, and copies the one that it names.
 GROUPS_MAX: Final = 256
 GROUP_MAX_BYTES: Final = 8 * 1024
-SHRUNK_MAX_BYTES: Final = 32 * 1024  # of a held stream that is put to rest again
-RESTING_BYTES: Final = 3 * OBJECT_BYTES + 32
+SHRUNK_MAX_BYTES: Final = 32 * 1024  # of a held stream that is packed again
+PACKED_BYTES: Final = 3 * OBJECT_BYTES + 32
 
 _PADDING: Final = bytes(PADDING_STEP_BYTES)
 _IDS_AT: Final = 2 * SIZE_BYTES
@@ -52,7 +52,7 @@ _HEAD_BYTES: Final = _NODES_BYTES_AT + 9
 
 @final
 @mypyc_attr(acyclic=True)
-class RestingStream(Value):
+class PackedStream(Value):
     """What a database holds of a stream; commands never see it. `blocks` has the head, then the groups."""
 
     def __init__(self, blocks: list[bytes], nodes: list[bytes]) -> None:
@@ -76,13 +76,13 @@ class RestingStream(Value):
         return load(self.blocks[0], _NODES_BYTES_AT, 8)
 
     def memory_bytes(self) -> i64:
-        total: i64 = RESTING_BYTES + self.nodes_bytes() + i64(len(self.nodes)) * NODE_OVERHEAD_BYTES
+        total: i64 = PACKED_BYTES + self.nodes_bytes() + i64(len(self.nodes)) * NODE_OVERHEAD_BYTES
         for i in range(i64(len(self.blocks))):
             total += heap_bytes(len(lent(self.blocks[i]))) + 8
         return total
 
     def joined_bytes(self) -> i64:
-        """Its size as pack_stream() joins it; -1 if it is too long for that."""
+        """Its size as join_stream() joins it; -1 if it is too long for that."""
         size: i64 = self.nodes_bytes()
         index: i64 = 0
         while index < len(self.blocks) and size <= JOINED_MAX_BYTES:
@@ -92,8 +92,8 @@ class RestingStream(Value):
             return -1
         return size if size < PADDED_FROM_BYTES else (size + PADDING_STEP_BYTES - 1) & -PADDING_STEP_BYTES
 
-    def copy(self) -> "RestingStream":
-        return RestingStream(self.blocks[:], self.nodes[:])
+    def copy(self) -> "PackedStream":
+        return PackedStream(self.blocks[:], self.nodes[:])
 
     def free_effort(self) -> i64:
         pieces: i64 = len(self.nodes)
@@ -153,9 +153,9 @@ def _write_head(stream: Stream, blocks: list[bytes]) -> None:
     splice_item(blocks, 0, 0, len(lent(blocks[0])), out)
 
 
-def _origin_of(stream: Stream) -> RestingStream:
+def _origin_of(stream: Stream) -> PackedStream:
     origin = stream.origin
-    assert isinstance(origin, RestingStream)
+    assert isinstance(origin, PackedStream)
     return origin
 
 
@@ -197,13 +197,13 @@ def to_hold(stream: Stream) -> Stream:
     return stream
 
 
-def put_to_rest(stream: Stream) -> Value:
-    """The RestingStream that it came from, brought up to date, or a new one; the stream itself if it cannot rest."""
+def pack_stream(stream: Stream) -> Value:
+    """The PackedStream that it came from, brought up to date, or a new one; failing that, the stream itself."""
     stream.settle()
-    if not _may_rest(stream):
+    if not _may_pack(stream):
         return to_hold(stream)
     if stream.origin is None:
-        stream.origin = RestingStream([b""], stream.nodes)
+        stream.origin = PackedStream([b""], stream.nodes)
     origin = _origin_of(stream)
     blocks = origin.blocks
     if not stream.lacks_groups and len(blocks) > 1:
@@ -222,7 +222,7 @@ def put_to_rest(stream: Stream) -> Value:
     return origin
 
 
-def _may_rest(stream: Stream) -> bool:
+def _may_pack(stream: Stream) -> bool:
     """What needs a newer RDB version (producers, released entries) stays an object, where a snapshot looks for it."""
     if stream.producers is not None or len(stream.groups) > GROUPS_MAX:
         return False
@@ -232,20 +232,20 @@ def _may_rest(stream: Stream) -> bool:
     last: i64 = len(stream.nodes) - 1
     if last >= 0 and len(lent(stream.nodes[last])) > COPIED_NODE_MAX_BYTES:
         return False
-    return stream.nodes_bytes <= RESTING_MAX_BYTES and stream.tally.bytes <= RESTING_MAX_BYTES
+    return stream.nodes_bytes <= PACKED_MAX_BYTES and stream.tally.bytes <= PACKED_MAX_BYTES
 
 
 def has_shrunk(stream: Stream) -> bool:
-    """Whether a held stream is small enough that its objects weigh, and could rest."""
-    return stream.accounted < SHRUNK_MAX_BYTES and stream.tally.bytes < GROUP_MAX_BYTES and _may_rest(stream)
+    """Whether a held stream is small enough that its objects weigh, and could be packed."""
+    return stream.accounted < SHRUNK_MAX_BYTES and stream.tally.bytes < GROUP_MAX_BYTES and _may_pack(stream)
 
 
-def pack_stream(resting: RestingStream) -> bytes | None:
+def join_stream(packed: PackedStream) -> bytes | None:
     """The blocks joined; None if they are too long."""
-    padding = resting.joined_bytes()
+    padding = packed.joined_bytes()
     if padding < 0:
         return None
-    pieces = resting.blocks + resting.nodes
+    pieces = packed.blocks + packed.nodes
     for piece in pieces:
         padding -= len(piece)
     if padding > 0:
@@ -253,19 +253,19 @@ def pack_stream(resting: RestingStream) -> bytes | None:
     return b"".join(pieces)
 
 
-def split_stream(packed: bytes) -> RestingStream:
-    """The reverse of pack_stream()."""
+def split_stream(joined: bytes) -> PackedStream:
+    """The reverse of join_stream()."""
     blocks: list[bytes] = []
     nodes: list[bytes] = []
-    groups: i64 = load(packed, SIZE_BYTES, SIZE_BYTES)
+    groups: i64 = load(joined, SIZE_BYTES, SIZE_BYTES)
     at: i64 = 0
     while len(blocks) <= groups:
-        end: i64 = at + load(packed, at, SIZE_BYTES)
-        blocks.append(cut(packed, at, end))
+        end: i64 = at + load(joined, at, SIZE_BYTES)
+        blocks.append(cut(joined, at, end))
         at = end
-    stop: i64 = at + read_i64_le(packed, _NODES_BYTES_AT)
+    stop: i64 = at + read_i64_le(joined, _NODES_BYTES_AT)
     while at < stop:
-        end = at + load(packed, at, SIZE_BYTES) + ID_BYTES
-        nodes.append(cut(packed, at, end))
+        end = at + load(joined, at, SIZE_BYTES) + ID_BYTES
+        nodes.append(cut(joined, at, end))
         at = end
-    return RestingStream(blocks, nodes)
+    return PackedStream(blocks, nodes)

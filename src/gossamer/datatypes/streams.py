@@ -100,7 +100,7 @@ class Stream(Value):
         self.nodes_bytes: i64 = 0
         self.tally: Tally = Tally()
         self.producers: Producers | None = None  # None stands for an unused one
-        self.origin: Value | None = None  # the RestingStream that it stands for (stream_packing.py)
+        self.origin: Value | None = None  # the PackedStream that it stands for (stream_packing.py)
         self.lacks_groups: bool = False  # `groups` has only those that were asked for
 
     def type_name(self) -> bytes:

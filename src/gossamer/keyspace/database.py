@@ -388,7 +388,9 @@ class Database(Storage):
             self.account(value)
             if isinstance(value, Hash):
                 self.timed_hashes.schedule(key, value)
-            if self.is_due_to_rest(value) or (value.accounted <= SHRUNK_BYTES and value.return_to_compact()):
+            if self.is_due_for_packing(value) or (
+                value.accounted <= SHRUNK_BYTES and value.return_to_compact()
+            ):
                 self.pack_held(key, value)
             return
         there: bool = self.find(key)

@@ -14,7 +14,7 @@ from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.lists import List
 from gossamer.datatypes.module_values import ModuleValue, pack_module, unpack_module
 from gossamer.datatypes.sets import Set
-from gossamer.datatypes.stream_packing import RestingStream, pack_stream, split_stream
+from gossamer.datatypes.stream_packing import PackedStream, join_stream, split_stream
 from gossamer.datatypes.value import (
     KIND_ARRAY_PACKED,
     KIND_HASH_COMPACT,
@@ -102,7 +102,7 @@ def encode_packed(value: Value) -> tuple[i64, bytes]:
     packed = value.packed()
     if packed is not None and len(packed) <= VALUE_MAX_BYTES:
         return value.packed_kind(), packed
-    packed = pack_stream(value) if isinstance(value, RestingStream) else None
+    packed = join_stream(value) if isinstance(value, PackedStream) else None
     if packed is not None:
         return KIND_STREAM_PACKED, packed
     packed = pack_array(value) if isinstance(value, Array) else None

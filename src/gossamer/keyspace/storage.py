@@ -29,7 +29,7 @@ from gossamer.datatypes.packed_content import all_keys, keys_in
 from gossamer.datatypes.packed_expiry import average_expire_ms, live_keys_in
 from gossamer.datatypes.packed_random import find_random
 from gossamer.datatypes.packed_table import ACCESS_BYTES, PackedTable
-from gossamer.datatypes.stream_packing import RestingStream, has_shrunk, put_to_rest, split_stream, to_hold
+from gossamer.datatypes.stream_packing import PackedStream, has_shrunk, pack_stream, split_stream, to_hold
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.strings import StringBuffer
 from gossamer.datatypes.value import (
@@ -120,7 +120,7 @@ class Storage:
             if isinstance(held, StringBuffer):
                 return held.value()
             assert isinstance(held, Value)
-            return held.unpacked() if isinstance(held, RestingStream) else held
+            return held.unpacked() if isinstance(held, PackedStream) else held
         if table.at_meta & META_OBJECT and not self.state.has_child:
             return decode_packed(kind, table.outside.strings[table.found_reference()], self.state)
         return decode_packed(kind, table.found_payload(), self.state)
@@ -134,7 +134,7 @@ class Storage:
                 return split_stream(lent(table.outside.strings[table.found_reference()])).opened(False)
             return split_stream(table.found_payload()).opened(False)
         held = table.found_object() if kind == KIND_OBJECT else None
-        if isinstance(held, RestingStream):
+        if isinstance(held, PackedStream):
             return held.opened(self.state.has_child)
         return held if isinstance(held, Stream) else None
 
@@ -189,15 +189,15 @@ class Storage:
         return encode_packed(value)
 
     def stored_form(self, value: Value) -> Value:
-        """The value, or a stream at rest. The first few busy ones stay objects, which are quicker."""
+        """The value, or a packed stream. The first few busy ones stay objects, which are quicker."""
         if not isinstance(value, Stream):
             return value
         if self.held_streams < FEW_STREAMS:
             if value.lacks_groups or len(value.groups) > 0 or value.entries_added > QUIET_MAX_ADDED:
                 return to_hold(value)
-        return put_to_rest(value)
+        return pack_stream(value)
 
-    def is_due_to_rest(self, held: Value) -> bool:
+    def is_due_for_packing(self, held: Value) -> bool:
         return self.held_streams > FEW_STREAMS and isinstance(held, Stream) and has_shrunk(held)
 
     def insert_value(self, key: bytes, value: Value, expire_ms: i64) -> None:
@@ -217,7 +217,7 @@ class Storage:
     def replace_found_value(self, key: bytes, value: Value, expire_ms: i64) -> None:
         """Put a value that is not held, or the entry's own stream, in place of that of the entry found last."""
         value = self.stored_form(value)
-        if isinstance(value, RestingStream) and self.overwrite_found_stream(value):
+        if isinstance(value, PackedStream) and self.overwrite_found_stream(value):
             self.table.set_found_head(self.table.at_meta, expire_ms)
             return
         kind, packed = self.encoded(value)
@@ -240,16 +240,16 @@ class Storage:
             elif kind == KIND_ARRAY_PACKED:
                 self.packed_arrays += 1
 
-    def overwrite_found_stream(self, resting: RestingStream) -> bool:
+    def overwrite_found_stream(self, packed: PackedStream) -> bool:
         """Write a stream over the joined one found last; False, and nothing done, unless its size is the same."""
         table = self.table
-        if table.at_meta & META_KIND != KIND_STREAM_PACKED or resting.joined_bytes() != table.found_length():
+        if table.at_meta & META_KIND != KIND_STREAM_PACKED or packed.joined_bytes() != table.found_length():
             return False
         at: i64 = 0
-        for block in resting.blocks:
+        for block in packed.blocks:
             self.overwrite_found_payload(at, block)
             at += len(block)
-        for block in resting.nodes:
+        for block in packed.nodes:
             self.overwrite_found_payload(at, block)
             at += len(block)
         return True

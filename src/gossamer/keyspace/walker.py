@@ -11,7 +11,7 @@ from mypy_extensions import i64
 from gossamer.base.intrinsics import lent
 from gossamer.datatypes.buckets import DIRECTORY_SLOT_BYTES, META_KIND
 from gossamer.datatypes.packed_table import PackedTable
-from gossamer.datatypes.stream_packing import RestingStream
+from gossamer.datatypes.stream_packing import PackedStream
 from gossamer.datatypes.strings import StringBuffer
 from gossamer.datatypes.value import KIND_HASH_COMPACT, KIND_LAST_STRING, KIND_OBJECT, KIND_STRING, Value
 from gossamer.keyspace.database import Database
@@ -68,7 +68,7 @@ class Walker:
                 self.payload = held.value()
                 return True
             assert isinstance(held, Value)
-            self.value = held.unpacked() if isinstance(held, RestingStream) else held
+            self.value = held.unpacked() if isinstance(held, PackedStream) else held
             self.kind = KIND_OBJECT
             return True
         if kind >= KIND_HASH_COMPACT:

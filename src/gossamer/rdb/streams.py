@@ -370,7 +370,7 @@ class StreamType(ValueType):
 
     def version_for(self, value: Value, version: int, for_valkey: bool) -> int:
         if not isinstance(value, Stream):
-            return version  # a resting stream has neither released entries nor producers
+            return version  # a packed stream has neither released entries nor producers
         if _has_released(value):
             return at_least(version, VERSION_WITH_ARRAYS)
         return version if value.producers is None else at_least(version, VERSION_WITH_IDEMPOTENCE)

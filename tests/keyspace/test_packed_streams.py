@@ -1,4 +1,4 @@
-"""Streams are joined into bytes, at rest or held as objects; commands, effects and saved forms must not notice."""
+"""Streams are joined into bytes, packed or held as objects; commands, effects and saved forms must not notice."""
 
 import random
 from collections import Counter
@@ -9,7 +9,7 @@ from gossamer.base.build import compiled
 from gossamer.base.clock import ManualClock
 from gossamer.base.compat import REDIS_88
 from gossamer.config.config import Config
-from gossamer.datatypes.stream_packing import GROUPS_MAX, RestingStream
+from gossamer.datatypes.stream_packing import GROUPS_MAX, PackedStream
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
 from gossamer.keyspace import storage
@@ -94,19 +94,19 @@ def test_streams_among_many_behave_as_objects_do(monkeypatch, node_entries, size
             for database in server.databases:
                 held = server.held(database)
                 assert database.values_bytes == sum(each.accounted for each in held)
-                resting = [each for each in held if isinstance(each, RestingStream)]
-                assert all(each.accounted == each.memory_bytes() for each in resting)
+                packed = [each for each in held if isinstance(each, PackedStream)]
+                assert all(each.accounted == each.memory_bytes() for each in packed)
                 if server.many:
-                    forms.update(resting=len(resting), joined=database.size() - len(held))
+                    forms.update(packed=len(packed), joined=database.size() - len(held))
                 else:
-                    assert database.held_streams == len(held) - len(resting)
+                    assert database.held_streams == len(held) - len(packed)
         return seen
 
     forms = Counter()
     among_many = run(Server(many=True))
-    assert forms["joined"] > 100 and (forms["resting"] > 100 or max(sizes) == 20)
+    assert forms["joined"] > 100 and (forms["packed"] > 100 or max(sizes) == 20)
     if not compiled():  # which takes no patch: there, quiet streams without groups are packed on both sides
-        monkeypatch.setattr(storage, "put_to_rest", storage.to_hold)
+        monkeypatch.setattr(storage, "pack_stream", storage.to_hold)
     for got, expected in zip(among_many, run(Server(many=False)), strict=True):
         assert got == expected
 
@@ -121,7 +121,7 @@ def test_streams_among_many_behave_as_objects_do(monkeypatch, node_entries, size
     ],
     ids=["pending entries", "groups", "a released entry", "producers"],
 )
-def test_a_stream_that_cannot_rest_becomes_a_whole_object(growth):
+def test_a_stream_that_cannot_be_packed_becomes_a_whole_object(growth):
     servers = Server(many=True), Server(many=False)
     for server in servers:
         for number in range(700):
@@ -131,7 +131,7 @@ def test_a_stream_that_cannot_rest_becomes_a_whole_object(growth):
             for consumer in "bcd":
                 server(f"XREADGROUP GROUP {group} {consumer} COUNT 2 STREAMS a >")
     many, few = servers
-    assert [type(each) for each in many.held(many.client.db)] == [RestingStream]
+    assert [type(each) for each in many.held(many.client.db)] == [PackedStream]
     assert SnapshotContent(many.engine.keyspace, Config(REDIS_88)).version_for_values(12) == 12
     for line in [*growth, *CHECKS]:
         assert many(line) == few(line)
@@ -140,7 +140,7 @@ def test_a_stream_that_cannot_rest_becomes_a_whole_object(growth):
     assert (type(got), got.tally.bytes) == (Stream, expected.tally.bytes)
 
 
-def test_a_stream_rests_again_once_its_backlog_is_gone():
+def test_a_stream_is_packed_again_once_its_backlog_is_gone():
     server = Server(many=True)
     server("XGROUP CREATE a g 0 MKSTREAM")
     server("EXPIRE a 100")
@@ -149,7 +149,7 @@ def test_a_stream_rests_again_once_its_backlog_is_gone():
     server("XREADGROUP GROUP g c STREAMS a >")
     assert [type(each) for each in server.held(server.client.db)] == [Stream]
     assert server("XACK a g " + " ".join(f"{number}-1" for number in range(1, 700))) == b":699\r\n"
-    assert [type(each) for each in server.held(server.client.db)] == [RestingStream]
+    assert [type(each) for each in server.held(server.client.db)] == [PackedStream]
     assert server("XTRIM a MAXLEN 1") == b":699\r\n"
     assert (server.held(server.client.db), server.client.db.values_bytes) == ([], 0)
     assert server("XPENDING a g").startswith(b"*4\r\n:1\r\n$5\r\n700-1\r\n")
