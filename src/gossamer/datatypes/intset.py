@@ -25,6 +25,7 @@ from librt.strings import (
 from mypy_extensions import i16, i32, i64
 
 from gossamer.base.errors import CorruptError
+from gossamer.base.intrinsics import spliced
 
 HEADER_BYTES: Final = 8
 EMPTY: Final = b"\x02\x00\x00\x00\x00\x00\x00\x00"
@@ -126,14 +127,10 @@ def add(data: bytes, value: i64) -> bytes:
     index: i64 = search(data, value)
     if index < size and _read_value(data, index, width) == value:
         return data
-    writer = _start(width, size + 1)
-    split: i64 = HEADER_BYTES + index * width
-    if index > 0:
-        writer.write(data[HEADER_BYTES:split])
+    writer = BytesWriter()
     _write_value(writer, value, width)
-    if index < size:
-        writer.write(data[split:])
-    return writer.getvalue()
+    split: i64 = HEADER_BYTES + index * width
+    return spliced(data, split, split, writer, HEADER_BYTES, width | (size + 1) << 32)
 
 
 def _widen(data: bytes, value: i64, width: i64, needed: i64) -> bytes:
@@ -155,10 +152,7 @@ def remove_index(data: bytes, index: i64) -> bytes:
     """The set without the value at `index`."""
     width: i64 = data[0]
     split: i64 = HEADER_BYTES + index * width
-    writer = _start(width, count(data) - 1)
-    writer.write(data[HEADER_BYTES:split])
-    writer.write(data[split + width :])
-    return writer.getvalue()
+    return spliced(data, split, split + width, b"", HEADER_BYTES, width | (count(data) - 1) << 32)
 
 
 def remove(data: bytes, value: i64) -> bytes:
