@@ -6,6 +6,7 @@
 #define GOSSAMER_INTRINSICS_H
 
 #include <sys/socket.h>
+#include <sys/uio.h>
 
 #include "byteswriter_extra_ops.h"
 
@@ -15,6 +16,7 @@
 #define INTRINSIC static inline
 #endif
 #define COPIED_MAX_BYTES 65536
+#define PIECES_MAX 1024 /* IOV_MAX */
 #define SMALL_OBJECT_BYTES 512 /* CPython leaves larger ones to malloc */
 
 /* CPython's trashcan defers freeing deeply nested objects by linking their garbage collector headers. mypyc uses it for
@@ -239,6 +241,11 @@ INTRINSIC void prefetch_lines(uintptr_t at, int64_t size) {
     }
 }
 
+INTRINSIC char intrinsic_prefetch_object(PyObject *held, int64_t size) {
+    prefetch_lines((uintptr_t)held, size);
+    return 1;
+}
+
 INTRINSIC char intrinsic_prefetch_slot(PyObject *items, int64_t index) {
     prefetch_lines((uintptr_t)((PyListObject *)items)->ob_item + index * sizeof(PyObject *), 1);
     return 1;
@@ -274,6 +281,19 @@ static inline int64_t intrinsic_transmit(PyObject *sock, int64_t descriptor, PyO
         return taken < 0 ? CPY_LL_INT_ERROR : taken;
     }
     ssize_t sent = send(descriptor, v.at, Py_MIN(v.size, INT_MAX), 0);
+    if (sent < 0) PyErr_SetFromErrno(PyExc_OSError);
+    return sent < 0 ? CPY_LL_INT_ERROR : sent;
+}
+
+static inline int64_t intrinsic_transmit_pieces(PyObject *sock, int64_t descriptor, PyObject *pieces) {
+    struct iovec spans[PIECES_MAX];
+    int count = (int)Py_MIN(Py_SIZE(pieces), PIECES_MAX);
+    for (int i = 0; i < count; i++) {
+        ByteView v = view_of(PyList_GET_ITEM(pieces, i));
+        if (is_outside(v.size, 0, 0)) return CPY_LL_INT_ERROR;
+        spans[i] = (struct iovec){.iov_base = v.at, .iov_len = v.size};
+    }
+    ssize_t sent = sendmsg(descriptor, &(struct msghdr){.msg_iov = spans, .msg_iovlen = count}, 0);
     if (sent < 0) PyErr_SetFromErrno(PyExc_OSError);
     return sent < 0 ? CPY_LL_INT_ERROR : sent;
 }

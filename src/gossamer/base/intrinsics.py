@@ -152,6 +152,10 @@ def double_of_bits(bits: i64) -> float:
 # -- hints to the processor's cache; what does not exist is ignored ---------------------------------------
 
 
+def prefetch_object(held: object, size: i64) -> None:
+    """Fetch the first bytes of an object."""
+
+
 def prefetch_slot(items: list[Any], index: i64) -> None:
     """Fetch the reference to an item."""
 
@@ -164,7 +168,7 @@ def prefetch_span(data: bytes | bytearray, start: i64, end: i64) -> None:
     """Fetch a range."""
 
 
-# -- sockets that do not block; both raise OSError --------------------------------------------------------
+# -- sockets that do not block; all raise OSError ---------------------------------------------------------
 # The descriptor is -1 for an object that only behaves like a socket.
 
 
@@ -177,4 +181,10 @@ def receive(sock: Any, descriptor: i64, size: i64) -> bytes:
 def transmit(sock: Any, descriptor: i64, data: bytes | BytesWriter) -> i64:
     """Send to a socket with that descriptor; returns how many bytes it took."""
     sent: i64 = sock.send(data if isinstance(data, bytes) else data.getvalue())
+    return sent
+
+
+def transmit_pieces(sock: Any, descriptor: i64, pieces: list[bytes]) -> i64:
+    """transmit() of the first 1,024 pieces in one call; the socket is a real one."""
+    sent: i64 = sock.sendmsg(pieces[:1024])
     return sent

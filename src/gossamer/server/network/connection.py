@@ -14,7 +14,7 @@ from librt.strings import BytesWriter
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.errors import GossamerError, ProtocolError
-from gossamer.base.intrinsics import receive, transmit
+from gossamer.base.intrinsics import receive, transmit, transmit_pieces
 from gossamer.engine.access.enforcing import log_in_by_certificate
 from gossamer.engine.client import (
     GATE_AUTHENTICATION,
@@ -369,7 +369,7 @@ class Connection(ClientEndpoint):
         sent: i64 = 0
         try:
             if isinstance(data, list):
-                sent = self.socket.sendmsg(data)
+                sent = transmit_pieces(self.socket, self.direct, data)
             else:
                 sent = transmit(self.socket, self.direct, data)
         except (BlockingIOError, InterruptedError):
