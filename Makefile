@@ -212,7 +212,7 @@ pods: setup $(STAMPS)/test-tools ## pods without Kubernetes: servers that come a
 ##@ Benchmarks
 .PHONY: bench bench-modules kit failovers reshards moves cluster-costs cluster-figures scaling slopes
 
-bench: setup $(STAMPS)/test-tools ## speed and memory beside Redis and Valkey, about 10 minutes; ARGS="--rows sessions" narrows it
+bench: setup $(STAMPS)/test-tools ## speed and memory beside Redis and Valkey, about 25 minutes; ARGS="--rows sessions" narrows it
 	@PYTHONPATH=tests $(BIN)/python -m bench $(ARGS)
 
 bench-modules: setup $(STAMPS)/test-tools ## the built-in modules beside Redis Stack (GOSSAMER_STACK_MODULES), about 6 minutes; ARGS="json --sizes 20000"

@@ -42,7 +42,7 @@ def arguments() -> argparse.Namespace:
         "--rows", type=words, default=[], help="words in the names of loads and shapes, such as tls,hash"
     )
     parser.add_argument("--pipeline", type=words, default=["1", "16"], help="pipeline depths")
-    parser.add_argument("--pairs", type=int, default=5, help="runs of each server, taken in turn")
+    parser.add_argument("--pairs", type=int, help="runs of each server, taken in turn (15 of a load, else 5)")
     parser.add_argument("--requests", type=int, help="requests a run (LRANGE and MSET take a part of them)")
     parser.add_argument("--keys", type=int, default=1_000_000, help="keys of the other parts")
     parser.add_argument(
@@ -61,6 +61,8 @@ def arguments() -> argparse.Namespace:
         help=f"write a narrowed run, or another part, to {OUTPUT.name} as well",
     )
     chosen = parser.parse_args()
+    chosen.load_pairs = chosen.pairs or 15
+    chosen.pairs = chosen.pairs or 5
     unknown = [part for part in chosen.only if part not in PARTS]
     unknown += [name for name in chosen.tests if name not in {test.name.lower() for test in speed.TESTS}]
     unknown += [word for word in chosen.rows if not named([word], (*LOADS, *footprint.SHAPES))]
@@ -113,7 +115,7 @@ def named(words: list[str], rows: tuple) -> list:
 def run_production(
     chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path | None
 ) -> list[str]:
-    turns = 1 if chosen.quick else chosen.pairs
+    turns = 1 if chosen.quick else chosen.load_pairs
     depths = [int(depth) for depth in chosen.pipeline]
     print(
         f"production: {' / '.join(commands)}; pipeline, load, {', '.join(production.header(0)[1:])}",
