@@ -62,6 +62,35 @@ def test_a_hash_is_a_mapping(entries: int, steps: list[tuple[bool, bytes, bytes]
     assert as_dict(Hash.from_pairs(value.items(), value.limits)) == model
 
 
+@given(
+    st.sampled_from([3, 128]),
+    st.dictionaries(st.one_of(SHORT, TEXT), st.one_of(SHORT, TEXT), min_size=1, max_size=12),
+    st.lists(st.tuples(st.integers(0, 13), st.one_of(SHORT, TEXT, st.just(b"w" * 9000))), max_size=8),
+    st.booleans(),
+)
+def test_updating_fields_together_gives_the_bytes_of_setting_each(entries, content, changes, in_order):
+    together, singly = Hash(limits_of(entries)), Hash(limits_of(entries))
+    for field, text in content.items():
+        together.set(field, text)
+        singly.set(field, text)
+    fields = [*content, b"new", b"newer"]
+    pairs = [(number % len(fields), text) for number, text in changes]
+    flat = [word for at, text in (sorted(pairs) if in_order else pairs) for word in (fields[at], text)]
+    last = fields[-3]
+    together.get(last)  # its position is remembered
+    done = together.update_in_order(flat, 0)
+    for index in range(0, done, 2):
+        assert not singly.set(flat[index], flat[index + 1])
+    assert (together.packed(), together.encoding()) == (singly.packed(), singly.encoding())
+    assert together.get(last) == singly.get(last)
+
+
+def test_fields_are_updated_together_up_to_the_first_that_is_out_of_order() -> None:
+    value = Hash.from_pairs([b"a", b"1", b"b", b"2", b"c", b"3"], limits_of())
+    assert value.update_in_order([b"a", b"one", b"c", b"", b"b", b"two"], 0) == 4
+    assert value.items() == [b"a", b"one", b"b", b"2", b"c", b""]
+
+
 def test_the_threshold_of_fields_makes_a_hash_large_for_good() -> None:
     value = Hash(limits_of(entries=3))
     for field in (b"a", b"b", b"c"):

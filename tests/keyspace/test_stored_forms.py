@@ -9,6 +9,7 @@ from gossamer.base.clock import ManualClock
 from gossamer.base.limits import POLICIES
 from gossamer.datatypes.stream_packing import PackedStream
 from gossamer.datatypes.streams import Stream
+from gossamer.keyspace import storage
 from gossamer.keyspace.defrag import MOVING, REGION_SHIFT, Defragmenter
 from gossamer.keyspace.expiry import ExpireCycle
 from gossamer.keyspace.storage import FEW_STREAMS
@@ -433,3 +434,36 @@ def test_prefetching_passes_over_values_that_are_objects(by_slot: bool) -> None:
     server("MSET", *(word for pair in model.items() for word in pair))
     server("RPUSH", "list", *[b"x" * 100] * 200)
     assert server("MGET", "list", "absent", *model) == [None, None, *model.values()]
+
+
+@pytest.mark.parametrize("by_slot", [False, True])
+def test_any_request_may_be_prefetched_for_any_value(by_slot: bool, monkeypatch) -> None:
+    monkeypatch.setattr(storage, "PREFETCH_MIN_BYTES", 0)  # compiled code has its own, which the data exceeds
+    server = Server(by_slot=by_slot)
+    members = [b"member:%d" % number for number in range(600)]
+    server("SET", "string", b"x" * 600_000)
+    server("APPEND", "string", "y")
+    server("SADD", "set", *members)
+    server("SADD", "set of integers", *range(500))
+    server("HSET", "hash", *members * 2)
+    server("HSET", "hash, packed", *members[:200])
+    server("ZADD", "zset", *(word for member in members for word in (1, member)))
+    server("RPUSH", "list", *members * 4)
+    for _ in range(40):
+        server("XADD", "tail", "*", "field", LONG * 3)
+    server("XGROUP", "CREATE", "tail, empty", "g" * 6000, "$", "MKSTREAM")
+    keys = server.db.keys()
+    before = [server("DUMP", key) for key in keys]
+    requests = [
+        [b"ANY", key, *rest] for key in [*keys, b"absent"] for rest in ([], [members[7]], [b"", b"1"])
+    ]
+    requests += [[b"PING"]] * 8
+    rng = random.Random(1)
+    for count in (1, 2, 16, 32, 33, len(requests)):
+        for _ in range(20):
+            first, *others = rng.sample(requests, count)
+            server.db.prefetch_requests(first, others)
+    assert [server("DUMP", key) for key in keys] == before
+    many = keys * 8
+    assert server("EXISTS", *many) == server("TOUCH", *many) == len(many)
+    assert server("UNLINK", *many) == len(keys)

@@ -76,10 +76,11 @@ def store_pairs(session: Session, value: Hash | None, argv: list[bytes]) -> i64:
         value = Hash(session.limits)
     else:
         before = value.packed()
+    index: i64 = 2
     if size > 4:
         value.expect((size - 2) >> 1)
+        index = value.update_in_order(argv, index)
     added: i64 = 0
-    index: i64 = 2
     while index < size:
         if value.set(argv[index], argv[index + 1]):
             added += 1
@@ -219,6 +220,8 @@ def hincrbyfloat(session: Session, argv: list[bytes]) -> None:
 
 def propagate_pairs(session: Session, key: bytes, pairs: list[bytes], expire_ms: i64) -> None:
     """Propagate fields and values with one expiry time (negative: none), in commands that the release has."""
+    if not session.listener.wants_effects():
+        return
     if expire_ms >= 0 and session.limits.compat.propagates_hsetex:
         count = format_int(len(pairs) // 2)
         session.propagate([b"HSETEX", key, b"PXAT", format_int(expire_ms), b"FIELDS", count, *pairs])
@@ -229,9 +232,9 @@ def propagate_pairs(session: Session, key: bytes, pairs: list[bytes], expire_ms:
 
 
 def propagate_expiry(session: Session, key: bytes, fields: list[bytes], expire_ms: i64) -> None:
-    session.propagate(
-        [b"HPEXPIREAT", key, format_int(expire_ms), b"FIELDS", format_int(len(fields)), *fields]
-    )
+    if session.listener.wants_effects():
+        count = format_int(len(fields))
+        session.propagate([b"HPEXPIREAT", key, format_int(expire_ms), b"FIELDS", count, *fields])
 
 
 # -- reading ----------------------------------------------------------------------------------------------

@@ -25,6 +25,7 @@ def exists(session: Session, argv: list[bytes]) -> None:
     n: i64 = len(argv)
     i: i64 = 1
     while i < n:
+        db.prefetch_at(argv, i)
         if db.find_read_untouched(argv[i]):
             found += 1
         i += 1
@@ -41,6 +42,7 @@ def touch(session: Session, argv: list[bytes]) -> None:
     n: i64 = len(argv)
     i: i64 = 1
     while i < n:
+        db.prefetch_at(argv, i)
         if db.find_read(argv[i]):
             found += 1
         i += 1
@@ -110,6 +112,7 @@ def delete(session: Session, argv: list[bytes]) -> None:
     n: i64 = len(argv)
     i: i64 = 1
     while i < n:
+        db.prefetch_at(argv, i)
         key = argv[i]
         if db.delete(key):
             session.changed(key, NOTIFY_GENERIC, b"del")

@@ -275,8 +275,7 @@ def mget(session: Session, argv: list[bytes]) -> None:
     reply.array(n - 1)
     i: i64 = 1
     while i < n:
-        if i & 31 == 1 and n > 2:
-            db.prefetch(argv, i, 1)
+        db.prefetch_at(argv, i)
         if db.find_read(argv[i]) and db.found_type_name() == b"string":
             db.reply_found_string(reply, False)
         else:
@@ -303,7 +302,8 @@ def getex(session: Session, argv: list[bytes]) -> None:
         else:
             db.set_expire(key, expire_ms)
             session.changed(key, NOTIFY_GENERIC, b"expire")
-            session.propagate([b"PEXPIREAT", key, format_int(expire_ms)])
+            if session.listener.wants_effects():
+                session.propagate([b"PEXPIREAT", key, format_int(expire_ms)])
     elif options.persist and db.expire_time(key) >= 0:
         db.set_expire(key, NO_EXPIRE)
         session.changed(key, NOTIFY_GENERIC, b"persist")

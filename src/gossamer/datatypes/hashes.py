@@ -16,8 +16,10 @@ Invariants: exactly one form holds the fields; every field stands there once. A 
 
 from typing import Any, Final, final
 
+from librt.strings import BytesWriter
 from mypy_extensions import i64, mypyc_attr
 
+from gossamer.base.intrinsics import prefetch_object, write_span
 from gossamer.base.limits import Limits
 from gossamer.base.rng import Random64
 from gossamer.datatypes import listpack
@@ -31,6 +33,7 @@ from gossamer.datatypes.field_expiry import (
     next_check_ms,
 )
 from gossamer.datatypes.packed_content import all_items, all_keys
+from gossamer.datatypes.packed_prefetch import TABLE_BYTES, prefetch_bucket
 from gossamer.datatypes.packed_random import find_random
 from gossamer.datatypes.packed_table import PackedTable
 from gossamer.datatypes.value import (
@@ -123,6 +126,12 @@ class Hash(Value):
             return OBJECT_BYTES + BYTES_OVERHEAD + len(self.pairs)
         return 2 * OBJECT_BYTES + table.bytes_used
 
+    def prefetch(self, step: i64, argv: list[bytes]) -> None:
+        if step == 0:
+            prefetch_object(self.table, TABLE_BYTES)
+        elif len(argv) > 2:
+            prefetch_bucket(self.table, step, argv[2])
+
     def add_blocks(self, lists: list[list[Any]]) -> None:
         if self.table is not None:
             self.table.add_blocks(lists)
@@ -193,9 +202,8 @@ class Hash(Value):
             longest: i64 = limits.hash_max_listpack_value
             if len(field) > longest or len(value) > longest:
                 self.compact = True
-            size: i64 = len(pairs) + len(field) + len(value)
             count: i64 = listpack.count(pairs) >> 1
-            if fits_compact(count + 1, size) if self.compact else size <= MAX_LISTPACK_BYTES:
+            if self.has_room(count, len(pairs) + len(field) + len(value)):
                 position = self.locate(field)
                 if position >= 0:
                     position += listpack.entry_bytes(pairs, position)
@@ -214,6 +222,46 @@ class Hash(Value):
             table.put(field, value)
             return is_new
         return table.put(field, value)
+
+    def has_room(self, count: i64, size: i64) -> bool:
+        """Whether a listpack of `count` fields may take one more, and then have that size."""
+        return fits_compact(count + 1, size) if self.compact else size <= MAX_LISTPACK_BYTES
+
+    def update_in_order(self, flat: list[bytes], index: i64) -> i64:
+        """set() the pairs from flat[index] on, with one copy, while their fields exist and stand in that order.
+
+        Returns the index of the first pair that is left. Only a hash that stays in its packed form is changed.
+        """
+        pairs = self.pairs
+        position = listpack.first(pairs)
+        if self.table is not None or position < 0:
+            return index
+        count: i64 = listpack.count(pairs) >> 1
+        longest: i64 = self.limits.hash_max_listpack_value
+        out = BytesWriter()
+        copied: i64 = 0
+        while index < len(flat):
+            field = flat[index]
+            value = flat[index + 1]
+            if not self.compact and (len(field) > longest or len(value) > longest):
+                break
+            if not self.has_room(count, len(out) + len(pairs) - copied + len(field) + len(value)):
+                break
+            position = listpack.find(pairs, position, field, 1)
+            if position < 0:
+                break
+            start: i64 = position + listpack.entry_bytes(pairs, position)
+            position = start + listpack.entry_bytes(pairs, start)
+            if not listpack.equals_at(pairs, start, value):
+                write_span(out, pairs, copied, start)
+                listpack.write_element(out, value)
+                copied = position
+            index += 2
+        if copied > 0:
+            write_span(out, pairs, copied, len(pairs) - 1)
+            self.pairs = listpack.finish(out, 2 * count)
+            self.located = None
+        return index
 
     def remove(self, field: bytes) -> bool:
         """Take out a field; False when it is not there."""

@@ -17,11 +17,13 @@ from typing import Any, Final, final
 
 from mypy_extensions import i64, mypyc_attr
 
+from gossamer.base.intrinsics import prefetch_object
 from gossamer.base.limits import Limits
 from gossamer.base.numbers import format_int, is_int64, to_int64
 from gossamer.base.rng import Random64
 from gossamer.datatypes import intset, listpack
 from gossamer.datatypes.packed_content import all_keys
+from gossamer.datatypes.packed_prefetch import TABLE_BYTES, prefetch_bucket
 from gossamer.datatypes.packed_random import find_random
 from gossamer.datatypes.packed_table import PackedTable
 from gossamer.datatypes.value import (
@@ -143,6 +145,12 @@ class Set(Value):
         if table is None:
             return OBJECT_BYTES + BYTES_OVERHEAD + len(self.data)
         return OBJECT_BYTES + table.bytes_used
+
+    def prefetch(self, step: i64, argv: list[bytes]) -> None:
+        if step == 0:
+            prefetch_object(self.table, TABLE_BYTES)
+        elif len(argv) > 2:
+            prefetch_bucket(self.table, step, argv[2])
 
     def add_blocks(self, lists: list[list[Any]]) -> None:
         if self.table is not None:

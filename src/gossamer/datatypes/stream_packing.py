@@ -16,7 +16,19 @@ from typing import Any, Final, final
 from librt.strings import BytesWriter, read_i64_le, write_i64_le
 from mypy_extensions import i64, mypyc_attr
 
-from gossamer.base.intrinsics import cut, lent, load, same_bytes, splice_item, store_in_item, write_number
+from gossamer.base.intrinsics import (
+    cut,
+    lent,
+    load,
+    prefetch_item,
+    prefetch_object,
+    prefetch_slot,
+    prefetch_span,
+    same_bytes,
+    splice_item,
+    store_in_item,
+    write_number,
+)
 from gossamer.datatypes.stream_groups import (
     SIZE_BYTES,
     ConsumerGroup,
@@ -27,7 +39,7 @@ from gossamer.datatypes.stream_groups import (
 )
 from gossamer.datatypes.stream_ids import ID_BYTES, ID_MIN
 from gossamer.datatypes.streams import COPIED_NODE_MAX_BYTES, NODE_OVERHEAD_BYTES, Stream
-from gossamer.datatypes.value import OBJECT_BYTES, Value, heap_bytes
+from gossamer.datatypes.value import BYTES_OVERHEAD, LIST_HEAD_BYTES, OBJECT_BYTES, Value, heap_bytes
 
 # A write copies all of a joined stream. Above this size the objects of a packed one are under 5% of it.
 JOINED_MAX_BYTES: Final = 5120
@@ -43,6 +55,8 @@ SHRUNK_MAX_BYTES: Final = 32 * 1024  # of a held stream that is packed again
 PACKED_BYTES: Final = 3 * OBJECT_BYTES + 32
 
 _PADDING: Final = bytes(PADDING_STEP_BYTES)
+_PREFETCHED_BYTES: Final = 256  # of a block whose size is not known yet
+_PREFETCHED_NODE_BYTES: Final = 4096  # of the last node, which XADD copies
 _IDS_AT: Final = 2 * SIZE_BYTES
 _ADDED_AT: Final = _IDS_AT + 3 * ID_BYTES
 _COUNT_AT: Final = _ADDED_AT + 8
@@ -100,6 +114,22 @@ class PackedStream(Value):
         for i in range(1, i64(len(self.blocks))):
             pieces += 1 + packed_pending_count(lent(self.blocks[i]))
         return pieces
+
+    def prefetch(self, step: i64, argv: list[bytes]) -> None:
+        if step == 0:
+            prefetch_object(self.blocks, LIST_HEAD_BYTES)
+            prefetch_object(self.nodes, LIST_HEAD_BYTES)
+            return
+        last: i64 = len(self.nodes) - 1
+        if step == 1:
+            prefetch_slot(self.blocks, 0)
+            prefetch_slot(self.nodes, last)
+        elif step == 2:
+            prefetch_item(self.blocks, 0, BYTES_OVERHEAD + _HEAD_BYTES)
+            prefetch_item(self.blocks, 1, _PREFETCHED_BYTES)
+            prefetch_item(self.nodes, last, _PREFETCHED_BYTES)
+        elif last >= 0:
+            prefetch_span(self.nodes[last], _PREFETCHED_BYTES, _PREFETCHED_NODE_BYTES)
 
     def add_blocks(self, lists: list[list[Any]]) -> None:
         lists.append(self.blocks)

@@ -34,6 +34,8 @@ KIND_LAST_STRING: Final = KIND_STRING_RAW
 OBJECT_BYTES: Final = 64  # a native instance with its fields
 BYTES_OVERHEAD: Final = 33 + 7  # header of a bytes object and the mean of the rounding to 16
 SMALL_MAX_BYTES: Final = 512 - 33  # a longer `bytes` comes from malloc by itself
+LIST_HEAD_BYTES: Final = 32  # of a list, with its length and the address of its items
+PREFETCH_STEPS: Final = 4
 
 # The bounds of the compact form: a command searches and copies all of it.
 COMPACT_MAX_ENTRIES: Final = 64
@@ -113,6 +115,12 @@ class Value:
     def free_effort(self) -> i64:
         """How many pieces there are to free, as the real servers count them; 0 for a value in one piece."""
         return 0 if self.packed() is not None else self.length()
+
+    def prefetch(self, step: i64, argv: list[bytes]) -> None:
+        """Ask for the memory that a request is likely to need, in PREFETCH_STEPS calls from step 0 on.
+
+        A step reads only what the steps before it have asked for. The request may be any; it has at least a key.
+        """
 
     def add_blocks(self, lists: list[list[Any]]) -> None:
         """Append the lists that hold the content of a large value, for defragmentation.

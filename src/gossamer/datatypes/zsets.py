@@ -21,11 +21,12 @@ from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.compat import Compat
 from gossamer.base.decimals import plain_double
-from gossamer.base.intrinsics import lent, truncated
+from gossamer.base.intrinsics import lent, prefetch_object, truncated
 from gossamer.base.limits import Limits
 from gossamer.base.numbers import format_double, format_double_17, format_int, is_integral_double
 from gossamer.datatypes import listpack
 from gossamer.datatypes.packed_filling import fill_empty
+from gossamer.datatypes.packed_prefetch import TABLE_BYTES, prefetch_bucket
 from gossamer.datatypes.packed_table import PackedTable
 from gossamer.datatypes.radix_order import positions_in_order
 from gossamer.datatypes.score_index import (
@@ -213,6 +214,13 @@ class ZSet(Value):
         if table is None:
             return OBJECT_BYTES + BYTES_OVERHEAD + len(self.pairs)
         return 3 * OBJECT_BYTES + table.bytes_used + self.index.memory_bytes()
+
+    def prefetch(self, step: i64, argv: list[bytes]) -> None:
+        if step == 0:
+            prefetch_object(self.table, TABLE_BYTES)
+            prefetch_object(self.index, OBJECT_BYTES)
+        elif len(argv) > 2:
+            prefetch_bucket(self.table, step, argv[-1])
 
     def add_blocks(self, lists: list[list[Any]]) -> None:
         if self.table is not None:

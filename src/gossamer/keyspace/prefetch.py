@@ -16,19 +16,22 @@ from gossamer.base.intrinsics import hash_of, lent, load, prefetch_item, prefetc
 from gossamer.datatypes.buckets import (
     DIRECTORY_SLOT_BYTES,
     META_ARENA,
+    META_KIND,
     META_OBJECT,
     TAG_SHIFT,
     reference_before,
 )
+from gossamer.datatypes.packed_prefetch import TABLE_BYTES
 from gossamer.datatypes.packed_table import PackedTable
+from gossamer.datatypes.value import KIND_LAST_STRING, KIND_OBJECT, PREFETCH_STEPS, Value
 from gossamer.keyspace.slot_tables import GROUP_BITS, SlotTables
 
 BATCH_KEYS: Final = 32
 # A smaller database is in the cache; interpreted code cannot prefetch.
 PREFETCH_MIN_BYTES: Final[i64] = 1 << 19 if compiled() else 1 << 61
 OBJECT_WEIGHT_BYTES: Final = 1024  # what a value that is an object counts towards that size
-TABLE_BYTES: Final = 240
 OBJECT_HEAD_BYTES: Final = 192
+WHOLE_MAX_BYTES: Final = 2048  # of a packed collection that is fetched whole
 DIRECTORY_BYTES: Final = 72  # with the header of the bucket's object
 
 
@@ -42,6 +45,7 @@ class Prefetcher:
         self.tables: list[PackedTable] = [self.idle] * BATCH_KEYS
         self.indexes: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # the hash slot, then the bucket
         self.found: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # the hash, then the entry, then the handle
+        self.numbers: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # of the objects outside the buckets; -1: none
 
     def add(self, by_slot: SlotTables | None, key: bytes) -> None:
         if self.count == BATCH_KEYS:
@@ -53,7 +57,10 @@ class Prefetcher:
         self.found[self.count] = hash_of(key)
         self.count += 1
 
-    def finish(self, table: PackedTable, by_slot: SlotTables | None) -> None:
+    def finish(
+        self, table: PackedTable, by_slot: SlotTables | None, requests: list[list[bytes]] | None
+    ) -> None:
+        """With `requests`, one for each key, the parts of values that they need are fetched too."""
         count: i64 = self.count
         self.count = 0
         tables = self.tables
@@ -70,10 +77,7 @@ class Prefetcher:
         for i in range(count):
             found[i] = prefetch_entry(lent(tables[i].buckets[indexes[i]]), found[i] >> TAG_SHIFT & 0xFF)
         if by_slot is not None or table.outside.count > 0:
-            for i in range(count):
-                if tables[i].outside.count > 0:
-                    number = reference_of(lent(tables[i].buckets[indexes[i]]), found[i], META_OBJECT)
-                    prefetch_item(tables[i].outside.objects, number, OBJECT_HEAD_BYTES)
+            self.fetch_objects(count, requests)
         if arena is not None and arena.count > 0:
             handles: i64 = 0
             for i in range(count):
@@ -88,6 +92,40 @@ class Prefetcher:
                 arena.prefetch_value(found[i])
         for i in range(count):
             tables[i] = self.idle
+
+    def fetch_objects(self, count: i64, requests: list[list[bytes]] | None) -> None:
+        tables = self.tables
+        indexes = self.indexes
+        found = self.found
+        numbers = self.numbers
+        objects: i64 = 0
+        for i in range(count):
+            numbers[i] = -1
+            if tables[i].outside.count > 0:
+                numbers[i] = reference_of(lent(tables[i].buckets[indexes[i]]), found[i], META_OBJECT)
+            if numbers[i] >= 0:
+                prefetch_slot(tables[i].outside.objects, numbers[i])
+                objects += 1
+        if objects == 0:
+            return
+        for i in range(count):
+            prefetch_item(tables[i].outside.objects, numbers[i], OBJECT_HEAD_BYTES)
+        values: list[Value] = []
+        their_requests: list[list[bytes]] = []
+        for i in range(count):
+            if numbers[i] < 0:
+                continue
+            outside = tables[i].outside
+            kind = load(tables[i].buckets[indexes[i]], (found[i] >> 32) + 1, 1) & META_KIND
+            if kind != KIND_OBJECT:
+                if kind > KIND_LAST_STRING and outside.length(numbers[i]) <= WHOLE_MAX_BYTES:
+                    prefetch_span(outside.strings[numbers[i]], 0, WHOLE_MAX_BYTES)
+            elif requests is not None:
+                values.append(outside.objects[numbers[i]])
+                their_requests.append(requests[i])
+        for step in range(i64(PREFETCH_STEPS)):
+            for i in range(i64(len(values))):
+                values[i].prefetch(step, their_requests[i])
 
 
 def prefetch_entry(bucket: bytes, tag: i64) -> i64:

@@ -382,7 +382,12 @@ class Storage:
             while start < len(keys) and prefetcher.count < BATCH_KEYS:
                 prefetcher.add(self.by_slot, keys[start])
                 start += step
-            prefetcher.finish(self.table, self.by_slot)
+            prefetcher.finish(self.table, self.by_slot, None)
+
+    def prefetch_at(self, argv: list[bytes], index: i64) -> None:
+        """For a loop over the keys from argv[1] on: announce the next ones whenever those announced are used up."""
+        if index & (BATCH_KEYS - 1) == 1 and len(argv) > 2:
+            self.prefetch(argv, index, 1)
 
     def prefetch_requests(self, first: list[bytes], requests: list[list[bytes]]) -> None:
         """Announce requests. The first argument of nearly all is a key, and a wrong guess does no harm."""
@@ -393,7 +398,14 @@ class Storage:
             for argv in requests:
                 if len(argv) > 1:
                     prefetcher.add(self.by_slot, argv[1])
-            prefetcher.finish(self.table, self.by_slot)
+            with_keys: list[list[bytes]] | None = None
+            if (
+                self.values_bytes > 0 and not self.state.has_child
+            ):  # following a value writes its reference count
+                with_keys = [argv for argv in requests if len(argv) > 1]
+                if len(first) > 1:
+                    with_keys.insert(0, first)
+            prefetcher.finish(self.table, self.by_slot, with_keys)
 
     # -- walking ------------------------------------------------------------------------------------------------
 
