@@ -467,3 +467,15 @@ def test_any_request_may_be_prefetched_for_any_value(by_slot: bool, monkeypatch)
     many = keys * 8
     assert server("EXISTS", *many) == server("TOUCH", *many) == len(many)
     assert server("UNLINK", *many) == len(keys)
+
+
+@pytest.mark.parametrize(
+    "write", ["HSET k b 2", "HSET k b 7", "HSET k a 10 b 20", "HINCRBY k b 1", "HINCRBYFLOAT k b 1"]
+)
+def test_an_update_converts_a_hash_that_is_over_a_lowered_limit(write: str) -> None:
+    server = Server()
+    server("HSET", "k", "a", 1, "b", 2, "c", 3)
+    server.engine.limits.hash_max_listpack_entries = 2
+    server(*write.split())
+    assert server("OBJECT", "ENCODING", "k") == b"hashtable"
+    assert server("HLEN", "k") == 3 and server("HGET", "k", "c") == b"3"

@@ -167,6 +167,8 @@ class Hash(Value):
         longest: i64 = self.limits.hash_max_listpack_value
         if position < 0 or (not self.compact and (len(field) > longest or len(value) > longest)):
             return -1
+        if listpack.count(self.pairs) >> 1 > self.limits.hash_max_listpack_entries:
+            return -1
         position += listpack.entry_bytes(self.pairs, position)
         return (
             position
@@ -225,6 +227,8 @@ class Hash(Value):
 
     def has_room(self, count: i64, size: i64) -> bool:
         """Whether a listpack of `count` fields may take one more, and then have that size."""
+        if count > self.limits.hash_max_listpack_entries:  # the limit was lowered
+            return False
         return fits_compact(count + 1, size) if self.compact else size <= MAX_LISTPACK_BYTES
 
     def update_in_order(self, flat: list[bytes], index: i64) -> i64:
