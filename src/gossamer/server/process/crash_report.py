@@ -23,7 +23,7 @@ FATAL: Final = (signal.SIGSEGV, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, sig
 FRAMES_MAX: Final = 100
 STACK_BYTES: Final = 1 << 20
 REPORT_MAX_S: Final = 10  # then the system ends the process
-REOPEN_MS: Final = 10_000  # a log may be rotated
+REOPEN_MS: Final = 1000  # a log may be rotated
 
 HANDLER: Final = ctypes.CFUNCTYPE(None, ctypes.c_int)
 
