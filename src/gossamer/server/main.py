@@ -140,8 +140,14 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
     log.server_started()
     server.processes.title = ProcessTitle(config)
     server.processes.title.begin()
-    life = Life("Gossamer", server.engine, server.loop, log, lambda name: stop_for_signal(server, log, name))
-    server.cron.tasks.append(life.report.on_cron)
+    life = Life(
+        "Gossamer",
+        server.engine,
+        server.loop,
+        server.cron,
+        log,
+        lambda name: stop_for_signal(server, log, name),
+    )
     server.shutdown.when_called_off.append(life.signals.stop_failed)
     server.tell_supervisor = functools.partial(tell_supervisor, supervisor)
     tell_of_start(log, config)

@@ -6,6 +6,7 @@ Must not know: what is served.
 from collections.abc import Callable
 from typing import final
 
+from gossamer.engine.cron import Cron
 from gossamer.engine.engine import Engine
 from gossamer.server.log import Log
 from gossamer.server.loop import Loop
@@ -18,12 +19,13 @@ class Life:
     """`name` is what the log calls the process; `on_stop` gets the name of a signal that asks it to end."""
 
     def __init__(
-        self, name: str, engine: Engine, loop: Loop, log: Log, on_stop: Callable[[str], None]
+        self, name: str, engine: Engine, loop: Loop, cron: Cron, log: Log, on_stop: Callable[[str], None]
     ) -> None:
         self.name: str = name
         self.log: Log = log
         self.report: CrashReport = CrashReport(engine, log)
         self.report.follow_config()
+        cron.tasks.append(self.report.on_cron)
         self.pid_file: bytes = engine.config.settings.pidfile
         if self.pid_file:
             problem = write_pid_file(self.pid_file)

@@ -94,8 +94,14 @@ def watch(config: Config, lines: SentinelConfig, log: Log, supervisor: str) -> i
     server.memory.note_startup(resident_bytes())
     log.server_started()
     ProcessTitle(config).begin()
-    life = Life("Sentinel", server.engine, server.loop, log, lambda name: stop_for_signal(server, log, name))
-    server.cron.tasks.append(life.report.on_cron)
+    life = Life(
+        "Sentinel",
+        server.engine,
+        server.loop,
+        server.cron,
+        log,
+        lambda name: stop_for_signal(server, log, name),
+    )
     log.notice(f"Running mode=sentinel, port={config.settings.port}.")
 
     def watch_servers() -> None:
