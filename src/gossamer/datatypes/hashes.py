@@ -164,10 +164,7 @@ class Hash(Value):
     def place_for(self, field: bytes, value: bytes) -> i64:
         """The position of a field's value in `pairs` if set() would change nothing but its bytes; else -1."""
         position = self.locate(field)
-        longest: i64 = self.limits.hash_max_listpack_value
-        if position < 0 or (not self.compact and (len(field) > longest or len(value) > longest)):
-            return -1
-        if listpack.count(self.pairs) >> 1 > self.limits.hash_max_listpack_entries:
+        if position < 0 or self.needs_compact(field, value) or self.is_over_limit(self.length()):
             return -1
         position += listpack.entry_bytes(self.pairs, position)
         return (
@@ -201,8 +198,7 @@ class Hash(Value):
         if table is None:
             limits = self.limits
             pairs = self.pairs
-            longest: i64 = limits.hash_max_listpack_value
-            if len(field) > longest or len(value) > longest:
+            if self.needs_compact(field, value):
                 self.compact = True
             count: i64 = listpack.count(pairs) >> 1
             if self.has_room(count, len(pairs) + len(field) + len(value)):
@@ -225,9 +221,18 @@ class Hash(Value):
             return is_new
         return table.put(field, value)
 
+    def needs_compact(self, field: bytes, value: bytes) -> bool:
+        """Whether a pair is too long for a listpack that is not compact yet."""
+        longest: i64 = self.limits.hash_max_listpack_value
+        return not self.compact and (len(field) > longest or len(value) > longest)
+
+    def is_over_limit(self, count: i64) -> bool:
+        """A listpack has too many fields if it came from elsewhere, or the limit was lowered."""
+        return count > self.limits.hash_max_listpack_entries
+
     def has_room(self, count: i64, size: i64) -> bool:
-        """Whether a listpack of `count` fields may take one more, and then have that size."""
-        if count > self.limits.hash_max_listpack_entries:  # the limit was lowered
+        """Whether a listpack of `count` fields may stay one while a pair is set that gives it that size."""
+        if self.is_over_limit(count):
             return False
         return fits_compact(count + 1, size) if self.compact else size <= MAX_LISTPACK_BYTES
 
@@ -241,13 +246,12 @@ class Hash(Value):
         if self.table is not None or position < 0:
             return index
         count: i64 = listpack.count(pairs) >> 1
-        longest: i64 = self.limits.hash_max_listpack_value
         out = BytesWriter()
         copied: i64 = 0
         while index < len(flat):
             field = flat[index]
             value = flat[index + 1]
-            if not self.compact and (len(field) > longest or len(value) > longest):
+            if self.needs_compact(field, value):
                 break
             if not self.has_room(count, len(out) + len(pairs) - copied + len(field) + len(value)):
                 break
@@ -442,7 +446,7 @@ class Hash(Value):
 
     def apply_limits(self) -> None:
         """Become large if a listpack from elsewhere has more fields than the thresholds allow here."""
-        if self.table is None and self.length() > self.limits.hash_max_listpack_entries:
+        if self.table is None and self.is_over_limit(self.length()):
             self.become_large()
 
     def return_to_compact(self) -> bool:
