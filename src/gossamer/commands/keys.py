@@ -25,7 +25,7 @@ def exists(session: Session, argv: list[bytes]) -> None:
     n: i64 = len(argv)
     i: i64 = 1
     while i < n:
-        db.prefetch_at(argv, i)
+        db.prefetch_at(argv, i, 1)
         if db.find_read_untouched(argv[i]):
             found += 1
         i += 1
@@ -42,7 +42,7 @@ def touch(session: Session, argv: list[bytes]) -> None:
     n: i64 = len(argv)
     i: i64 = 1
     while i < n:
-        db.prefetch_at(argv, i)
+        db.prefetch_at(argv, i, 1)
         if db.find_read(argv[i]):
             found += 1
         i += 1
@@ -112,7 +112,7 @@ def delete(session: Session, argv: list[bytes]) -> None:
     n: i64 = len(argv)
     i: i64 = 1
     while i < n:
-        db.prefetch_at(argv, i)
+        db.prefetch_at(argv, i, 1)
         key = argv[i]
         if db.delete(key):
             session.changed(key, NOTIFY_GENERIC, b"del")

@@ -249,8 +249,7 @@ def set_pairs(session: Session, argv: list[bytes]) -> None:
     n: i64 = len(argv)
     i: i64 = 1
     while i < n:
-        if i & 63 == 1 and n > 3:
-            session.db.prefetch(argv, i, 2)
+        session.db.prefetch_at(argv, i, 2)
         key = argv[i]
         overwrite(session, key, argv[i + 1], NO_EXPIRE)
         i += 2
@@ -275,7 +274,7 @@ def mget(session: Session, argv: list[bytes]) -> None:
     reply.array(n - 1)
     i: i64 = 1
     while i < n:
-        db.prefetch_at(argv, i)
+        db.prefetch_at(argv, i, 1)
         if db.find_read(argv[i]) and db.found_type_name() == b"string":
             db.reply_found_string(reply, False)
         else:

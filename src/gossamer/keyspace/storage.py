@@ -384,10 +384,10 @@ class Storage:
                 start += step
             prefetcher.finish(self.table, self.by_slot, None)
 
-    def prefetch_at(self, argv: list[bytes], index: i64) -> None:
-        """For a loop over the keys from argv[1] on: announce the next ones whenever those announced are used up."""
-        if index & (BATCH_KEYS - 1) == 1 and len(argv) > 2:
-            self.prefetch(argv, index, 1)
+    def prefetch_at(self, argv: list[bytes], index: i64, step: i64) -> None:
+        """For a loop over argv[1::step], by 1 or 2: announce the next keys whenever those announced are used up."""
+        if index & (BATCH_KEYS * step - 1) == 1 and len(argv) > 1 + step:
+            self.prefetch(argv, index, step)
 
     def prefetch_requests(self, first: list[bytes], requests: list[list[bytes]]) -> None:
         """Announce requests. The first argument of nearly all is a key, and a wrong guess does no harm."""
@@ -399,9 +399,8 @@ class Storage:
                 if len(argv) > 1:
                     prefetcher.add(self.by_slot, argv[1])
             with_keys: list[list[bytes]] | None = None
-            if (
-                self.values_bytes > 0 and not self.state.has_child
-            ):  # following a value writes its reference count
+            # Following a value writes its reference count.
+            if self.values_bytes > 0 and not self.state.has_child:
                 with_keys = [argv for argv in requests if len(argv) > 1]
                 if len(first) > 1:
                     with_keys.insert(0, first)
