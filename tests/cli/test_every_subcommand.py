@@ -77,6 +77,10 @@ def switch_over(stage, process):
     process.send_signal(signal.SIGUSR1)
 
 
+def logs_of(stage):
+    return "".join(f"\n-- log of {server.port}\n{server.log_tail()}" for server in stage.servers)
+
+
 def run_as_its_user(stage, line):
     subcommand = subcommand_of(line)
     login = []
@@ -91,7 +95,7 @@ def run_as_its_user(stage, line):
     meanwhile = switch_over if "--follow" in line else end_archiving if " follow " in line else None
     status, output = run(stage, line, *login, meanwhile=meanwhile)
     denied = [entry[7] for server in stage.servers if server.answers() for entry in server.call("ACL", "LOG")]
-    assert (denied, status) == ([], FINDS_PROBLEMS.get(subcommand.name, 0)), output
+    assert (denied, status) == ([], FINDS_PROBLEMS.get(subcommand.name, 0)), output + logs_of(stage)
 
 
 def test_every_subcommand_that_writes_or_connects_has_a_line():
