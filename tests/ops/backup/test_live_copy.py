@@ -17,7 +17,7 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import parse_target
 from gossamer.ops.data.dataset import DataError
 from support.clusters import ClusterOfProcesses
-from support.data_path import AT_ONCE, add_empty_primary, data, do, library, move_slot
+from support.data_path import AT_ONCE, SLOT, add_empty_primary, data, do, library, move_slot
 from support.data_set import change, content, fill
 from support.servers import ServerProcess, wait_until
 
@@ -199,6 +199,35 @@ def test_a_copy_follows_slots_to_a_new_shard(kind):
             converges(cluster.nodes, [target])
             running.switch_over()
         assert data(target) == data(*cluster.nodes)
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize("starts_first", ["the copy", "the migration"])
+def test_keys_stay_when_a_shard_deletes_what_it_exported_long_before(starts_first):
+    options = [*AT_ONCE, "--enable-debug-command", "yes"]
+    with ClusterOfProcesses(["valkey-server-9"], 2, 0, options) as cluster, ServerProcess(REDIS) as target:
+        old, new = cluster.nodes
+        do(old, "DEBUG SLOTMIGRATION PREVENT-PAUSE 1", *(f"RPUSH {{b}}{n} a b" for n in range(20)))
+
+        def export():
+            do(old, f"CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {cluster.node_id(1)}")
+            wait_until(lambda: do(new, f"CLUSTER COUNTKEYSINSLOT {SLOT}") == 20)
+
+        if starts_first == "the migration":
+            export()
+        with copying(old.port, target.port) as running:
+            if starts_first == "the copy":
+                export()
+            do(new, "SET a 1")
+            wait_until(lambda: do(target, "EXISTS a"))  # so the imported keys were seen
+            applier = running.copy.applier
+            wait_until(lambda: not applier.stale and not applier.settling)
+            do(old, "DEBUG SLOTMIGRATION PREVENT-PAUSE 0")
+            wait_until(lambda: cluster.call(0, "EXISTS", "{b}").startswith(b"-MOVED"))
+            do(old, "SET b{c} 1")
+            do(new, "DEL {b}1")
+            converges(cluster.nodes, [target])
+            assert len(data(*cluster.nodes)) == 21
 
 
 @pytest.mark.peers

@@ -7,6 +7,9 @@ current values.
 
 Invariant: a copied key stays stale until the streams have passed the moment of the copy without touching it.
 So no write is applied to a value that already includes it.
+
+A shard that has given a slot away deletes its keys with ordinary commands, possibly long after the other shard
+received them. So once another shard has had keys of a slot, a deletion there only marks its keys stale.
 """
 
 from __future__ import annotations
@@ -28,6 +31,7 @@ from gossamer.ops.data.router import Request, Router
 from gossamer.ops.data.write_stream import Unit
 from gossamer.resp.reply_reader import ErrorReply
 
+DELETING: Final = frozenset((b"DEL", b"UNLINK"))
 SPLIT: Final = {b"DEL": 1, b"UNLINK": 1, b"MSET": 2}  # command -> arguments for each key
 RENEWING: Final = frozenset((b"PEXPIREAT", b"EXPIREAT", b"PEXPIRE", b"EXPIRE", b"PERSIST"))
 RENEWING_FIELDS: Final = frozenset((b"HPEXPIREAT", b"HPERSIST"))
@@ -71,6 +75,17 @@ class KeyFinder:
 
 
 @dataclass(slots=True)
+class Origin:
+    """The shard of the source that a stream comes from."""
+
+    name: str
+    slots: Container[int] | None  # None if the source is no cluster
+
+    def owns(self, key: bytes) -> bool:
+        return self.slots is None or key_slot(key) in self.slots
+
+
+@dataclass(slots=True)
 class Write:
     """A command for the target, and its keys by their names in the source."""
 
@@ -108,6 +123,7 @@ class Applier:
         self.indexes: set[bytes] = set()  # the search indexes that the source has had
         self.databases = {0}  # those that the streams have written to
         self.has_imported = False  # a Valkey shard has imported slots atomically
+        self.importers: dict[int, set[str]] = {}  # slot -> the shards that had keys of it without owning it
         self.pending: list[tuple[Request, list[Name]]] = []
 
     def mark_stale(self, names: Iterable[Name]) -> None:
@@ -133,14 +149,28 @@ class Applier:
             names, self.touched = self.touched or set(), set()
             return names | self.stale
 
-    def apply(self, units: Iterable[Unit], slots: Container[int] | None) -> None:
-        """Apply writes of the shard that owns `slots`; None if the source is no cluster."""
+    def note_import(self, origin: Origin, key: bytes) -> None:
+        """A shard has a key of a slot that it does not own."""
+        with self.lock:
+            self.importers.setdefault(key_slot(key), set()).add(origin.name)
+
+    def is_moving(self, write: Write, origin: Origin) -> bool:
+        """Whether a write may be part of a slot migration."""
+        key = write.names[0][1]
+        if write.argv[0] in DELETING:
+            return not origin.owns(key) or not self.importers.get(key_slot(key), set()) <= {origin.name}
+        if origin.owns(key):
+            return False
+        self.note_import(origin, key)
+        return True
+
+    def apply(self, units: Iterable[Unit], origin: Origin) -> None:
         with self.lock:
             for unit in units:
                 writes: list[Write] = []
                 for db_index, argv in unit:
                     if names := self.keys_of(db_index, argv):
-                        writes += [w for w in self.divided(db_index, argv, names) if self.admit(w, slots)]
+                        writes += [w for w in self.divided(db_index, argv, names) if self.admit(w, origin)]
                     else:
                         self.enqueue(writes)
                         writes = []
@@ -163,9 +193,10 @@ class Applier:
             for i, n in enumerate(names)
         ]
 
-    def admit(self, write: Write, slots: Container[int] | None) -> bool:
+    def admit(self, write: Write, origin: Origin) -> bool:
         """Whether a write can be sent as it is. If not, its keys become stale."""
         names = write.names
+        is_moving = self.is_moving(write, origin)
         self.databases.add(names[0][0])
         if self.has_imported and len(self.databases) > 1:
             # Valkey 9.1 mixes the import's SELECTs into its stream, so later writes may name the wrong database.
@@ -177,7 +208,7 @@ class Applier:
             or any(
                 name in self.stale or name in self.settling or not self.scope.covers(*name) for name in names
             )
-            or (slots is not None and key_slot(names[0][1]) not in slots)
+            or is_moving
         ):
             self.mark_stale(names)
             return False

@@ -11,8 +11,7 @@ import time
 from contextlib import closing
 from typing import Final
 
-from gossamer.base.crc16 import key_slot
-from gossamer.ops.backup.applier import Applier
+from gossamer.ops.backup.applier import Applier, Origin
 from gossamer.ops.backup.primaries import ShardNodes
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.discovery import Shard
@@ -79,7 +78,7 @@ class ShardCopy:
     def __init__(self, copy: SourceShards, shard: Shard) -> None:
         self.copy = copy
         self.name = str(shard.primary.address)
-        self.slots = slots_of(shard)
+        self.origin = Origin(self.name, slots_of(shard))
         self.feed = ReplicaFeed(
             ShardNodes(copy.reading.target, shard, copy.reading.connect),
             copy.reading.target.access,
@@ -99,7 +98,7 @@ class ShardCopy:
             while not self.stopping.is_set():
                 self.done_offset = self.feed.offset
                 if data := self.feed.read(TURN_S):
-                    self.copy.applier.apply(stream.units(data), self.slots)
+                    self.copy.applier.apply(stream.units(data), self.origin)
         except BaseException as error:  # raised in the calling thread
             self.problem = error
         finally:
@@ -116,9 +115,10 @@ class ShardCopy:
             for entry in entries:
                 if self.stopping.is_set():
                     raise DataError("stopped before everything was copied")
-                if self.slots is None or key_slot(entry.key) in self.slots:
+                if self.origin.owns(entry.key):
                     destination.add(entry)
                 else:
+                    copy.applier.note_import(self.origin, entry.key)
                     copy.applier.mark_stale([(copy.applier.scope.source_db(entry.db_index), entry.key)])
             destination.writer.flush()
         reader.extras.report(ledger.losses, carries_modules=False, carries_definitions=True)
@@ -162,7 +162,7 @@ class SourceShards:
             while time.monotonic() < survey_s:
                 if all(copy.done_offset >= offset for copy, (_, offset) in goals.items()):
                     for copy, (shard, _) in goals.items():
-                        copy.slots = slots_of(shard)
+                        copy.origin.slots = slots_of(shard)
                     self.restarts, self.is_following = 0, True
                     return
                 time.sleep(TURN_S / 10)
