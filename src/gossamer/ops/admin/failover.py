@@ -18,8 +18,8 @@ from dataclasses import dataclass, replace
 from typing import Final, TypeVar
 
 from gossamer.ops.admin.system_nodes import OpenSystem, Server, address_named, find_system, open_system
-from gossamer.ops.cluster.rolling import hand_over
 from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.takeover import hand_over
 from gossamer.ops.cluster.view import Member, wait_for
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, pairs, text_of
 from gossamer.ops.common.discovery import Node, Shard, address_in, as_list, divergence_in, replicas_in
@@ -28,7 +28,7 @@ from gossamer.ops.common.targets import Address, Target
 HELLO_CHANNEL: Final = "__sentinel__:hello"
 COMMANDS: Final = (  # what it sends beyond discovery, for `gossamer acl`
     "cluster|failover failover replicaof client|list client|pause client|unpause config|set config|rewrite "
-    f"subscribe &{HELLO_CHANNEL}"
+    f"cluster|info config|get subscribe &{HELLO_CHANNEL}"
 )
 HELLO_WITHIN_S: Final = 6.0  # Sentinels publish a hello message every 2 s
 RETRY_S: Final = 1.0

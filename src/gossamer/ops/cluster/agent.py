@@ -25,7 +25,6 @@ from gossamer.ops.cluster.joining import absent_nodes, next_step
 from gossamer.ops.cluster.members import forget_everywhere
 from gossamer.ops.cluster.placement import are_numbered, staying
 from gossamer.ops.cluster.plan import refusal
-from gossamer.ops.cluster.rolling import hand_over
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.steps import (
@@ -41,6 +40,7 @@ from gossamer.ops.cluster.steps import (
     Wait,
     Wanted,
 )
+from gossamer.ops.cluster.takeover import hand_over
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.targets import Address

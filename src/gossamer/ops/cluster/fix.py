@@ -14,9 +14,10 @@ from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contac
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import Move, refusal
-from gossamer.ops.cluster.rolling import best_replica, refuse_diverged
+from gossamer.ops.cluster.rolling import best_replica
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.slot_mover import Mover, demand
+from gossamer.ops.cluster.takeover import refuse_diverged
 from gossamer.ops.cluster.view import ClusterView, Member, counts, ranges_of, ranges_text, slots_of, wait_for
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import Node

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import asdict, dataclass
 from typing import Final
 
@@ -29,8 +28,8 @@ from gossamer.ops.cluster.create import (
 from gossamer.ops.cluster.members import connect_new, forget_everywhere, reset_removed, stay_away
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import Journal
-from gossamer.ops.cluster.rolling import hand_over, refuse_diverged, uninformed_voters
 from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.takeover import hand_over, refuse_diverged, uninformed_voters
 from gossamer.ops.cluster.view import POLL_S, ClusterView, Member, NoCluster, join_member, place
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import size_text
@@ -206,9 +205,8 @@ def carry_out(
 def replace_primary(session: Session, view: ClusterView, old: Member, heir: Member) -> None:
     """The old primary serves until the new one has all data, then hands over."""
     wait_for_data(session, heir, old)
-    with suppress(Refused):  # a replica that loads a snapshot; hand_over() reports it if it lasts
-        for voter in uninformed_voters(view, heir):
-            heir.cluster("MEET", *voter.bus())  # Redis may let a minute pass before two nodes exchange a PING
+    for voter in uninformed_voters(view, heir):
+        heir.cluster("MEET", *voter.bus())  # Redis may let a minute pass before two nodes exchange a PING
     begun_s = time.monotonic()
     hand_over(session, view, old, heir)
     session.say(f">>> {heir} has taken over from {old}, in {time.monotonic() - begun_s:.1f} s")

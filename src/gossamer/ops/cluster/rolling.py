@@ -8,21 +8,16 @@ from __future__ import annotations
 
 import shlex
 import subprocess
-import time
 from collections.abc import Callable
-from contextlib import suppress
-from typing import Final
 
 from gossamer.ops.cluster.check import check
-from gossamer.ops.cluster.plan import Journal, refusal
+from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.takeover import hand_over
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, wait_for
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import divergence_in
 from gossamer.ops.common.guard import check_change
-
-MANUAL_FAILOVER_S: Final = 6.0  # nodes give up a manual failover after 5 s
-ASK_AGAIN_S: Final = 0.5
 
 
 def run_rolling(session: Session) -> int:
@@ -80,11 +75,6 @@ def best_replica(view: ClusterView, primary_id: str) -> Member | None:
     return max(view.replicas_of(primary_id), key=rank, default=None)
 
 
-def refuse_diverged(replica: Member) -> None:
-    if reason := divergence_in(replica.info("replication")):
-        raise Stop(f"[ERR] {replica} has diverged from its primary: {reason}")
-
-
 def step_down(session: Session, view: ClusterView, member: Member) -> None:
     """Let the best replica take over from a primary, without losing a write."""
     view.reread()
@@ -93,61 +83,6 @@ def step_down(session: Session, view: ClusterView, member: Member) -> None:
         return
     session.say(f">>> {heir} takes over from {member}")
     hand_over(session, view, member, heir)
-
-
-def uninformed_voters(view: ClusterView, heir: Member) -> list[Member]:
-    """The primaries that would refuse their vote, because they have not heard whose replica the heir is."""
-    view.reread()
-    return [
-        voter
-        for voter in view.primaries()
-        if voter.me.slots
-        and not any(node.node_id == heir.node_id and node.primary == heir.me.primary for node in voter.known)
-    ]
-
-
-def can_be_elected(view: ClusterView, heir: Member) -> bool:
-    """Whether all primaries would get the heir's request and grant it. A MEET replaces a link for a moment."""
-    if uninformed_voters(view, heir):
-        return False
-    heir.read()
-    voters = {voter.node_id for voter in view.primaries() if voter.me.slots}
-    return not any(
-        "handshake" in node.flags or (node.node_id in voters and not node.is_connected) for node in heir.known
-    )
-
-
-def hand_over(
-    session: Session, view: ClusterView, member: Member, heir: Member, without_primary: bool = False
-) -> None:
-    """Make a replica the primary. `without_primary`: what the old primary had not sent yet is lost."""
-    if not without_primary:
-        refuse_diverged(heir)
-        with suppress(Refused):  # reported below if it lasts
-            # A lost election pauses writes for seconds, and Redis repeats it only after four node timeouts.
-            wait_for(lambda: can_be_elected(view, heir), MANUAL_FAILOVER_S)  # else a majority may do
-    asked_s = -MANUAL_FAILOVER_S
-    problem = ""
-
-    def has_taken_over() -> bool:
-        nonlocal asked_s, problem
-        if time.monotonic() - asked_s > MANUAL_FAILOVER_S:
-            asked_s = time.monotonic()
-            try:
-                heir.cluster("FAILOVER", *(["FORCE"] if without_primary else []))
-                problem = ": see its log"
-            except Refused as error:  # a replica that has just restarted has no link yet
-                asked_s -= MANUAL_FAILOVER_S - ASK_AGAIN_S
-                problem = f": {refusal(error)}"
-        try:
-            view.reread()
-        except Refused as error:  # a replica that loads a snapshot refuses other requests
-            problem = f": {refusal(error)}"
-            return False
-        return heir.is_primary and (member is heir or not member.is_primary) and view.agrees()
-
-    if not wait_for(has_taken_over, session.options.wait_s):
-        raise Stop(f"[ERR] {heir} did not take over from {member}{problem}")
 
 
 def restart(session: Session, view: ClusterView, member: Member) -> None:
