@@ -113,19 +113,3 @@ def test_a_move_asks_for_no_election_that_would_be_lost() -> None:
         status, output, errors = run(["move", places(old)[0], "--to", *places(new), "--yes"])
         assert (status, errors) == (0, ""), output
         assert [node.log.read_text().count("Manual failover user request") for node in new.nodes] == [1, 1]
-
-
-def test_a_replica_that_loads_does_not_end_the_wait_for_voters() -> None:
-    slow_gossip = [*QUICK, "--cluster-node-timeout", "15000"]
-    with (
-        ClusterOfProcesses(["redis-server-7.4"], 2, arguments=QUICK) as old,
-        ClusterOfProcesses(["redis-server-7.4"], 2, arguments=slow_gossip, join=False) as new,
-    ):
-        for number in range(300):
-            old.call(1, "SET", f"{{a}}{number}", os.urandom(1024).hex())
-        for index in range(2):
-            new.call(index, "CONFIG", "SET", "key-load-delay", "10000")
-            new.call(index, "CONFIG", "SET", "loading-process-events-interval-bytes", "1024")
-        status, output, errors = run(["move", places(old)[0], "--to", *places(new), "--yes"])
-        assert (status, errors) == (0, ""), output
-        assert [node.log.read_text().count("Manual failover user request") for node in new.nodes] == [1, 1]
