@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 from pathlib import Path
 
@@ -42,6 +43,7 @@ LOADED = ("-p", "no:gossamer", "-p", "gossamer.testing.plugin", "-p", "no:cachep
 
 
 def run(project: pytest.Pytester, *options: str) -> pytest.RunResult:
+    gc.collect()  # or the run is warned of the sockets that earlier tests left open
     return project.runpytest_inprocess(*LOADED, *options)
 
 
