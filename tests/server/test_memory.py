@@ -84,10 +84,13 @@ SPARSE = {
 }
 
 
-@pytest.mark.skipif(
+defragments = pytest.mark.skipif(
     sys.platform != "linux" or SANITIZED or not compiled(),
     reason="measures Linux and its allocator, which interpreted code leaves to CPython",
 )
+
+
+@defragments
 @pytest.mark.parametrize("shape", SPARSE)
 def test_holes_that_deleted_data_leaves_are_returned(shape: str) -> None:
     write, remove = SPARSE[shape]
@@ -107,6 +110,29 @@ def test_holes_that_deleted_data_leaves_are_returned(shape: str) -> None:
         freed = used[0] - used[1]
         assert freed > 60 << 20
         wait_until(lambda: waste() < 0.2 * freed, 120, "the return of memory")
+
+
+@defragments
+def test_holes_that_open_during_a_pass_are_returned() -> None:
+    write, remove = SPARSE["sets"]
+    value = random.Random(0).randbytes(400)
+    with start_gossamer("redis:7.2") as server, server.client(timeout_s=120) as client:
+        empty = kernel_figure(server.pid, "Anonymous")
+        for first in range(0, KEYS, 40):
+            client.pipeline([write(number, value) for number in range(first, first + 40)])
+        wait_until(lambda: not figure(client, "active_defrag_running"), 120, "the end of a pass")
+        full = figure(client, "used_memory")
+        client.call("CONFIG", "SET", "active-defrag-cycle-max", 1)
+        misses = figure(client, "active_defrag_misses")
+        client.pipeline([remove(number) for number in range(80)])
+        wait_until(lambda: figure(client, "active_defrag_misses") > misses, 120, "a pass that has counted")
+        client.pipeline([*map(remove, range(600)), ("CONFIG", "SET", "active-defrag-cycle-max", 25)])
+        used = figure(client, "used_memory")
+        wait_until(
+            lambda: kernel_figure(server.pid, "Anonymous") - empty - used < 0.2 * (full - used),
+            60,
+            "the return of memory",
+        )
 
 
 def test_long_replies_keep_their_place_and_content_while_the_key_changes() -> None:

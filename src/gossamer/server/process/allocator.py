@@ -70,6 +70,7 @@ class Allocator:
         self.trimmed_excess: i64 = 0  # after the last trim
         self.next_attempt_us: i64 = 0  # to reduce the excess, unless keys are being evicted
         self.pass_excess: i64 = 0  # when the running pass began
+        self.pass_used: i64 = 0  # `used_memory` then; 0 once it has fallen far below
         self.pass_us: i64 = 0  # that it has taken
         self.poor_passes: i64 = 0  # in a row
         self.slice_ended_us: i64 = 0
@@ -124,6 +125,8 @@ class Allocator:
             self.defragment(now_us, is_full)
             return
         self.least_excess = min(self.least_excess, excess)
+        if used < self.pass_used * 3 // 4:  # what the last pass found no longer holds
+            self.pass_used = self.next_attempt_us = 0
         if is_worthwhile(excess - self.least_excess, used) and (is_full or now_us >= self.next_attempt_us):
             self.return_pages()
             self.slice_ended_us = engine.clock.now_us()
@@ -132,6 +135,7 @@ class Allocator:
                 span: i64 = self.memory.peak_bytes + excess
                 self.defragmenter.start(span, used // FULL_MOVED_SHARE if is_full else span)
                 self.pass_excess = self.trimmed_excess
+                self.pass_used = used
                 self.pass_us = 0
                 self.defragment(self.slice_ended_us, is_full)
 
@@ -154,15 +158,16 @@ class Allocator:
             self.end_pass(is_full)
 
     def end_pass(self, is_full: bool) -> None:
-        """Another pass may follow one that gained much. What passes cannot reduce is accepted."""
+        """What passes cannot reduce is accepted. Another follows if this one gained much or the data shrank."""
         self.next_attempt_us = self.slice_ended_us
-        if is_worthwhile(4 * (self.pass_excess - self.trimmed_excess), self.memory.used_bytes()):
+        used: i64 = self.memory.used_bytes()
+        if is_worthwhile(4 * max(self.pass_excess - self.trimmed_excess, self.pass_used - used), used):
             self.poor_passes = 0
             return
         self.poor_passes += 1
         if not is_full or self.poor_passes >= FULL_ATTEMPTS:
             self.poor_passes = 0
-            self.least_excess = self.trimmed_excess
+            self.least_excess = self.trimmed_excess if is_full else min(self.trimmed_excess, self.pass_excess)
             self.next_attempt_us += PAUSE_FACTOR * self.pass_us
 
     def purge(self) -> None:
