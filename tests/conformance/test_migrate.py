@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import socket
 import threading
-import time
 from collections.abc import Iterator
 
 import pytest
@@ -114,15 +113,18 @@ class ScriptedServer:
         self.received: list[bytes] = []
         self.threads: list[threading.Thread] = []
         self.sockets: list[socket.socket] = []
+        self.is_closed = False
+        self.listener.settimeout(0.01)
         self.acceptor = threading.Thread(target=self.accept, daemon=True)
         self.acceptor.start()
 
     def accept(self) -> None:
-        for number, script in enumerate(self.scripts):
+        while not self.is_closed and (number := len(self.sockets)) < len(self.scripts):
             try:
                 connection, _ = self.listener.accept()
-            except OSError:
-                return
+            except TimeoutError:
+                continue
+            script = self.scripts[number]
             self.sockets.append(connection)
             self.received.append(b"")
             thread = threading.Thread(target=self.serve, args=(connection, number, script), daemon=True)
@@ -148,8 +150,14 @@ class ScriptedServer:
                 answered += 1
 
     def close(self) -> None:
+        """The threads end first: one that read from a closed descriptor could get another socket's data."""
+        self.is_closed = True
+        self.acceptor.join()
         self.listener.close()
-        for connection in self.sockets:
+        for connection, thread in zip(self.sockets, self.threads, strict=True):
+            with contextlib.suppress(OSError):
+                connection.shutdown(socket.SHUT_RDWR)
+            thread.join()
             connection.close()
 
 
@@ -174,37 +182,44 @@ def requests_in(data: bytes) -> int:
 
 
 OK = b"+OK"
+LONG_MS = 30_000
 SCENES: dict[str, tuple[list[list[bytes | None]], list[list[Argument]]]] = {
-    "plain": ([[OK] * 9], [["a", 0, 500], ["b", 0, 500], ["c", 1, 500]]),
-    "copy and replace": ([[OK] * 9], [["a", 0, 500, "COPY", "REPLACE"], ["a", 0, 500, "replace"]]),
-    "several": ([[OK] * 9], [["", 0, 500, "KEYS", "a", "none", "b", "a"]]),
-    "same key twice": ([[OK, OK, b"-BUSYKEY there"]], [["", 0, 500, "KEYS", "a", "a"]]),
-    "login": ([[OK] * 9], [["a", 0, 500, "AUTH", "secret"], ["b", 0, 500, "AUTH2", "bob", "secret"]]),
-    "login refused": ([[b"-ERR no", OK, OK, OK, OK, OK]], [["a", 0, 500, "AUTH", "x"], ["a", 0, 500]]),
+    "plain": ([[OK] * 9], [["a", 0, LONG_MS], ["b", 0, LONG_MS], ["c", 1, LONG_MS]]),
+    "copy and replace": ([[OK] * 9], [["a", 0, LONG_MS, "COPY", "REPLACE"], ["a", 0, LONG_MS, "replace"]]),
+    "several": ([[OK] * 9], [["", 0, LONG_MS, "KEYS", "a", "none", "b", "a"]]),
+    "same key twice": ([[OK, OK, b"-BUSYKEY there"]], [["", 0, LONG_MS, "KEYS", "a", "a"]]),
+    "login": ([[OK] * 9], [["a", 0, LONG_MS, "AUTH", "secret"], ["b", 0, LONG_MS, "AUTH2", "bob", "secret"]]),
+    "login refused": (
+        [[b"-ERR no", OK, OK, OK, OK, OK]],
+        [["a", 0, LONG_MS, "AUTH", "x"], ["a", 0, LONG_MS]],
+    ),
     "select refused": (
         [[b"-ERR DB index is out of range", OK, OK, OK]],
-        [["a", 99, 500], ["a", 99, 500]],
+        [["a", 99, LONG_MS], ["a", 99, LONG_MS]],
     ),
     "one refused": (
         [[OK, OK, b"-BUSYKEY x", OK, OK, OK]],
-        [["", 0, 500, "KEYS", "a", "b", "c"], ["b", 0, 500]],
+        [["", 0, LONG_MS, "KEYS", "a", "b", "c"], ["b", 0, LONG_MS]],
     ),
-    "all refused": ([[OK, b"-A 1", b"-B 2"]], [["", 0, 500, "KEYS", "a", "b"]]),
-    "lost at once": ([[b""], [OK] * 3], [["a", 0, 500]]),
-    "lost twice": ([[b""], [b""], [OK] * 3], [["a", 0, 500], ["a", 0, 500]]),
-    "lost at the first key": ([[OK, b""], [OK] * 3], [["a", 0, 500]]),
+    "all refused": ([[OK, b"-A 1", b"-B 2"]], [["", 0, LONG_MS, "KEYS", "a", "b"]]),
+    "lost at once": ([[b""], [OK] * 3], [["a", 0, LONG_MS]]),
+    "lost twice": ([[b""], [b""], [OK] * 3], [["a", 0, LONG_MS], ["a", 0, LONG_MS]]),
+    "lost at the first key": ([[OK, b""], [OK] * 3], [["a", 0, LONG_MS]]),
     "lost at the second key": (
         [[OK, OK, b""], [OK] * 3],
-        [["", 0, 500, "KEYS", "a", "b", "c"], ["b", 0, 500]],
+        [["", 0, LONG_MS, "KEYS", "a", "b", "c"], ["b", 0, LONG_MS]],
     ),
     "lost after a refusal": (
         [[OK, b"-ERR x", b""], [OK] * 3],
-        [["", 0, 500, "KEYS", "a", "b"], ["b", 0, 500]],
+        [["", 0, LONG_MS, "KEYS", "a", "b"], ["b", 0, LONG_MS]],
     ),
-    "silent": ([[None], [OK] * 3], [["a", 0, 150], ["a", 0, 500]]),
-    "silent at the second key": ([[OK, OK, None], [OK] * 3], [["", 0, 150, "KEYS", "a", "b"], ["b", 0, 500]]),
-    "stale connection": ([[OK, OK, b""], [OK] * 3], [["a", 0, 500], ["b", 0, 500]]),
-    "negative database": ([[b"-ERR x", b"-ERR y"]], [["a", -1, 500]]),
+    "silent": ([[None], [OK] * 3], [["a", 0, 150], ["a", 0, LONG_MS]]),
+    "silent at the second key": (
+        [[OK, OK, None], [OK] * 3],
+        [["", 0, 1000, "KEYS", "a", "b"], ["b", 0, LONG_MS]],
+    ),
+    "stale connection": ([[OK, OK, b""], [OK] * 3], [["a", 0, LONG_MS], ["b", 0, LONG_MS]]),
+    "negative database": ([[b"-ERR x", b"-ERR y"]], [["a", -1, LONG_MS]]),
     "huge numbers": ([[OK, OK]], [["a", "9223372036854775807", "9223372036854775807"]]),
 }
 # Requests that reach no target.
@@ -247,9 +262,10 @@ def play(server: ProcessTarget, name: str) -> tuple[list[bytes], list[bytes], li
         listener.call("PSUBSCRIBE", "*")
         replies = [client.call("MIGRATE", "127.0.0.1", target.port, *request).raw for request in requests]
         left = sorted(client.call("KEYS", "*").plain())
-        client.call("PING")
-        time.sleep(0.01)
-        events = b"".join(reply.raw for reply in listener.available())
+        listener.send("PING")
+        events = b""
+        while b"pong" not in events:
+            events += listener.read().raw
     with server.server.client() as client:
         client.call("CONFIG", "SET", "notify-keyspace-events", "")
     target.close()

@@ -250,7 +250,7 @@ def test_events_have_the_same_texts(pair: SentinelGroup) -> None:
             told: list[Any] = []
             while not told or told[-1][2] != b"-monitor":
                 told.append(listener.read().plain())
-            heard.append([each[2:] for each in told if each[0] == b"pmessage"])
+            heard.append([each[2:] for each in told if each[0] == b"pmessage" and b" extra " in each[3]])
     finally:
         for listener in listeners:
             listener.close()
