@@ -17,11 +17,21 @@ from bench import (
     speed,
     stalls,
 )
-from bench.loads import LOADS
+from bench.loads import FURTHER_LOADS, LOADS
 from bench.machine import SUBJECT, chosen_commands
 
 USUAL_PARTS = ("production", "footprint")
-PARTS = (*USUAL_PARTS, "speed", "scripts", "singles", "memory", "stalls", "durability", "replication")
+PARTS = (
+    *USUAL_PARTS,
+    "further",
+    "speed",
+    "scripts",
+    "singles",
+    "memory",
+    "stalls",
+    "durability",
+    "replication",
+)
 SCRIPTS = [test.name.lower() for test in speed.TESTS if test.name.startswith("EVAL")]
 SCRIPTS_PIPELINE = "50"
 OUTPUT = Path(__file__).resolve().parents[2] / "docs" / "benchmarks.md"
@@ -65,7 +75,9 @@ def arguments() -> argparse.Namespace:
     chosen.pairs = chosen.pairs or 5
     unknown = [part for part in chosen.only if part not in PARTS]
     unknown += [name for name in chosen.tests if name not in {test.name.lower() for test in speed.TESTS}]
-    unknown += [word for word in chosen.rows if not named([word], (*LOADS, *footprint.SHAPES))]
+    unknown += [
+        word for word in chosen.rows if not named([word], (*LOADS, *FURTHER_LOADS, *footprint.SHAPES))
+    ]
     if unknown:
         parser.error(f"unknown: {', '.join(unknown)}")
     return chosen
@@ -81,7 +93,7 @@ def main() -> None:
     narrowed = narrowed or chosen.pipeline != ["1", "16"]
     output = OUTPUT if chosen.write or not narrowed else None
     missed: list[str] = []
-    if set(chosen.only) & set(USUAL_PARTS) and (SUBJECT not in commands or len(commands) < 2):
+    if set(chosen.only) & {*USUAL_PARTS, "further"} and (SUBJECT not in commands or len(commands) < 2):
         raise SystemExit("This compares Gossamer with Redis or Valkey: see tools/install-peers.")
     if "production" in chosen.only:
         missed += run_production(chosen, commands, output)
@@ -90,6 +102,8 @@ def main() -> None:
     if output is not None and set(chosen.only) & set(USUAL_PARTS):
         print(f"written to {output}")
     output = OUTPUT if chosen.write else None
+    if "further" in chosen.only:
+        run_further(chosen, commands, output)
     if "speed" in chosen.only:
         run_speed("speed", chosen.tests, chosen.pipeline, chosen, commands, output)
     if "scripts" in chosen.only:
@@ -112,25 +126,38 @@ def named(words: list[str], rows: tuple) -> list:
     return [row for row in rows if not words or any(word in row.name.lower() for word in words)]
 
 
-def run_production(
-    chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path | None
-) -> list[str]:
+def measure_loads(
+    loads: tuple, depths: list[int], chosen: argparse.Namespace, commands: dict[str, list[str]]
+) -> tuple[list[production.Row], str]:
+    """The rows, which are printed as they come, and how they were measured."""
     turns = 1 if chosen.quick else chosen.load_pairs
-    depths = [int(depth) for depth in chosen.pipeline]
-    print(
-        f"production: {' / '.join(commands)}; pipeline, load, {', '.join(production.header(0)[1:])}",
-        flush=True,
-    )
-    rows: list[production.Row] = []
-    for load in named(chosen.rows, LOADS):
+    print(f"{' / '.join(commands)}; pipeline, load, {', '.join(production.header(0)[1:])}", flush=True)
+    rows, servers = [], []
+    for load in named(chosen.rows, loads):
         found, servers = production.measure(commands, load, depths, turns)
         rows += found
         for row in found:
-            print("{:>3} {:32} {} {:>24} {:>20} {:>20}".format(row.pipeline, *row.cells()), flush=True)
+            print("{:>3} {:36} {} {:>24} {:>20} {:>20}".format(row.pipeline, *row.cells()), flush=True)
+    return rows, report.provenance(servers, f"medians of {turns} runs of {production.RUN_S} s")
+
+
+def run_further(chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path | None) -> None:
+    depth = max(map(int, chosen.pipeline))
+    rows, provenance = measure_loads(FURTHER_LOADS, [depth], chosen, commands)
+    if rows and output is not None:
+        lines = report.table(production.header(depth), [row.cells() for row in rows])
+        report.replace_section(output, "further", [provenance, "", *lines])
+
+
+def run_production(
+    chosen: argparse.Namespace, commands: dict[str, list[str]], output: Path | None
+) -> list[str]:
+    depths = [int(depth) for depth in chosen.pipeline]
+    rows, provenance = measure_loads(LOADS, depths, chosen, commands)
     if not rows:
         return []
     missed: list[str] = []
-    text = [report.provenance(servers, f"medians of {turns} runs of {production.RUN_S} s")]
+    text = [provenance]
     for depth in reversed(depths):
         part = [row for row in rows if row.pipeline == depth]
         print(f"pipeline {depth}: {production.summary(part)}")

@@ -6,7 +6,7 @@ import random
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from bench.generator import AGAIN, CLIENT, ROUND, SERIAL, SKEWED, UNIFORM, text
+from bench.generator import AGAIN, CLIENT, NUMBER, ROUND, SERIAL, SKEWED, UNIFORM, text
 
 ANY, HOT, EACH, SAME, OWN = (f"application:{mark}" for mark in (UNIFORM, SKEWED, SERIAL, AGAIN, CLIENT))
 SESSION = f"user 184467 created 1766650000 ip 203.0.113.57 csrf {text(32)} agent {text(110)} cart {text(180)}"
@@ -144,4 +144,74 @@ LOADS = (
     Load("cache, TLS", cache(200), strings(200), tls=True),
     Load("cache, cluster mode", cache(200), strings(200), directives="--cluster-enabled yes"),
     Load("cache, 1,000 connections", cache(200), strings(200), clients=1000),
+)
+
+
+def visitors(count: int) -> list[str]:
+    return [f"PFADD {EACH} " + " ".join(f"{SERIAL}:{number}" for number in range(count))]
+
+
+def groups(count: int) -> list[str]:
+    calls = (f"redis.call('XGROUP','CREATE',KEYS[1],'group:{n}','$','MKSTREAM')" for n in range(count))
+    return [f"EVAL {';'.join(calls)} 1 {EACH}"]
+
+
+# Less common loads. They have no bounds, and do not count for the mean.
+FURTHER_LOADS = (
+    Load(
+        "queue of 2 KB jobs, BLMOVE",
+        [f"LPUSH queue {text(2000)}", f"BLMOVE queue {OWN} RIGHT LEFT 1", f"LREM {OWN} 1 {text(2000)}"],
+        [f"LPUSH queue {text(2000)}"],
+        20_000,
+    ),
+    Load(
+        "delayed jobs",
+        [f"ZADD due {NUMBER} job:{NUMBER}", "ZRANGEBYSCORE due -inf +inf LIMIT 0 1", "ZPOPMIN due"],
+        [f"ZADD due {SERIAL} {EACH}"],
+        100_000,
+    ),
+    Load(
+        "sliding window",
+        [
+            f"ZADD {ANY} {NUMBER} {NUMBER}",
+            f"ZREMRANGEBYRANK {SAME} 0 -21",
+            f"ZCARD {SAME}",
+            f"EXPIRE {SAME} 600",
+        ],
+        keys=20_000,
+    ),
+    Load(
+        "5,000 streams, three groups each",
+        [
+            f"XADD {ANY} MAXLEN ~ 100 * kind order body {text(100)}",
+            *(f"XREADGROUP GROUP group:{n} one COUNT 10 NOACK STREAMS {SAME} >" for n in range(3)),
+        ],
+        groups(3),
+        5000,
+    ),
+    Load(
+        "5,000 streams, entries left pending",
+        [
+            f"XADD {ANY} MAXLEN ~ 100 * kind order body {text(100)}",
+            f"XREADGROUP GROUP group:0 one COUNT 10 STREAMS {SAME} >",
+            f"XPENDING {SAME} group:0",
+        ],
+        groups(1),
+        5000,
+    ),
+    Load(
+        "HSET and HEXPIRE",
+        [f"HSET {ANY} token {text(40)}", f"HEXPIRE {SAME} 600 FIELDS 1 token", f"HGET {ANY} token"],
+        [f"HSET {EACH} user 184467 token {text(40)}"],
+        200_000,
+    ),
+    Load("SET, RENAME and GETDEL", [f"SET {OWN} {text(200)}", f"RENAME {OWN} {ANY}", f"GETDEL {SAME}"]),
+    Load(
+        "sparse PFADD and PFCOUNT",
+        [f"PFADD {ANY} user:{ROUND}", f"PFCOUNT {SAME}"],
+        visitors(100),
+        50_000,
+    ),
+    Load("dense PFMERGE", [f"PFMERGE {OWN}:all {ANY} {ANY}"], visitors(4000), 200),
+    Load("dense PFCOUNT of three", [f"PFCOUNT {ANY} {ANY} {ANY}"], visitors(4000), 200),
 )
