@@ -337,7 +337,7 @@ class Replicas(ReplicationDoor):
         return self.stream.offset()
 
     def count_followers_of_slots(self, version: i64) -> i64:
-        replicas = [replica for replica in self.by_client.values() if replica.state != HANDSHAKE]
+        replicas = [each for each in self.by_client.values() if each.state != HANDSHAKE and each.is_server]
         if not replicas or not all([replica.valkey_version >= version for replica in replicas]):
             return -1
         return sum([1 for replica in replicas if replica.state == ONLINE])

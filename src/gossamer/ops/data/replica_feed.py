@@ -33,6 +33,9 @@ EAGER_S: Final = 0.1  # the server starts the stream only after our acknowledgem
 SILENCE_S: Final = 30.0  # a primary sends something every 10 s by default
 PAUSE_S: Final = 0.5  # between two attempts to connect
 READ_BYTES: Final = 1 << 18
+UNAWAITED_VERSION: Final = (
+    "7.2.4"  # Valkey's CLUSTER SETSLOT waits for every replica that announces a later one
+)
 
 
 class Gap(Exception):
@@ -69,6 +72,7 @@ class ReplicaFeed:
         self.goal = -1  # the offset at which we have caught up; -1 while unknown
         self.stored_offset: int | None = None
         self.acknowledged = -1
+        self.acknowledgement: list[str] = []  # the request to the current node, without the offset
         self.is_silent = False  # neither acknowledge nor reconnect: both count for min-replicas-to-write
 
     def begin(self) -> ReplicaSnapshot:
@@ -98,6 +102,7 @@ class ReplicaFeed:
                 continue
             self.node, self.connection, self.snapshot = node, connection, snapshot
             self.replication_id, self.offset = snapshot.replication_id, snapshot.offset
+            self.acknowledgement = acknowledgement_for(self.info)
             return snapshot
         raise problem or SnapshotRefused("no node is left that could give a snapshot")
 
@@ -173,7 +178,7 @@ class ReplicaFeed:
         offset = self.offset if self.stored_offset is None else self.stored_offset
         is_due = now_s - self.acknowledged_s >= pause_s or self.stored_offset not in (None, self.acknowledged)
         if self.connection is not None and is_due and not self.is_silent:
-            self.connection.send(["REPLCONF", "ACK", offset])
+            self.connection.send([*self.acknowledgement, offset])
             self.acknowledged = offset
             self.acknowledged_s = now_s
 
@@ -186,8 +191,10 @@ class ReplicaFeed:
             except (Unreachable, Refused):
                 continue
             try:
+                self.acknowledgement = acknowledgement_for(info_of(connection))
                 words, rest = ask_to_continue(connection, self.replication_id, self.offset + 1)
-            except Unreachable:
+            except (Unreachable, Refused):
+                connection.close()
                 continue
             if words[:1] == ["+CONTINUE"]:
                 self.node, self.connection, self.rest = node, connection, rest
@@ -215,6 +222,13 @@ class ReplicaFeed:
 
     def close(self) -> None:
         self.drop()
+
+
+def acknowledgement_for(info: dict[str, str]) -> list[str]:
+    """The version matters only for the snapshot. It is lowered together with ACK, because that has no reply."""
+    major = info.get("valkey_version", "0").partition(".")[0]
+    waits = info.get("cluster_enabled") == "1" and "gossamer_version" not in info and int(major) >= 8
+    return ["REPLCONF", *(["version", UNAWAITED_VERSION] if waits else []), "ACK"]
 
 
 def is_online(fields: dict[str, str], offset: int) -> bool:
