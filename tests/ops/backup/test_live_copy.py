@@ -6,16 +6,18 @@ import random
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 
 import pytest
 
 from gossamer.ops.backup.copy_shards import ShardCopy
 from gossamer.ops.backup.live_copy import LiveCopy
 from gossamer.ops.backup.restore import MARKER, Options
+from gossamer.ops.common.discovery import Node
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.common.targets import parse_target
+from gossamer.ops.common.targets import Access, Address, parse_target
 from gossamer.ops.data.dataset import DataError
+from gossamer.ops.data.replica_feed import ReplicaFeed
 from support.clusters import ClusterOfProcesses
 from support.data_path import AT_ONCE, SLOT, add_empty_primary, data, do, library, move_slot
 from support.data_set import change, content, fill
@@ -228,6 +230,44 @@ def test_keys_stay_when_a_shard_deletes_what_it_exported_long_before(starts_firs
             do(new, "DEL {b}1")
             converges(cluster.nodes, [target])
             assert len(data(*cluster.nodes)) == 21
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize("kind", [REDIS, "redis-server-8.8", "valkey-server-9"])
+def test_slots_move_between_the_snapshots_of_two_shards(kind, monkeypatch):
+    with ClusterOfProcesses([kind], 2, 0, AT_ONCE) as cluster, ServerProcess(REDIS) as target:
+        old, new = cluster.nodes
+        do(old, *(f"RPUSH {{b}}{n} a b" for n in range(20)))
+        load = ShardCopy.load
+
+        def load_and_move(shard):
+            monkeypatch.setattr(ShardCopy, "load", load)
+            database = load(shard)
+            do(old, "RPUSH {b}2 c")
+            move_slot(cluster)
+            do(new, "DEL {b}1", "RPUSH {b}2 d")
+            return database
+
+        monkeypatch.setattr(ShardCopy, "load", load_and_move)
+        with copying(old.port, target.port):
+            converges(cluster.nodes, [target])
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize("kind", ["valkey-server", "valkey-server-9", "gossamer"])
+def test_resharding_does_not_wait_for_a_follower(kind):
+    with ClusterOfProcesses([kind], 1, 1, AT_ONCE, compat="valkey:9.1") as cluster:
+        primary = cluster.nodes[0]
+        feed = ReplicaFeed(lambda: [Node(Address("127.0.0.1", primary.port))], Access())
+        with closing(feed):
+            snapshot = feed.begin()
+            while snapshot.read(1 << 16):
+                pass
+            for _ in ("after the snapshot", "after a lost connection"):
+                wait_until(lambda: (feed.read(0.1), feed.is_live())[1])
+                assert do(primary, "CLUSTER SETSLOT 0 STABLE TIMEOUT 10000") == b"OK"
+                wait_until(lambda: b"SETSLOT" in feed.read(0.1))
+                feed.drop()
 
 
 @pytest.mark.peers

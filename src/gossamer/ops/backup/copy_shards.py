@@ -79,6 +79,7 @@ class ShardCopy:
         self.copy = copy
         self.name = str(shard.primary.address)
         self.origin = Origin(self.name, slots_of(shard))
+        self.epoch = shard.primary.config_epoch
         self.feed = ReplicaFeed(
             ShardNodes(copy.reading.target, shard, copy.reading.connect),
             copy.reading.target.access,
@@ -127,6 +128,12 @@ class ShardCopy:
         copy.applier.has_new_libraries |= bool(reader.extras.libraries)
         return first_database(reader.aux)
 
+    def update(self, shard: Shard) -> bool:
+        """Take the shard's current slots. Returns whether any may have moved, if only there and back."""
+        before = self.origin.slots, self.epoch
+        self.origin.slots, self.epoch = slots_of(shard), shard.primary.config_epoch
+        return before != (self.origin.slots, self.epoch)
+
     def stop(self) -> None:
         self.stopping.set()
         self.thread.join()
@@ -161,8 +168,9 @@ class SourceShards:
             survey_s = time.monotonic() + SURVEY_S
             while time.monotonic() < survey_s:
                 if all(copy.done_offset >= offset for copy, (_, offset) in goals.items()):
-                    for copy, (shard, _) in goals.items():
-                        copy.origin.slots = slots_of(shard)
+                    moved = [copy.update(shard) for copy, (shard, _) in goals.items()]
+                    if self.restarts and any(moved):  # two snapshots may have the same slot, or none has it
+                        self.applier.needs_repair = True
                     self.restarts, self.is_following = 0, True
                     return
                 time.sleep(TURN_S / 10)
