@@ -315,6 +315,7 @@ SUBCOMMANDS: Final = (
         [option.RESTART_COMMAND, WAIT, option.JOURNAL],
         "10.0.0.1:7000 --restart-command 'ssh {host} systemctl restart redis'",
         Writes.SERVERS | Writes.PROCESSES,
+        needs=f"{CHANGES} client|list",
     ),
     declare(
         "move HOST:PORT --to NEW:PORT...",
@@ -322,6 +323,7 @@ SUBCOMMANDS: Final = (
         move,
         [option.NEW_NODES, WAIT, option.JOURNAL],
         "10.0.0.1:7000 --to 10.0.1.1:7000 10.0.1.2:7000 10.0.1.3:7000",
+        needs=f"{CHANGES} client|list",
     ),
     declare(
         "call HOST:PORT COMMAND...",

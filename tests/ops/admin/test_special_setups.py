@@ -97,8 +97,8 @@ def test_a_replica_that_could_not_apply_a_write_is_reported_and_not_promoted(sta
     wait_until(lambda: b"unexpected_error_replies:1" in broken.call("INFO"), 30, "the error")
     wait_until(lambda: b"connected_slaves:2" in primary.call("INFO"), 30, "its next attempt")
     assert findings(primary)["diverged"]["where"] == str(broken)
-    if kind == "gossamer":
-        assert "has diverged" in run_tool(["failover", str(primary), "--to", str(broken), "--yes"])[1]
+    status, output, _ = run_tool(["failover", str(primary), "--to", str(broken), "--yes"])
+    assert status == 1 and ("has diverged" if kind == "gossamer" else "has rejected") in output
     succeed(f"failover {primary} --yes")
     assert (stage.servers[2].call("ROLE")[0], stage.servers[2].call("LLEN", "list")) == (b"master", 1)
 

@@ -1,8 +1,10 @@
 """A takeover pauses writes only for attempts that can succeed."""
 
+import re
+
 import pytest
 
-from gossamer.ops.cluster.takeover import share_of_votes
+from gossamer.ops.cluster.takeover import Takeover, share_of_votes
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.client import Refused
 from gossamer.ops.common.targets import Access, Address
@@ -24,28 +26,75 @@ def pauses_of(node):
     return node.log.read_text().count("Manual failover requested by replica")
 
 
+def epoch_of(node):
+    return int(re.search(rb"cluster_my_epoch:(\d+)", do(node, "CLUSTER INFO"))[1])
+
+
 @pytest.mark.peers
 @pytest.mark.parametrize("kind", ["redis-server-8.8", "valkey-server"])
-def test_a_replica_is_asked_again_only_when_it_may_begin_an_election(kind):
-    with ClusterOfProcesses([kind], 1, 1, [*AT_ONCE, "--cluster-node-timeout", "5000"]) as cluster:
+@pytest.mark.parametrize("options", [[], ["--force"]])
+def test_a_replica_is_asked_only_when_it_can_begin_an_election(kind, options):
+    """Asked earlier, Redis would count its old votes again, and become a primary without a new epoch."""
+    with ClusterOfProcesses([kind], 1, 1, [*AT_ONCE, "--cluster-node-timeout", "3000"]) as cluster:
         old, heir = cluster.nodes
         there_and_back(cluster)
-        output = succeeds("failover", old, "--to", heir, "--yes", "--wait", "20s")
-        assert "no election within 20 s of its last" in output
-        assert pauses_of(old) == 3
+        before = epoch_of(old)
+        succeeds("failover", old, "--to", heir, "--yes", *options)
         assert (cluster.primary_of(0), do(heir, "GET k")) == (1, b"v")
+        assert epoch_of(heir) > before
+        assert pauses_of(old) == heir.log.read_text().count("Failover election won") == 2
 
 
 @pytest.mark.peers
-def test_a_delay_beyond_the_time_limit_is_reported_after_one_attempt():
-    with ClusterOfProcesses(
-        ["redis-server-7.4"], 1, 1, [*AT_ONCE, "--cluster-node-timeout", "60000"]
-    ) as cluster:
+@pytest.mark.parametrize("is_dead", [False, True])
+def test_a_delay_beyond_the_time_limit_is_reported_without_an_attempt(is_dead):
+    options = [*AT_ONCE, "--cluster-node-timeout", "600000"]
+    with ClusterOfProcesses(["redis-server-7.4"], 1, 1, options) as cluster:
         old, heir = cluster.nodes
         there_and_back(cluster)
-        assert "no election within 240 s of its last" in fails("failover", old, "--to", heir, "--yes")
+        if is_dead:
+            old.crash()
+        assert "too recent" in fails("failover", heir, "--to", heir, "--yes", *["--force"] * is_dead)
+        assert (do(heir, "ROLE")[0], pauses_of(old)) == (b"slave", 1)
+
+
+@pytest.mark.peers
+def test_a_lost_election_is_repeated_once_that_is_possible(monkeypatch):
+    with ClusterOfProcesses(
+        ["redis-server-7.4"], 2, 1, [*AT_ONCE, "--cluster-node-timeout", "4000"]
+    ) as cluster:
+        old, voter, heir, other = cluster.nodes
+        do(other, "CONFIG SET cluster-replica-no-failover yes")
+        ask = Takeover.ask
+
+        def ask_and_lose_a_vote(takeover):
+            monkeypatch.setattr(Takeover, "ask", ask)
+            voter.suspend()
+            assert ask(takeover)
+            wait_until(lambda: "Starting a failover election" in heir.log.read_text())
+            voter.crash()
+            voter.start()
+            return True
+
+        monkeypatch.setattr(Takeover, "ask", ask_and_lose_a_vote)
+        monkeypatch.setattr(Takeover, "is_done", lambda _: do(heir, "ROLE")[0] == b"master")
+        assert "too recent for another 16 s" in succeeds("failover", old, "--to", heir, "--yes")
         assert pauses_of(old) == 2
-        assert (cluster.primary_of(0), do(old, "SET k w")) == (0, b"OK")
+
+
+@pytest.mark.peers
+def test_a_replica_that_rejected_writes_takes_over_only_by_force():
+    with ClusterOfProcesses(["redis-server-7.4"], 1, 1, AT_ONCE) as cluster:
+        old, heir = cluster.nodes
+        heir.arguments += ["--rename-command", "LPUSH", ""]
+        heir.crash()
+        heir.start()
+        wait_until(lambda: cluster.agrees() and b"disconnected" not in do(old, "CLUSTER NODES"))
+        do(old, "LPUSH list 1", "WAIT 1 30000")
+        assert "has rejected 1 writes" in fails("failover", old, "--to", heir, "--yes")
+        assert (cluster.primary_of(0), pauses_of(old)) == (0, 0)
+        assert "has rejected 1 writes" in succeeds("failover", old, "--to", heir, "--yes", "--force")
+        assert (do(heir, "ROLE")[0], pauses_of(old)) == (b"master", 1)
 
 
 @pytest.mark.peers

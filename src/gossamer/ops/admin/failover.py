@@ -19,7 +19,7 @@ from typing import Final, TypeVar
 
 from gossamer.ops.admin.system_nodes import OpenSystem, Server, address_named, find_system, open_system
 from gossamer.ops.cluster.session import Session, Stop
-from gossamer.ops.cluster.takeover import hand_over
+from gossamer.ops.cluster.takeover import hand_over, rejected_writes
 from gossamer.ops.cluster.view import Member, wait_for
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, pairs, text_of
 from gossamer.ops.common.discovery import Node, Shard, address_in, as_list, divergence_in, replicas_in
@@ -75,9 +75,10 @@ def run_failover(session: Session, target: Target, wish: Wish) -> int:
         watcher = sentinel_of(session, target, primary)
         if watcher is not None:
             return by_sentinels(session, watcher, wish)
-        if wish.force:
+        heir = chosen(session, opened, shard, wish)
+        if wish.force and not rejected_writes(heir):
             session.complain(f"warning: --force has no effect: {primary} answers")
-        return by_hand(session, opened, primary, chosen(opened, shard, wish))
+        return by_hand(session, opened, primary, heir)
 
 
 def is_replica(session: Session, target: Target) -> bool:
@@ -112,6 +113,14 @@ def intact(replica: Replica) -> Replica:
     return replica
 
 
+def check_rejections(session: Session, heir: Server | Member, wish: Wish) -> None:
+    """A primary that steps down is about to stop, and the same replica would then be promoted with less."""
+    if reason := rejected_writes(heir):
+        if not wish.force and not wish.steps_down:
+            raise Stop(f"[ERR] {reason} --force promotes it as it is.")
+        session.complain(f"warning: {reason}")
+
+
 def best_of(replicas: Sequence[Replica], primary: object) -> Replica:
     """The most up-to-date of the intact replicas."""
     if not replicas:
@@ -127,20 +136,23 @@ def best_of(replicas: Sequence[Replica], primary: object) -> Replica:
     return intact(max(replicas, key=rank))
 
 
-def chosen(opened: OpenSystem, shard: Shard, wish: Wish) -> Server:
+def chosen(session: Session, opened: OpenSystem, shard: Shard, wish: Wish) -> Server:
     """The named replica; else, of those that may become a primary, the one with most of the stream."""
     if wish.to is not None:
         found = opened.find(wish.to)
         if found is None:
             known = ", ".join(str(node.address) for node in shard.replicas) or "none"
             raise Stop(f"[ERR] {wish.to} is not a reachable replica; replicas are: {known}")
-        return intact(found)
+        check_rejections(session, intact(found), wish)
+        return found
     direct = [s for s in opened.servers if s.node.primary == str(shard.primary.address)]
     able = [s for s in direct if s.info("replication").get("slave_priority") != "0"]
     if not able:
         for server in direct:
             intact(server)  # a diverged replica has priority 0: name the real cause
-    return best_of(able, shard.primary.address)
+    heir = best_of(able, shard.primary.address)
+    check_rejections(session, heir, wish)
+    return heir
 
 
 def by_hand(session: Session, opened: OpenSystem, primary: Server, heir: Server) -> int:
@@ -272,13 +284,14 @@ def by_sentinels(session: Session, target: Target, wish: Wish) -> int:
         if wish.to == before:
             session.say(f"[OK] {before} is the primary.")
             return 0
-        if wish.force:
-            session.complain(
-                "warning: --force has no effect: the Sentinels replace a dead primary by themselves"
-            )
         wait_for(lambda: not misses_replicas(session, target, before), session.options.wait_s)
         with open_system(target, session.connect) as opened:
-            heir = chosen(opened, opened.system.shards[0], wish).node.address
+            replica = chosen(session, opened, opened.system.shards[0], wish)
+            heir = replica.node.address
+            if wish.force and not rejected_writes(replica):
+                session.complain(
+                    "warning: --force has no effect: the Sentinels replace a dead primary by themselves"
+                )
             priorities = {
                 server.node.address: int(server.info("replication").get("slave_priority", 0))
                 for server in opened.servers
@@ -459,11 +472,18 @@ def in_cluster(session: Session, target: Target, wish: Wish) -> int:
             primary = found or heir
             if found is not None:
                 intact(heir)
+        if primary is not heir:
+            check_rejections(session, heir, wish)
+        is_forced = wish.force and (
+            primary is heir or heir.info("replication").get("master_link_status") != "up"
+        )
+        if wish.force and not is_forced:
+            session.complain(f"warning: {primary} answers, so it hands over its last writes despite --force")
         name = str(primary) if primary is not heir else "its primary, which is gone"
         if not agreed(session, f"{heir} takes over from {name}"):
             return declined(session)
         begun_s = time.monotonic()
-        hand_over(session, view, primary, heir, wish.force)
+        hand_over(session, view, primary, heir, is_forced)
         session.say(f"[OK] {heir} is the primary, after {time.monotonic() - begun_s:.1f} s.")
         session.document["primary"] = str(heir)
         return 0

@@ -40,7 +40,7 @@ from gossamer.ops.cluster.steps import (
     Wait,
     Wanted,
 )
-from gossamer.ops.cluster.takeover import hand_over
+from gossamer.ops.cluster.takeover import hand_over, refuse_rejecting
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.targets import Address
@@ -234,6 +234,7 @@ class Agent:
             by_id[step.replica].cluster("RESET", "SOFT")
         elif isinstance(step, Promote):
             replica = by_id[step.replica]
+            refuse_rejecting(replica)
             hand_over(self.session, view, by_id[replica.me.primary], replica)
         elif isinstance(step, Forget):
             forget_everywhere(view, step.node_id)

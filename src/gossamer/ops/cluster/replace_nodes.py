@@ -29,7 +29,7 @@ from gossamer.ops.cluster.members import connect_new, forget_everywhere, reset_r
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.session import Session, Stop
-from gossamer.ops.cluster.takeover import hand_over, refuse_diverged, uninformed_voters
+from gossamer.ops.cluster.takeover import hand_over, refuse_diverged, refuse_rejecting, uninformed_voters
 from gossamer.ops.cluster.view import POLL_S, ClusterView, Member, NoCluster, join_member, place
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import size_text
@@ -205,6 +205,7 @@ def carry_out(
 def replace_primary(session: Session, view: ClusterView, old: Member, heir: Member) -> None:
     """The old primary serves until the new one has all data, then hands over."""
     wait_for_data(session, heir, old)
+    refuse_rejecting(heir)
     for voter in uninformed_voters(view, heir):
         heir.cluster("MEET", *voter.bus())  # Redis may let a minute pass before two nodes exchange a PING
     begun_s = time.monotonic()

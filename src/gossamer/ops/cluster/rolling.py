@@ -13,7 +13,7 @@ from collections.abc import Callable
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.session import Session, Stop
-from gossamer.ops.cluster.takeover import hand_over
+from gossamer.ops.cluster.takeover import hand_over, refuse_rejecting
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, wait_for
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import divergence_in
@@ -81,6 +81,7 @@ def step_down(session: Session, view: ClusterView, member: Member) -> None:
     heir = best_replica(view, member.node_id)
     if not member.is_primary or heir is None:
         return
+    refuse_rejecting(heir)
     session.say(f">>> {heir} takes over from {member}")
     hand_over(session, view, member, heir)
 

@@ -6,6 +6,8 @@ primaries would vote, or while the replica may not begin another election.
 
 from __future__ import annotations
 
+import math
+import re
 import time
 from contextlib import suppress
 from typing import Final
@@ -14,14 +16,32 @@ from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import refusal
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, wait_for
-from gossamer.ops.common.client import Refused
+from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.discovery import as_list, divergence_in
+from gossamer.ops.data.server_facts import Server, info_of, number_in
 
 MANUAL_FAILOVER_S: Final = 6.0  # nodes give up a manual failover after 5 s
 ASK_AGAIN_S: Final = 0.5
 DEFAULT_NODE_TIMEOUT_S: Final = 15.0
 RETRY_TIMEOUTS: Final = 4  # node timeouts between two elections of a Redis replica
 RETRY_MIN_S: Final = 4.0
+
+
+def rejected_writes(replica: Server) -> str:
+    """Why a replica of Redis or Valkey may lack writes; else empty. Their count outlasts a full sync."""
+    fields = info_of(replica)
+    count = 0 if "gossamer_version" in fields else number_in(fields, "unexpected_error_replies")
+    if not count:
+        return ""
+    return (
+        f"{replica} has rejected {count:,} writes of its primary and may lack them. If `gossamer compare` finds "
+        "the two equal, CONFIG RESETSTAT on the replica clears this."
+    )
+
+
+def refuse_rejecting(replica: Member) -> None:
+    if reason := rejected_writes(replica):
+        raise Stop(f"[ERR] {reason}")
 
 
 def refuse_diverged(replica: Member) -> None:
@@ -83,11 +103,11 @@ def wait_for_voters(session: Session, view: ClusterView, heir: Member) -> None:
         wait_for(lambda: share_of_votes(view, heir) > 0.5, session.options.wait_s - MANUAL_FAILOVER_S)
 
 
-# -- after one that failed ----------------------------------------------------------------------------------
+# -- the heir's last election -------------------------------------------------------------------------------
 
 
 def election_delay_s(heir: Member) -> float:
-    """For how long a replica may still ignore CLUSTER FAILOVER because of its last election, won or lost."""
+    """How long after its last election, won or lost, a replica can begin another. 0 if it can at any time."""
     product, version, _ = product_of(heir)
     release = tuple(int(part) for part in version.split(".")[:2] if part.isdigit())
     if product == "gossamer" or (product == "valkey" and release >= (8, 1)):
@@ -102,21 +122,72 @@ def election_delay_s(heir: Member) -> float:
     return max(RETRY_TIMEOUTS * timeout_s, RETRY_MIN_S)
 
 
+def replica_for_s(heir: Member) -> int:
+    """For how long a node has been a replica at least. No server reports when it was last elected."""
+    fields = heir.info("replication")
+    if fields.get("master_link_status") != "up":
+        return max(number_in(fields, "master_link_down_since_seconds") - 1, 0)
+    with suppress(Refused):  # the user need not be allowed it
+        if age := re.search(r" age=(\d+) ", text_of(heir.call("CLIENT", "LIST", "TYPE", "master"))):
+            return max(int(age[1]) - 1, 0)  # the difference of two whole seconds
+    return 0
+
+
 # -- the attempts -------------------------------------------------------------------------------------------
 
 
 class Takeover:
-    def __init__(self, view: ClusterView, member: Member, heir: Member, without_primary: bool) -> None:
+    """The delays between elections have a time limit of their own, which is also --wait."""
+
+    def __init__(
+        self, session: Session, view: ClusterView, member: Member, heir: Member, is_forced: bool
+    ) -> None:
+        self.session = session
         self.view = view
         self.member = member
         self.heir = heir
-        self.options = ["FORCE"] if without_primary else []
+        self.is_forced = is_forced
         self.problem = ""
+        self.spare_s = session.options.wait_s  # what is left of the limit for delays
+
+    def run(self) -> None:
+        # Redis keeps the votes of a won election for the first half of the delay. Asked then, it declares itself
+        # the primary without a new epoch, and the writes that it takes are lost. A forced attempt pauses no writes.
+        delay_s = election_delay_s(self.heir) / (2 if self.is_forced else 1)
+        if delay_s and self.sit_out(delay_s - replica_for_s(self.heir)):
+            return
+        if not self.is_forced:
+            wait_for_voters(self.session, self.view, self.heir)
+        left_s = self.session.options.wait_s
+        while True:
+            begun_s = time.monotonic()
+            has_begun = not self.heir.is_primary and self.ask()
+            if wait_for(self.is_done, min(MANUAL_FAILOVER_S if has_begun else ASK_AGAIN_S, left_s)):
+                return
+            if has_begun and left_s < MANUAL_FAILOVER_S and not self.heir.is_primary:
+                raise self.failure("see its log. Its last attempt may still run for up to 5 s.")
+            left_s -= time.monotonic() - begun_s
+            if left_s <= 0:
+                raise self.failure(self.problem)
+            if has_begun and not self.is_forced and self.is_pending():
+                if self.sit_out(election_delay_s(self.heir)):
+                    return
+
+    def sit_out(self, delay_s: float) -> bool:
+        """Wait until the heir can begin an election. Returns whether it has taken over by itself meanwhile."""
+        if delay_s <= 0:
+            return False
+        reason = f"its last election may be too recent for another {math.ceil(delay_s)} s"
+        if delay_s > self.spare_s:
+            raise self.failure(f"{reason}. Try again then, or raise --wait.")
+        self.spare_s -= delay_s
+        self.session.say(f"*** Waiting for {self.heir}: {reason}.")
+        return wait_for(self.is_done, delay_s)
 
     def ask(self) -> bool:
         """Whether the heir has begun an attempt."""
         try:
-            self.heir.cluster("FAILOVER", *self.options)
+            self.heir.cluster("FAILOVER", *(["FORCE"] if self.is_forced else []))
         except Refused as error:  # a replica that has just restarted has no link yet
             self.problem = refusal(error)
             return False
@@ -140,40 +211,17 @@ class Takeover:
             return False
         return not self.heir.is_primary
 
-    def failure(self, problem: str = "") -> Stop:
-        return Stop(f"[ERR] {self.heir} did not take over from {self.member}: {problem or self.problem}")
+    def failure(self, problem: str) -> Stop:
+        if self.heir.is_primary:
+            return Stop(f"[ERR] {self.heir} is a primary now, but not all nodes confirm it: {problem}")
+        old = "its primary" if self.member is self.heir else self.member
+        return Stop(f"[ERR] {self.heir} did not take over from {old}: {problem}")
 
 
 def hand_over(
     session: Session, view: ClusterView, member: Member, heir: Member, without_primary: bool = False
 ) -> None:
-    """Make a replica the primary. `without_primary`: what the old primary had not sent yet is lost.
-
-    The delays between elections have a time limit of their own, which is also --wait.
-    """
+    """Make a replica the primary. `without_primary`: what the old primary had not sent yet is lost."""
     if not without_primary:
         refuse_diverged(heir)
-        wait_for_voters(session, view, heir)
-    takeover = Takeover(view, member, heir, without_primary)
-    spare_s = session.options.wait_s
-    deadline_s = time.monotonic() + session.options.wait_s
-    while True:
-        has_begun = not heir.is_primary and takeover.ask()
-        patience_s = MANUAL_FAILOVER_S if has_begun else ASK_AGAIN_S
-        if wait_for(takeover.is_done, min(patience_s, deadline_s - time.monotonic())):
-            return
-        if time.monotonic() >= deadline_s:
-            raise takeover.failure()
-        if (
-            has_begun
-            and not without_primary
-            and takeover.is_pending()
-            and (delay_s := election_delay_s(heir))
-        ):
-            text = f"it begins no election within {delay_s:.0f} s of its last"
-            if delay_s > spare_s:
-                raise takeover.failure(f"see its log. Try again later: {text}.")
-            session.say(f"*** {heir} has not taken over, and {text}. Waiting; writes go on.")
-            spare_s, deadline_s = spare_s - delay_s, deadline_s + delay_s
-            if wait_for(takeover.is_done, delay_s):
-                return
+    Takeover(session, view, member, heir, without_primary).run()
