@@ -1,19 +1,35 @@
 """The archiver promises only what it has stored, and offers only moments that hold every key."""
 
 import errno
+import re
+import shutil
 import threading
 from contextlib import ExitStack, closing
 
 import pytest
 
 from campaigns.toolbox.systems import HOT_TAGS, System, call
-from gossamer.ops.backup.archive import SegmentWriter, archive_damage, chain, frames_of, window_of
-from gossamer.ops.backup.create import BackupError
+from gossamer.ops.backup.archive import (
+    SegmentWriter,
+    Window,
+    archive_damage,
+    chain,
+    frames_of,
+    window_of,
+    window_text,
+)
+from gossamer.ops.backup.archiver import Receiver
+from gossamer.ops.backup.create import Backup, BackupError
 from gossamer.ops.backup.key_moves import KeyMoves
 from gossamer.ops.backup.records import backups_in, open_shard
+from gossamer.ops.common.client import Connection
+from gossamer.ops.common.targets import parse_target
+from gossamer.ops.data.shards import Layout, SlotsMoved
 from gossamer.ops.stores.stores import Folder, StoreError, open_place
 from gossamer.rdb.entries import EntryReader
 from ops.backup.test_follow import archived_until, following, now_ms
+from support.clusters import ClusterOfProcesses
+from support.data_path import AT_ONCE, data, do, fails, move_slot, succeeds
 from support.links import Link
 from support.servers import ServerProcess, wait_until
 from support.ssh import ssh_server
@@ -142,6 +158,52 @@ def test_every_moment_on_offer_during_a_reshard_holds_each_key_once(tmp_path, ta
         for at_ms in filter(window.holds, [*range(begun_ms, ended_ms), window.last_ms]):
             assert keys_at(store, backup, window, at_ms) == keys
     assert len(backup.shards) == (2 if taker == "existing" else 3)
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize("kind", ["redis-server-7.4", "redis-server-8.8", "valkey-server-9"])
+def test_a_plain_restore_has_the_slots_that_moved_between_the_snapshots(kind, tmp_path, monkeypatch):
+    with ClusterOfProcesses([kind], 2, 0, AT_ONCE) as cluster, ServerProcess("gossamer") as target:
+        do(cluster.nodes[0], *(f"RPUSH {{b}}{n} a b" for n in range(20)))
+        do(cluster.nodes[1], "SET a 1")
+        make, take = Backup.__init__, Receiver.take_snapshot
+
+        def importer_first(backup, *arguments):
+            make(backup, *arguments)
+            backup.shards.reverse()
+
+        def move_and_take(receiver, *arguments):
+            if receiver.index == 1:
+                move_slot(cluster)
+            take(receiver, *arguments)
+
+        monkeypatch.setattr(Backup, "__init__", importer_first)
+        monkeypatch.setattr(Receiver, "take_snapshot", move_and_take)
+        with following(cluster.nodes[0].port, tmp_path):
+            pass
+        succeeds("restore", tmp_path, target)
+        assert data(target) == data(*cluster.nodes)
+        assert "21 keys" in succeeds("backup", "verify", tmp_path)
+        shutil.rmtree(next(tmp_path.glob("*/stream")))
+        assert "no recovery window" in fails("restore", tmp_path, target, "--replace")
+        assert "no recovery window" in fails("backup", "list", tmp_path, status=3)
+
+
+@pytest.mark.peers
+def test_a_slot_that_moved_there_and_back_is_noticed():
+    with ClusterOfProcesses(["redis-server-7.4"], 2) as cluster:
+        layout = Layout(parse_target(f"127.0.0.1:{cluster.nodes[0].port}"), Connection)
+        layout.check_unchanged(by_epochs=True)
+        do(cluster.nodes[0], "SET b 1")
+        for _ in ("there", "back"):
+            move_slot(cluster)
+            cluster.nodes.reverse()
+        with pytest.raises(SlotsMoved):
+            layout.check_unchanged(by_epochs=True)
+
+
+def test_a_period_within_one_second_is_listed_with_milliseconds():
+    assert re.search(r"\.200\S* to .*\.700", window_text(Window(86_400_200, 86_400_700, [], [])))
 
 
 def test_only_the_two_halves_of_a_migration_make_a_span():

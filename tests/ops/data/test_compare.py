@@ -5,6 +5,7 @@ import json
 import pytest
 
 from gossamer.ops.data.compare import Comparison
+from support.clusters import ClusterOfProcesses
 from support.data_path import AT_ONCE, do, fails, library, succeeds
 from support.servers import ServerProcess, wait_until
 
@@ -80,6 +81,19 @@ def test_a_replica_is_read_itself(pair):
         wait_until(lambda: b"link_status:up" in do(replica, "INFO replication"), 30)
         do(replica, "DEL text")
         assert "text" in fails("compare", pair[0], replica, "--rechecks", 1, status=3)
+
+
+@pytest.mark.parametrize("kind", ["gossamer", pytest.param("valkey-server-9", marks=pytest.mark.peers)])
+def test_the_replica_of_a_cluster_is_compared_with_its_primary(kind):
+    with ClusterOfProcesses([kind], 2, 1, [*AT_ONCE, "--enable-debug-command", "yes"]) as cluster:
+        primary, other, replica, _ = cluster.nodes
+        do(other, "SET a 1")
+        do(primary, "SET b 1", "WAIT 1 30000")
+        assert "source 1 keys, target 1 keys" in succeeds("compare", primary, replica)
+        do(primary, "DEBUG POPULATE 1 {b}")  # is not replicated
+        assert "only in the source: {b}:0" in fails("compare", primary, replica, "--rechecks", 1, status=3)
+        assert "only in the target: {b}:0" in fails("compare", replica, primary, "--rechecks", 1, status=3)
+        assert f"is 127.0.0.1:{primary.port}" in fails("compare", other, replica)
 
 
 def test_a_server_that_is_compared_with_itself_gets_a_warning(pair):

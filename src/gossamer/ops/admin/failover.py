@@ -478,7 +478,7 @@ def in_cluster(session: Session, target: Target, wish: Wish) -> int:
             primary is heir or heir.info("replication").get("master_link_status") != "up"
         )
         if wish.force and not is_forced:
-            session.complain(f"warning: {primary} answers, so it hands over its last writes despite --force")
+            session.complain(f"warning: {primary} answers, so it is paused until {heir} has caught up")
         name = str(primary) if primary is not heir else "its primary, which is gone"
         if not agreed(session, f"{heir} takes over from {name}"):
             return declined(session)

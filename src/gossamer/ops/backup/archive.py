@@ -26,7 +26,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Final
 
-from gossamer.ops.backup.records import Manifest
+from gossamer.ops.backup.records import Manifest, snapshot_damage
 from gossamer.ops.stores.encryption import SealedReader, SealedWriter
 from gossamer.ops.stores.stores import Absent, Store, StoreError
 
@@ -196,14 +196,20 @@ class Window:
         return any(begin <= at_ms <= end for begin, end in self.periods())
 
 
-def moment_text(at_ms: int) -> str:
+def moment_text(at_ms: int, precision: str = "seconds") -> str:
     """A moment as text, in local time."""
-    return datetime.fromtimestamp(at_ms / 1000).astimezone().isoformat(" ", "seconds")
+    return datetime.fromtimestamp(at_ms / 1000).astimezone().isoformat(" ", precision)
 
 
 def window_text(window: Window) -> str:
-    """The periods that can be restored. Their beginnings are rounded up to whole seconds."""
-    return ", ".join(f"{moment_text(a + 999)} to {moment_text(b)}" for a, b in window.periods())
+    """The periods that can be restored, rounded inwards to whole seconds. Shorter ones have milliseconds."""
+
+    def period_text(begin_ms: int, end_ms: int) -> str:
+        if (begin_ms + 999) // 1000 <= end_ms // 1000:
+            return f"{moment_text(begin_ms + 999)} to {moment_text(end_ms)}"
+        return " to ".join(moment_text(at_ms, "milliseconds") for at_ms in (begin_ms, end_ms))
+
+    return ", ".join(period_text(*period) for period in window.periods())
 
 
 def notes_in(files: list[str], kind: str) -> list[tuple[int, int]]:
@@ -251,6 +257,14 @@ def window_of(store: Store, manifest: Manifest) -> Window | None:
         return None
     window = archive_of(store, manifest)
     return window if window.periods() else None
+
+
+def backup_damage(store: Store, manifest: Manifest) -> list[str]:
+    """Why not even the beginning of a backup can be restored, judged by a listing alone."""
+    damage = snapshot_damage(store, manifest)
+    if not damage and manifest.needs_replay() and window_of(store, manifest) is None:
+        return ["slots moved between its snapshots, and its archive has no recovery window"]
+    return damage
 
 
 def archive_damage(store: Store, manifest: Manifest) -> list[str]:

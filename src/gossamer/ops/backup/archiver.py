@@ -32,6 +32,7 @@ from gossamer.ops.backup.key_moves import KeyMoves
 from gossamer.ops.backup.primaries import Positions, Primaries, ShardNodes
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.data.replica_feed import ReplicaFeed
+from gossamer.ops.data.shards import SlotsMoved
 from gossamer.ops.stores.stores import Store, StoreError
 
 TURN_S: Final = 0.1
@@ -212,6 +213,11 @@ class Archiver:
             manifest.shards.append(receiver.record)
             self.say(shard_line(index, len(self.backup.shards), receiver.record))
         manifest.follows = manifest.has_checkpoints = True
+        try:
+            self.backup.source.layout.check_unchanged(by_epochs=True)
+        except SlotsMoved:  # starting over would leave no archive for as long as the resharding lasts
+            manifest.method = "replay"
+            self.say("slots moved meanwhile; a restore of this backup will replay its archive")
         self.backup.finish()
         self.matched_s = time.monotonic()
         self.timeline.confirmed_ms = max(shard.taken_ms for shard in manifest.shards)

@@ -10,8 +10,8 @@ import time
 from dataclasses import asdict, dataclass
 from typing import Final
 
-from gossamer.ops.backup.archive import Window, archive_of, window_text
-from gossamer.ops.backup.records import Manifest, authenticated, read_catalog, snapshot_damage
+from gossamer.ops.backup.archive import Window, archive_of, backup_damage, window_text
+from gossamer.ops.backup.records import Manifest, authenticated, read_catalog
 from gossamer.ops.backup.retention import before_collapse, collapse
 from gossamer.ops.common.console import complain, say
 from gossamer.ops.common.progress import duration_text, size_text
@@ -45,7 +45,7 @@ class Listed:
 
 
 def inspect(store: Store, backup: Manifest) -> Listed:
-    damage = snapshot_damage(store, backup)
+    damage = backup_damage(store, backup)
     if damage or not backup.follows:
         return Listed(backup, None, damage)
     window = archive_of(store, backup)

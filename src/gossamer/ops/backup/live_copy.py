@@ -22,7 +22,7 @@ from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Target
-from gossamer.ops.data.compare import EXTRA, Comparison, live_side
+from gossamer.ops.data.compare import EXTRA, Comparison
 from gossamer.ops.data.dataset import (
     MARKER,
     DataError,
@@ -34,6 +34,7 @@ from gossamer.ops.data.dataset import (
 from gossamer.ops.data.destination import Census, check_databases
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import SystemRouter
+from gossamer.ops.data.sides import live_side
 
 PAUSE_MS: Final = 60_000
 SWITCH_ROUNDS: Final = 8

@@ -12,7 +12,7 @@ from typing import Final
 
 from gossamer.ops.backup.copy_shards import SURVEY_S, SourceShards
 from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.data.compare import Comparison, live_side
+from gossamer.ops.data.compare import Comparison
 from gossamer.ops.data.dataset import (
     DataError,
     Ledger,
@@ -28,6 +28,7 @@ from gossamer.ops.data.router import PATIENCE_S, Interrupted, Link, Request
 from gossamer.ops.data.series_rules import RULES, linked_keys, recover_rules
 from gossamer.ops.data.server_facts import libraries_of, search_indexes_of
 from gossamer.ops.data.shards import SlotsMoved, with_nodes
+from gossamer.ops.data.sides import live_side
 from gossamer.ops.data.writer import KeyWriter
 
 BATCH_KEYS: Final = 1000

@@ -12,13 +12,14 @@ from gossamer.ops.backup.archive import (
     UNENDING_MS,
     Window,
     archive_damage,
+    backup_damage,
     frames_of,
     moment_text,
     window_of,
     window_text,
     with_counts,
 )
-from gossamer.ops.backup.records import MANIFEST, Manifest, backups_at, open_shard, snapshot_damage
+from gossamer.ops.backup.records import MANIFEST, Manifest, backups_at, open_shard
 from gossamer.ops.backup.replay import Replayed
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import Connect
@@ -106,8 +107,12 @@ def parts_of_backups(store: Store, backups: Sequence[Manifest], choice: Choice, 
             raise DataError(f"backup {manifest.name} is damaged: {damage}; choose an earlier time with --to")
     elif choice.to_ms != NEWEST_SNAPSHOT:
         manifest, window = archive_with(store, backups, choice.to_ms)
-    for damage in snapshot_damage(store, manifest):
+    for damage in backup_damage(store, manifest):
         raise DataError(f"backup {manifest.name} is damaged: {damage}")
+    if window is None and manifest.needs_replay() and (window := window_of(store, manifest)):
+        if choice.to_ms == NEWEST_SNAPSHOT:
+            choice = replace(choice, to_ms=window.periods()[0][0])
+            say("note: slots moved between the snapshots. Use --to latest to include all archived writes")
     if window is not None:
         parts = replayed_parts(store, manifest, window, choice)
         say(f"backup {manifest.name} of {manifest.source}, replayed to {moment_text(parts[0].taken_ms)}")

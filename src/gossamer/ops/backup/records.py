@@ -55,7 +55,7 @@ class Manifest:
     name: str
     source: str
     kind: str
-    method: str  # "replication", or "scan", which is no point in time
+    method: str  # "replication"; "scan", which is no point in time; or "replay": see `needs_replay`
     begun_ms: int
     ended_ms: int = 0
     encrypted: bool = False
@@ -81,6 +81,10 @@ class Manifest:
 
     def slot_count(self) -> int:
         return len({slot for shard in self.shards for a, b in shard.slots for slot in range(a, b + 1)})
+
+    def needs_replay(self) -> bool:
+        """Whether slots moved between the snapshots, so that only the archive has their keys."""
+        return self.method == "replay"
 
     def is_whole(self) -> bool:
         return self.kind != "cluster" or self.slot_count() == SLOTS

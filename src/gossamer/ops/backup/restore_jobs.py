@@ -17,9 +17,10 @@ from gossamer.ops.common.client import Connection
 from gossamer.ops.common.console import complain, say
 from gossamer.ops.common.progress import Progress, duration_text
 from gossamer.ops.common.targets import Access, Target, parse_target
-from gossamer.ops.data.compare import Comparison, Side, live_side
+from gossamer.ops.data.compare import Comparison
 from gossamer.ops.data.dataset import DataError, Scope, key_text, loss_lines
 from gossamer.ops.data.destination import CLOCK_TOLERANCE_MS, Census
+from gossamer.ops.data.sides import Side, common_shard, live_side
 from gossamer.ops.data.sources import is_server
 from gossamer.ops.stores.stores import StoreError
 from gossamer.rdb.conversion import Losses
@@ -69,12 +70,15 @@ def run_compare(
     if not stores and (options.key or options.system or options.to_ms != NEWEST_SNAPSHOT):
         raise DataError("neither side is a backup store, which --to, --system and --key-file need")
     scope = options.scope()
+    shard = None
+    if all(map(is_server, words)):
+        shard = common_shard(parse_target(words[0], access), parse_target(words[1], access), Connection)
     with ExitStack() as resources:
 
         def side(word: str, keys: Scope, choice: Choice) -> Side:
             if is_server(word):
                 return resources.enter_context(
-                    live_side(parse_target(word, access), keys, Connection, complain)
+                    live_side(parse_target(word, access), keys, Connection, complain, shard=shard)
                 )
             return Side(parts_of(word, access, choice if word in stores else Choice(), complain))
 
@@ -83,7 +87,7 @@ def run_compare(
         target = side(words[1], scope.in_target(), choice)
         if source.router and target.router and scope.db == scope.in_target().db:
             if Census(source.router).processes() & Census(target.router).processes():
-                complain("warning: both sides are the same system")
+                complain("warning: both sides are the same system, so it is compared with itself")
         if source.router:
             scope = scope.for_one_database({index for part in source.parts for index in part.databases or ()})
         comparison = resources.enter_context(

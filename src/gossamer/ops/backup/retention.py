@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
-from gossamer.ops.backup.archive import window_of
+from gossamer.ops.backup.archive import backup_damage, window_of
 from gossamer.ops.backup.records import (
     MANIFEST,
     NAME_FORM,
@@ -19,7 +19,6 @@ from gossamer.ops.backup.records import (
     Manifest,
     open_shard,
     read_catalog,
-    snapshot_damage,
 )
 from gossamer.ops.stores.stores import CLAIMED, Store, StoreError
 
@@ -134,7 +133,7 @@ def kept_archives(store: Store, backups: Sequence[Manifest], rules: Rules, now: 
 
 def expired(store: Store, backups: Sequence[Manifest], rules: Rules, now: datetime) -> list[str]:
     """The backups of one system that the rules do not keep. A damaged backup displaces no intact one."""
-    intact = [backup for backup in backups if backup is backups[-1] or not snapshot_damage(store, backup)]
+    intact = [backup for backup in backups if backup is backups[-1] or not backup_damage(store, backup)]
     names = kept(backups, rules) | kept(intact, rules) | kept_archives(store, backups, rules, now)
     return [backup.name for backup in backups if backup.name not in names]
 
@@ -200,6 +199,8 @@ def apply_retention(
 ) -> None:
     """Check the newest backup of a system, then remove what has expired. Raises StoreError and Collapsed."""
     names, unfinished = removable(store, newest, rules, datetime.now(UTC))
+    if names and newest.needs_replay() and (damage := backup_damage(store, newest)):
+        raise StoreError(f"nothing was removed: backup {newest.name} is damaged: {damage[0]}")
     if names and not is_checked:
         read_back(store, newest, key)
     for name in [*names, *unfinished]:

@@ -6,18 +6,19 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Final
 
-from gossamer.ops.backup.archive import archive_of, moment_text, read_segment
+from gossamer.ops.backup.archive import archive_of, backup_damage, moment_text, read_segment
 from gossamer.ops.backup.origins import LATEST, Choice, replayed_parts, snapshot_parts
 from gossamer.ops.backup.records import Manifest
 from gossamer.ops.backup.scratch import SCRATCH, ScratchServer
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.data.compare import Comparison, Side
+from gossamer.ops.data.compare import Comparison
 from gossamer.ops.data.dataset import TIME_MAX_MS, Ledger, Part, Scope, key_text, loss_lines
 from gossamer.ops.data.destination import load_libraries
 from gossamer.ops.data.indexes import carry_indexes
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import Router
+from gossamer.ops.data.sides import Side
 from gossamer.ops.data.writer import KeyWriter
 from gossamer.ops.stores.stores import Store
 from gossamer.rdb.entries import Entry
@@ -42,8 +43,11 @@ def verify(
 ) -> Verdict:
     """Raises DataError and StoreError for damage."""
     verdict = Verdict()
-    with ScratchServer(manifest.server, (), replay_server) as server:
-        verify_snapshots(snapshot_parts(store, manifest, key), server, progress, verdict)
+    if manifest.needs_replay():
+        verdict.problems += backup_damage(store, manifest)
+    else:
+        with ScratchServer(manifest.server, (), replay_server) as server:
+            verify_snapshots(snapshot_parts(store, manifest, key), server, progress, verdict)
     if manifest.follows:
         verify_archive(store, manifest, Choice(key, LATEST, "", replay_server), progress, verdict)
     return verdict

@@ -34,8 +34,8 @@ def rejected_writes(replica: Server) -> str:
     if not count:
         return ""
     return (
-        f"{replica} has rejected {count:,} writes of its primary and may lack them. If `gossamer compare` finds "
-        "the two equal, CONFIG RESETSTAT on the replica clears this."
+        f"{replica} has rejected {count:,} writes of its primary and may lack them. Once `gossamer compare "
+        "PRIMARY REPLICA` finds them equal, CONFIG RESETSTAT on the replica clears this."
     )
 
 

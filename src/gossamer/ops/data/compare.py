@@ -9,25 +9,27 @@ from __future__ import annotations
 import statistics
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
-from gossamer.ops.common.client import Refused
-from gossamer.ops.common.discovery import Connect, Node, Shard
 from gossamer.ops.common.progress import Progress
-from gossamer.ops.common.targets import Target
-from gossamer.ops.data.dataset import MARKER, Ledger, Name, Part, Say, Scope, label, library_name, now_ms
+from gossamer.ops.data.dataset import (
+    Ledger,
+    Name,
+    Scope,
+    label,
+    library_name,
+    now_ms,
+)
 from gossamer.ops.data.destination import CLOCK_TOLERANCE_MS
 from gossamer.ops.data.digest import Digest, digest_of
 from gossamer.ops.data.key_reader import KeyReader, make_entry
 from gossamer.ops.data.key_table import KeyTable
-from gossamer.ops.data.live_source import LiveSource, is_forbidden
 from gossamer.ops.data.reader import DataReader
-from gossamer.ops.data.router import Router, SystemRouter
 from gossamer.ops.data.series_rules import RULES
-from gossamer.ops.data.server_facts import libraries_of, search_data_of
+from gossamer.ops.data.server_facts import libraries_of
+from gossamer.ops.data.sides import Side
 from gossamer.rdb.conversion import Losses
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.measure import KIND_STREAM
@@ -44,47 +46,6 @@ OTHER_MODULE_DATA: Final = "module data outside keys that is missing or differen
 UNDECODED_BYTES: Final = 256
 SHIFT_SAMPLES: Final = 1001
 FIRST_PAUSE_S: Final = 0.1
-
-
-@dataclass
-class Side:
-    parts: Sequence[Part]
-    router: Router | None = None  # for reading single keys again, if the side is live
-
-
-@contextmanager
-def live_side(
-    target: Target, scope: Scope, connect: Connect, say: Say, pins_replica: bool = True, scans: bool = True
-) -> Iterator[Side]:
-    """The primaries of a system, read by SCAN if possible: that makes no server fork.
-
-    A replica that is named directly is read itself, or comparing it with its primary would prove nothing.
-    """
-    source = LiveSource(target, connect, say)
-    source.scope = scope
-    layout = source.layout
-    layout.shards = [Shard(shard.primary) for shard in layout.shards]
-    is_pinned = pins_replica and layout.system.kind in ("single", "replication") and len(target.seeds) == 1
-    if is_pinned:
-        layout.shards = [Shard(Node(target.seeds[0]))]
-    with (
-        Router(target.seeds[0], target.access, connect)
-        if is_pinned
-        else SystemRouter(target, connect) as router
-    ):
-        can_dump = False
-        try:
-            router.call(0, MARKER, "DUMP", MARKER)
-            can_dump = True
-            router.call(0, MARKER, "SCAN", 0, "COUNT", 1)
-            router.on_primaries(libraries_of)
-            source.scans = scans and not any(router.on_primaries(search_data_of).values())
-        except Refused as error:
-            if not is_forbidden(error):
-                raise
-        if not can_dump:
-            say(f"warning: {target} denies DUMP, so keys that change meanwhile cannot be rechecked")
-        yield Side(source.parts(), router if can_dump else None)
 
 
 @dataclass

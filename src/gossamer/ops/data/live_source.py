@@ -40,6 +40,7 @@ class LiveSource:
         self.scans = scans
         self.scope: Scope | None = None  # a hint: other keys need not be read
         self.layout = Layout(target, connect)
+        self.only_shard: Shard | None = None  # of a cluster, if the others are not read
         self.info: dict[str, str] = {}  # of the node being read, from just before its snapshot
 
     def read_shard(self, shard: Shard, take: Callable[[Node, Readable], T]) -> T:
@@ -91,7 +92,7 @@ class LiveSource:
                 str(candidates(shard)[0].address), -1, 0, partial(self.open_shard, shard),
                 is_live=True, databases=self.databases(shard), slots=shard.primary.slots if is_cluster else None,
             )
-            for shard in self.layout.shards
+            for shard in ([self.only_shard] if self.only_shard else self.layout.shards)
         ]  # fmt: skip
 
 

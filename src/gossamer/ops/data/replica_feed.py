@@ -191,7 +191,8 @@ class ReplicaFeed:
             except (Unreachable, Refused):
                 continue
             try:
-                self.acknowledgement = acknowledgement_for(info_of(connection))
+                info = info_of(connection)
+                self.acknowledgement = acknowledgement_for(info)
                 words, rest = ask_to_continue(connection, self.replication_id, self.offset + 1)
             except (Unreachable, Refused):
                 connection.close()
@@ -205,7 +206,8 @@ class ReplicaFeed:
                 return
             connection.close()
             if words[:1] == ["+FULLRESYNC"]:
-                gap = Gap(str(node.address), int(words[2]) - self.offset)
+                is_related = self.replication_id in (words[1], info.get("master_replid2"))
+                gap = Gap(str(node.address), int(words[2]) - self.offset if is_related else 0)
         if gap is not None:
             raise gap
         raise (

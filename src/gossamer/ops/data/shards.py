@@ -125,6 +125,7 @@ class Layout:
         for own in own_view(node, self.target.access, self.connect):
             if own.node_id == node.node_id and own.role == "primary":
                 node.slots, node.migrating, node.importing = own.slots, own.migrating, own.importing
+                node.config_epoch = own.config_epoch
         if node.importing:
             # If it is down, its replicas are tried when the shard is read, and that reports the failure.
             with suppress(Unreachable), self.connect(node.address, self.target.access) as connection:
@@ -137,9 +138,17 @@ class Layout:
         slots = [(sorted(node.slots), sorted(node.migrating), sorted(node.importing)) for node in nodes]
         return sorted(filter(any, slots)), self.imported
 
-    def check_unchanged(self) -> None:
+    def epochs(self) -> dict[str, int]:
+        return {s.primary.node_id: s.primary.config_epoch for s in self.shards if s.primary.slots}
+
+    def check_unchanged(self, by_epochs: bool = False) -> None:
+        """`by_epochs` also notices slots that moved there and back, but mistakes an epoch collision for that."""
         if self.system.kind == "cluster":
-            if Layout(with_nodes(self.target, self.system), self.connect).fingerprint() != self.fingerprint():
+            now = Layout(with_nodes(self.target, self.system), self.connect)
+            before = self.epochs() if by_epochs else {}
+            if now.fingerprint() != self.fingerprint() or any(
+                before.get(node_id, epoch) != epoch for node_id, epoch in now.epochs().items()
+            ):
                 raise SlotsMoved(self.target)
 
 

@@ -1,0 +1,102 @@
+"""The two sides of a comparison, and which nodes of a live system stand for one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+
+from gossamer.ops.common.client import Connection, Refused
+from gossamer.ops.common.discovery import Connect, Node, Shard, discover
+from gossamer.ops.common.targets import Access, Address, Target
+from gossamer.ops.data.dataset import (
+    MARKER,
+    DataError,
+    Part,
+    Say,
+    Scope,
+)
+from gossamer.ops.data.live_source import LiveSource, is_forbidden
+from gossamer.ops.data.router import Router, SystemRouter
+from gossamer.ops.data.server_facts import libraries_of, search_data_of
+
+
+@dataclass
+class Side:
+    parts: Sequence[Part]
+    router: Router | None = None  # for reading single keys again, if the side is live
+
+
+def common_shard(one: Target, other: Target, connect: Connect) -> Shard | None:
+    """The shard, if two addresses name a cluster's replica and another node of its shard. Raises DataError."""
+    named: set[str] = set()
+    for target in (one, other):
+        if len(target.seeds) != 1 or (system := discover(target, connect)).kind != "cluster":
+            return None
+        named.update(node.node_id for node in system.nodes() if "myself" in node.flags)
+    if len(named) < 2 or not named <= {node.node_id for node in system.nodes()}:
+        return None
+    for shard in system.shards:
+        if replicas := [node for node in shard.replicas if node.node_id in named]:
+            if not named <= {node.node_id for node in (shard.primary, *replicas)}:
+                raise DataError(
+                    f"{one} and {other} are in different shards of one cluster; "
+                    f"the primary of {replicas[0].address} is {shard.primary.address}"
+                )
+            return shard
+    return None
+
+
+def connect_readonly(connect: Connect, address: Address, access: Access) -> Connection:
+    """Without READONLY, the replica of a cluster redirects reads to its primary."""
+    with ExitStack() as on_failure:
+        connection = on_failure.enter_context(connect(address, access))
+        connection.call("READONLY")
+        on_failure.pop_all()
+        return connection
+
+
+@contextmanager
+def live_side(
+    target: Target,
+    scope: Scope,
+    connect: Connect,
+    say: Say,
+    pins_replica: bool = True,
+    scans: bool = True,
+    shard: Shard | None = None,
+) -> Iterator[Side]:
+    """The primaries of a system, read by SCAN if possible: that makes no server fork.
+
+    A replica that is named directly is read itself, or comparing it with its primary would prove nothing. In a
+    cluster any node stands for all, unless its `shard` is given.
+    """
+    source = LiveSource(target, connect, say)
+    source.scope = scope
+    layout = source.layout
+    layout.shards = [Shard(each.primary) for each in layout.shards]
+    is_pinned = pins_replica and layout.system.kind in ("single", "replication") and len(target.seeds) == 1
+    if is_pinned:
+        layout.shards = [Shard(Node(target.seeds[0]))]
+    if shard is not None:
+        is_pinned, connect = True, partial(connect_readonly, connect)
+        source.only_shard = Shard(replace(shard.primary, address=target.seeds[0], role="replica"))
+    with (
+        Router(target.seeds[0], target.access, connect)
+        if is_pinned
+        else SystemRouter(target, connect) as router
+    ):
+        can_dump = False
+        try:
+            router.call(0, MARKER, "DUMP", MARKER)
+            can_dump = True
+            router.call(0, MARKER, "SCAN", 0, "COUNT", 1)
+            router.on_primaries(libraries_of)
+            source.scans = scans and not any(router.on_primaries(search_data_of).values())
+        except Refused as error:
+            if not is_forbidden(error):
+                raise
+        if not can_dump:
+            say(f"warning: {target} denies DUMP, so keys that change meanwhile cannot be rechecked")
+        yield Side(source.parts(), router if can_dump else None)
