@@ -205,7 +205,9 @@ FURTHER_LOADS = (
         [f"HSET {EACH} user 184467 token {text(40)}"],
         200_000,
     ),
-    Load("SET, RENAME and GETDEL", [f"SET {OWN} {text(200)}", f"RENAME {OWN} {ANY}", f"GETDEL {SAME}"]),
+    Load(
+        "SET, RENAME and GETDEL", [f"SET new:{OWN} {text(200)}", f"RENAME new:{OWN} {ANY}", f"GETDEL {SAME}"]
+    ),
     Load(
         "sparse PFADD and PFCOUNT",
         [f"PFADD {ANY} user:{ROUND}", f"PFCOUNT {SAME}"],
