@@ -184,6 +184,7 @@ def test_a_plain_restore_has_the_slots_that_moved_between_the_snapshots(kind, tm
         succeeds("restore", tmp_path, target)
         assert data(target) == data(*cluster.nodes)
         assert "21 keys" in succeeds("backup", "verify", tmp_path)
+        assert "slots moved" in fails("rdb", "merge", next(tmp_path.glob("2*")), tmp_path / "merged.rdb")
         shutil.rmtree(next(tmp_path.glob("*/stream")))
         assert "no recovery window" in fails("restore", tmp_path, target, "--replace")
         assert "no recovery window" in fails("backup", "list", tmp_path, status=3)

@@ -21,6 +21,7 @@ LOST_CONFLICT: Final = "libraries or module data that differ between the sources
 LOST_UNREAD: Final = "items that SCAN could not read from the source"
 LOST_SEQUEL: Final = "files whose data continues beyond the snapshot"
 AOF_SEQUEL: Final = "it is only the base of an append-only file; start a server on that, and name the server"
+REPLAY_SEQUEL: Final = "slots moved between the snapshots of this backup; `gossamer restore` gives their keys"
 
 
 def sequel_of(source: Input) -> str:

@@ -19,6 +19,7 @@ from __future__ import annotations
 import fnmatch
 import glob
 import io
+import json
 import os
 import re
 import stat
@@ -38,7 +39,7 @@ from gossamer.ops.common.targets import (
     without_passwords,
 )
 from gossamer.ops.data.dataset import DataError, Readable
-from gossamer.ops.data.extras import AOF_SEQUEL
+from gossamer.ops.data.extras import AOF_SEQUEL, REPLAY_SEQUEL
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.stores.object_store import ExtraMissing, ObjectReader, is_object_url, is_signed, open_store
@@ -206,6 +207,15 @@ def is_server(word: str) -> bool:
     return ADDRESS.fullmatch(re.sub(r"/\d{1,2}$", "", word.rpartition("@")[2])) is not None
 
 
+def needs_replay(folder: str) -> bool:
+    """Whether a folder is a backup whose snapshots lack keys that only its archive has."""
+    try:
+        with open(os.path.join(folder, "manifest.json"), "rb") as file:
+            return bool(json.load(file)["method"] == "replay")
+    except (FileNotFoundError, ValueError, KeyError, TypeError):  # any other folder of snapshots
+        return False
+
+
 def sources_of_word(word: str, access: Access | None, connect: Connect) -> Iterator[Source]:
     if word == "-":
         yield Source("standard input", -1, lambda: sys.stdin.buffer)
@@ -222,8 +232,9 @@ def sources_of_word(word: str, access: Access | None, connect: Connect) -> Itera
             raise NothingThere(f"{word}: no .rdb file in this folder")
         increments = map(file_source, glob.glob(os.path.join(glob.escape(word), "*.incr.aof")))
         has_writes = any(each.size_bytes for each in increments)
+        sequel = REPLAY_SEQUEL if needs_replay(word) else ""
         for source in map(file_source, found):
-            source.sequel = AOF_SEQUEL if has_writes and source.name.endswith(".base.rdb") else ""
+            source.sequel = AOF_SEQUEL if has_writes and source.name.endswith(".base.rdb") else sequel
             yield source
     elif os.path.lexists(word):
         yield file_source(word)
