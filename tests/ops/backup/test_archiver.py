@@ -194,13 +194,13 @@ def test_a_plain_restore_has_the_slots_that_moved_between_the_snapshots(kind, tm
 def test_a_slot_that_moved_there_and_back_is_noticed():
     with ClusterOfProcesses(["redis-server-7.4"], 2) as cluster:
         layout = Layout(parse_target(f"127.0.0.1:{cluster.nodes[0].port}"), Connection)
-        layout.check_unchanged(by_epochs=True)
+        layout.check_unchanged()
         do(cluster.nodes[0], "SET b 1")
         for _ in ("there", "back"):
             move_slot(cluster)
             cluster.nodes.reverse()
         with pytest.raises(SlotsMoved):
-            layout.check_unchanged(by_epochs=True)
+            layout.check_unchanged()
 
 
 def test_a_period_within_one_second_is_listed_with_milliseconds():

@@ -214,7 +214,7 @@ class Archiver:
             self.say(shard_line(index, len(self.backup.shards), receiver.record))
         manifest.follows = manifest.has_checkpoints = True
         try:
-            self.backup.source.layout.check_unchanged(by_epochs=True)
+            self.backup.source.layout.check_unchanged()
         except SlotsMoved:  # starting over would leave no archive for as long as the resharding lasts
             manifest.method = "replay"
             self.say("slots moved meanwhile; a restore of this backup will replay its archive")

@@ -192,7 +192,7 @@ class Backup:
                 raise BackupError(f"no backup: {error}") from error
             self.manifest.shards.append(record)
             self.say(shard_line(index, len(self.shards), record))
-        self.source.layout.check_unchanged(by_epochs=True)
+        self.source.layout.check_unchanged()
 
     def save(self, index: int, node: Node, snapshot: Readable) -> ShardRecord:
         record = self.record_of(index)

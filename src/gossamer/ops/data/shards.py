@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import Counter
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
@@ -139,15 +140,17 @@ class Layout:
         return sorted(filter(any, slots)), self.imported
 
     def epochs(self) -> dict[str, int]:
-        return {s.primary.node_id: s.primary.config_epoch for s in self.shards if s.primary.slots}
+        """Those that a slot raises when it comes back. Equal ones are left out: they are about to change anyway."""
+        nodes = [shard.primary for shard in self.shards]
+        counts = Counter(node.config_epoch for node in nodes)
+        return {n.node_id: n.config_epoch for n in nodes if n.slots and counts[n.config_epoch] == 1}
 
-    def check_unchanged(self, by_epochs: bool = False) -> None:
-        """`by_epochs` also notices slots that moved there and back, but mistakes an epoch collision for that."""
+    def check_unchanged(self) -> None:
         if self.system.kind == "cluster":
-            now = Layout(with_nodes(self.target, self.system), self.connect)
-            before = self.epochs() if by_epochs else {}
+            now, before = Layout(with_nodes(self.target, self.system), self.connect), self.epochs()
+            nodes = [shard.primary for shard in now.shards]
             if now.fingerprint() != self.fingerprint() or any(
-                before.get(node_id, epoch) != epoch for node_id, epoch in now.epochs().items()
+                before.get(node.node_id, node.config_epoch) != node.config_epoch for node in nodes
             ):
                 raise SlotsMoved(self.target)
 
