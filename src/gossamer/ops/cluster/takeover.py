@@ -1,7 +1,7 @@
 """Lets a replica take over from its primary with CLUSTER FAILOVER.
 
-Every attempt that fails pauses the shard's writes for seconds, so none is made that is known to fail: while too few
-primaries would vote, or while the replica may not begin another election.
+An attempt that fails pauses the shard's writes for seconds. So it first waits for enough primaries that would vote,
+and none is made while the replica's last election is too recent.
 """
 
 from __future__ import annotations

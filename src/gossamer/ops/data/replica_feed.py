@@ -33,9 +33,8 @@ EAGER_S: Final = 0.1  # the server starts the stream only after our acknowledgem
 SILENCE_S: Final = 30.0  # a primary sends something every 10 s by default
 PAUSE_S: Final = 0.5  # between two attempts to connect
 READ_BYTES: Final = 1 << 18
-UNAWAITED_VERSION: Final = (
-    "7.2.4"  # Valkey's CLUSTER SETSLOT waits for every replica that announces a later one
-)
+# Valkey's CLUSTER SETSLOT waits for every replica that announces a later version than this.
+UNAWAITED_VERSION: Final = "7.2.4"
 
 
 class Gap(Exception):
