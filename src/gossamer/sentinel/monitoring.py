@@ -26,7 +26,7 @@ from gossamer.sentinel.instances import (
     SUBJECTIVELY_DOWN,
     Instance,
 )
-from gossamer.sentinel.links import close, give_up_vain_attempt, mapped, send, send_ping
+from gossamer.sentinel.links import close, close_link, give_up_vain_attempt, mapped, send, send_ping
 
 FAST_INFO_PERIOD_MS = 1000
 
@@ -86,6 +86,10 @@ def on_ping_reply(core: SentinelCore, instance: Instance, reply: Reply) -> None:
         and send(core, instance, [mapped(instance, b"SCRIPT"), b"KILL"], REQUEST_IGNORED)
     ):
         instance.flags |= SCRIPT_KILL_SENT
+    elif text.startswith(b"NOAUTH") and link.commands is not None:
+        # The login may work by now, or the host name may lead to another server than when it was tried.
+        if core.now_ms - link.commands.opened_ms > core.state.timings.ping_period:
+            close_link(core, link)
     link.last_pong_ms = core.now_ms
 
 

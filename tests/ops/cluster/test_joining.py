@@ -19,6 +19,7 @@ from gossamer.ops.cluster.steps import (
     Release,
     State,
     Step,
+    Succeed,
     Wait,
     Wanted,
 )
@@ -238,3 +239,44 @@ def test_a_scale_down_empties_the_highest_pods_and_spreads_the_rest(seed: int) -
     assert [count for _, count in world.shards()] == [1, 1, 1]
     assert len({pod.machine for pod in pods if pod.slots}) == 3
     assert all(pod.machine != world.nodes[pod.primary].machine for pod in pods if pod.primary)
+
+
+def pods_after_lost_volumes(lost: Sequence[int], away: Sequence[int] = ()) -> State:
+    """Three shards of three pods, of which 0, 3 and 6 were primaries. `lost` came back as new nodes."""
+
+    def node(number: int, node_id: str) -> Node:
+        found = Node(
+            Address(f"10.0.{len(node_id)}.{number}"), node_id=node_id, hostname=f"redis-{number}.nodes"
+        )
+        if node_id.startswith("id") and number % 3:
+            found.role, found.primary = "replica", f"id{number - number % 3}"
+        elif node_id.startswith("id"):
+            found.slots = [(SLOTS * number // 9, SLOTS * (number + 3) // 9 - 1)]
+        return found
+
+    known = [node(number, f"id{number}") for number in range(9)] + [node(n, f"new{n}") for n in lost]
+    absent = {f"id{number}": 20.0 for number in [*lost, *away]}
+    members = [Member(n.address, cast(Connection, None), n, known) for n in known if n.node_id not in absent]
+    return State(members, {m.address: m.node_id for m in members}, absent_s=absent)
+
+
+def test_the_fullest_replica_succeeds_a_primary_that_lost_its_volume() -> None:
+    state = pods_after_lost_volumes([0])
+    state.keys = {"id1": 0, "id2": 500}
+    step = next_step(state, Wanted(3, 2))
+    assert isinstance(step, Succeed) and (step.replica, step.has_majority) == ("id2", True)
+    step = next_step(pods_after_lost_volumes([0, 3]), Wanted(3, 2))
+    assert isinstance(step, Succeed) and not step.has_majority
+
+
+@pytest.mark.parametrize(("lost", "away"), [([], [0]), ([0], [2]), ([0], [3])])
+def test_no_replica_is_promoted_while_a_better_copy_or_a_voter_may_return(lost, away) -> None:
+    assert isinstance(next_step(pods_after_lost_volumes(lost, away), Wanted(3, 2)), Wait)
+
+
+def test_a_replica_whose_pod_runs_another_node_is_forgotten_without_the_grace_time() -> None:
+    state = pods_after_lost_volumes([1])
+    state.members[-1].me.role, state.members[-1].me.primary = "replica", "id0"
+    step = next_step(state, Wanted(3, 2))
+    assert isinstance(step, Forget) and step.node_id == "id1"
+    assert isinstance(next_step(pods_after_lost_volumes([], [1]), Wanted(3, 2)), Wait)

@@ -104,6 +104,11 @@ def offset_of(replica: Server | Member) -> int:
     return int(replica.info("replication").get("slave_repl_offset", 0))
 
 
+def is_in_sync(replica: Server | Member) -> bool:
+    fields = replica.info("replication")
+    return fields.get("master_link_status") == "up" and not divergence_in(fields)
+
+
 def intact(replica: Replica) -> Replica:
     """Raises Stop for a replica that failed to apply a write: promoting it would lose that write."""
     if reason := divergence_in(replica.info("replication")):
@@ -277,6 +282,17 @@ def misses_replicas(session: Session, target: Target, place: Address) -> bool:
         return bool(list(replicas_in(primary.info("replication"))))
 
 
+def chosen_in_sync(session: Session, opened: OpenSystem, wish: Wish) -> Server:
+    """The replica to promote, once it is in sync. Writes are not paused meanwhile."""
+    shard = opened.system.shards[0]
+    replica = chosen(session, opened, shard, wish)
+    if opened.find(shard.primary.address) is None:
+        raise Stop("[ERR] The primary does not answer: the Sentinels replace it by themselves.")
+    if not wait_for(lambda: is_in_sync(replica), 0 if session.options.dry_run else session.options.wait_s):
+        raise Stop(f"[ERR] {replica} is not in sync with {shard.primary.address}: nothing has changed.")
+    return replica
+
+
 def by_sentinels(session: Session, target: Target, wish: Wish) -> int:
     name = target.sentinel_name
     with session.connect(target.seeds[0], target.access) as sentinel:
@@ -286,7 +302,7 @@ def by_sentinels(session: Session, target: Target, wish: Wish) -> int:
             return 0
         wait_for(lambda: not misses_replicas(session, target, before), session.options.wait_s)
         with open_system(target, session.connect) as opened:
-            replica = chosen(session, opened, opened.system.shards[0], wish)
+            replica = chosen_in_sync(session, opened, wish)
             heir = replica.node.address
             if wish.force and not rejected_writes(replica):
                 session.complain(
@@ -297,13 +313,16 @@ def by_sentinels(session: Session, target: Target, wish: Wish) -> int:
                 for server in opened.servers
                 if not server.is_primary
             }
+            unlinked = [s.node.address for s in opened.servers if not s.is_primary and not is_in_sync(s)]
+        # The Sentinels also promote a replica whose link is down, if its priority or its old offset is better.
+        needs_preference = wish.to is not None or any(priorities[place] for place in unlinked)
         if wish.to is not None and not priorities[heir]:
             raise Stop(f"[ERR] {heir} has replica-priority 0: the Sentinels never promote it.")
         plan = f"promote {heir}, which" if wish.to else f"choose a replica of {name} that"
         if not agreed(session, f"The Sentinels {plan} takes over from {before}"):
             return declined(session)
         begun_s = time.monotonic()
-        with preferred(session, target, sentinel, priorities, heir if wish.to else None):
+        with preferred(session, target, sentinel, priorities, heir if needs_preference else None):
             after = switch(session, target, sentinel, before)
         if wish.to is not None and after != heir:
             raise Stop(
@@ -398,25 +417,24 @@ def switch(session: Session, target: Target, sentinel: Connection, before: Addre
 
 @contextmanager
 def writes_held(session: Session, target: Target, place: Address) -> Iterator[None]:
-    """Pause writes, and wait until the replicas have all data: Sentinels do not do this."""
+    """Pause writes, and wait until the replicas that are in sync have all data: Sentinels do not do this."""
     with open_system(target, session.connect) as opened:
         primary = opened.find(place)
         if primary is None:
             raise Stop("[ERR] The primary does not answer: the Sentinels replace it by themselves.")
-        replicas = [
-            server
-            for server in opened.servers
-            if server is not primary and not divergence_in(server.info("replication"))
-        ]
-        primary.call("CLIENT", "PAUSE", int(1000 * (CATCH_UP_S + session.options.wait_s)), "WRITE")
+        replicas = [server for server in opened.servers if server is not primary and is_in_sync(server)]
+        if not replicas:
+            raise Stop(f"[ERR] No replica of {primary} is in sync: nothing has changed.")
+        limit_s = min(CATCH_UP_S, session.options.wait_s)
+        primary.call("CLIENT", "PAUSE", int(1000 * (limit_s + session.options.wait_s)), "WRITE")
         try:
 
             def have_all() -> bool:
                 offset = int(primary.info("replication").get("master_repl_offset", 0))
                 return all(offset_of(replica) >= offset for replica in replicas)
 
-            if not wait_for(have_all, CATCH_UP_S):
-                raise Stop(f"[ERR] The replicas of {primary} did not catch up within {CATCH_UP_S:.0f} s.")
+            if not wait_for(have_all, limit_s):
+                raise Stop(f"[ERR] The replicas of {primary} did not catch up within {limit_s:.0f} s.")
             yield
         finally:
             send_with_retry(session, target, place, "CLIENT", "UNPAUSE")

@@ -37,11 +37,12 @@ from gossamer.ops.cluster.steps import (
     Release,
     State,
     Step,
+    Succeed,
     Wait,
     Wanted,
 )
-from gossamer.ops.cluster.takeover import hand_over, refuse_rejecting
-from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member
+from gossamer.ops.cluster.takeover import MANUAL_FAILOVER_S, hand_over, refuse_rejecting
+from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, wait_for
 from gossamer.ops.common.client import Refused, Unreachable, text_of
 from gossamer.ops.common.targets import Address
 
@@ -118,6 +119,8 @@ class Agent:
         self.state.syncing = frozenset(
             node_id for node_id, fields in links.items() if fields.get("master_link_status") != "up"
         )
+        self.state.offsets = {i: int(fields.get("slave_repl_offset", 0)) for i, fields in links.items()}
+        self.state.keys = {i: sum(members[i].databases().values()) for i in self.state.syncing}
         roles = frozenset((m.node_id, m.me.primary) for m in members.values())
         self.state.is_calm = self.lasting("roles", [roles])[roles] > min(CALM_S, self.joining.wanted.grace_s)
         astray = self.lasting(
@@ -174,8 +177,10 @@ class Agent:
         self.state.absent_s = self.lasting("absent", absent_nodes(self.state.members))
         for node_id in self.state.absent_s:  # the nodes have known it for longer than a new agent
             heard_ms = max(n.heard_ms for m in self.state.members for n in m.known if n.node_id == node_id)
-            if heard_ms:
-                self.state.absent_s[node_id] = time.time() - heard_ms / 1000
+            if heard_ms:  # a node that restarts counts from its start, so the agent may know better
+                self.state.absent_s[node_id] = max(
+                    self.state.absent_s[node_id], time.time() - heard_ms / 1000
+                )
         open_slots = {slot for m in self.state.members for slot in [*m.me.migrating, *m.me.importing]}
         self.state.open_s = self.lasting("open", open_slots)
 
@@ -236,6 +241,10 @@ class Agent:
             replica = by_id[step.replica]
             refuse_rejecting(replica)
             hand_over(self.session, view, by_id[replica.me.primary], replica)
+        elif isinstance(step, Succeed):
+            replica = by_id[step.replica]
+            replica.cluster("FAILOVER", "FORCE" if step.has_majority else "TAKEOVER")
+            wait_for(lambda: replica.info("replication").get("role") == "master", MANUAL_FAILOVER_S)
         elif isinstance(step, Forget):
             forget_everywhere(view, step.node_id)
 

@@ -17,14 +17,15 @@ from dataclasses import dataclass
 from typing import Final
 
 from gossamer.ops.cluster.create import knows_all, over_hosts
-from gossamer.ops.cluster.placement import ordinal, release, roles_step, serving, staying
+from gossamer.ops.cluster.placement import ordinal, ordinal_in, release, roles_step, serving, staying
 from gossamer.ops.cluster.plan import Move
 from gossamer.ops.cluster.rebalance import Share, by_slots
-from gossamer.ops.cluster.steps import Assign, Forget, Meet, Migrate, State, Step, Wait, Wanted
+from gossamer.ops.cluster.steps import Assign, Forget, Meet, Migrate, State, Step, Succeed, Wait, Wanted
 from gossamer.ops.cluster.view import Member, ranges_text
 from gossamer.ops.common.discovery import SLOTS, Node
 
 OPEN_FOR_S: Final = 60.0  # a slot that is open for longer was left open by a killed run
+ELECTION_S: Final = 10.0  # replicas get this long to replace a lost primary by themselves
 MEETINGS_AT_ONCE: Final = 100  # gossip introduces the others
 LOST: Final = frozenset(("handshake", "noaddr"))
 MOVES_AT_ONCE: Final = 512  # then the state is examined again
@@ -52,6 +53,7 @@ def next_step(state: State, wanted: Wanted) -> Step | None:
         return Wait("the nodes are connecting to each other", is_for_links=True)
     return (
         unowned(state, members, wanted)
+        or orphaned(state, members)
         or left_open(state, members)
         or new_shards(state, members, wanted)
         or roles_step(state, members, wanted, not absent_nodes(members))
@@ -225,11 +227,49 @@ def surplus(primaries: Sequence[Member], count: int) -> list[Member]:
 # -- the dead -----------------------------------------------------------------------------------------------
 
 
+def gone_for_good(state: State, members: Sequence[Member]) -> set[str]:
+    """Absent nodes whose pod was removed, or now runs a node with another id because it lost its volume."""
+    names = {member.me.hostname: member.me.address.port for member in members}
+    if len(names) < len(members) or min(map(ordinal, members)) < 0:
+        return set()  # the host names are not those of pods
+    absent = absent_nodes(members)
+    return {
+        node.node_id
+        for member in members
+        for node in member.known
+        if node.node_id in absent
+        and (
+            (node.hostname in names and node.address.port in (0, names[node.hostname]))
+            or (state.pods is not None and not node.slots and ordinal_in(node.hostname) >= state.pods)
+        )
+    }
+
+
+def orphaned(state: State, members: Sequence[Member]) -> Step | None:
+    """Replace a primary that lost its volume. A replica that has restarted since holds no election by itself."""
+    absent, gone = absent_nodes(members), gone_for_good(state, members)
+    owners = {node_id for node_id, node in absent.items() if node.slots}
+    has_majority = len(serving(members)) > len(owners)
+    if not has_majority and not owners <= gone:
+        return None  # they may return, and vote
+    for node_id in sorted(owners & gone):
+        replicas = [member for member in members if member.me.primary == node_id]
+        is_one_missing = any(node.primary == node_id and other not in gone for other, node in absent.items())
+        if replicas and not is_one_missing and state.absent_s.get(node_id, 0.0) > ELECTION_S:
+            best = max(
+                replicas, key=lambda m: (state.offsets.get(m.node_id, 0), state.keys.get(m.node_id, 0))
+            )
+            return Succeed(f"{best}, because its primary has lost its volume", best.node_id, has_majority)
+    return None
+
+
 def long_dead(state: State, members: Sequence[Member], wanted: Wanted) -> Step | None:
     """Forget a node without slots that has been absent for the grace time. Until then it may come back."""
-    absent = absent_nodes(members)
+    absent, gone = absent_nodes(members), gone_for_good(state, members)
     for node_id, node in absent.items():
         absent_s = state.absent_s.get(node_id, 0.0)
+        if not node.slots and node_id in gone:
+            return Forget(f"{node.hostname} ({node_id[:8]}...), whose pod or volume is gone", node_id)
         if not node.slots and absent_s > wanted.grace_s:
             return Forget(f"{node.address} ({node_id[:8]}...), gone for {absent_s:.0f} s", node_id)
     if absent:

@@ -25,7 +25,11 @@ def serving(members: Sequence[Member]) -> list[Member]:
 
 def ordinal(member: Member) -> int:
     """The number at the end of the pod's name, if the node announces that name; else -1."""
-    name = member.me.hostname.partition(".")[0]
+    return ordinal_in(member.me.hostname)
+
+
+def ordinal_in(hostname: str) -> int:
+    name = hostname.partition(".")[0]
     prefix, _, number = name.rpartition("-")
     return int(number) if prefix and number.isascii() and number.isdigit() and len(number) < 9 else -1
 

@@ -38,6 +38,9 @@ class State:
     syncing: frozenset[str] = frozenset()  # ids of replicas without a working link to their primary
     is_calm: bool = False  # no role has changed lately, so no pod is stepping down
     absent_s: dict[str, float] = field(default_factory=dict)  # id of a node -> how long it has not answered
+    keys: dict[str, int] = field(default_factory=dict)  # id of a replica without a link -> its number of keys
+    offsets: dict[str, int] = field(default_factory=dict)  # id of a replica -> its replication offset
+    pods: int | None = None  # how many pods the StatefulSet has, if the agent can ask Kubernetes
     open_s: dict[int, float] = field(default_factory=dict)  # open slot -> how long it has been open
 
 
@@ -104,3 +107,11 @@ class Promote(Step):
     """Fail over to a replica."""
 
     replica: str = ""
+
+
+@dataclass(frozen=True)
+class Succeed(Step):
+    """Promote the replica of a primary that will never return. Without a majority of the primaries, nobody votes."""
+
+    replica: str = ""
+    has_majority: bool = True
