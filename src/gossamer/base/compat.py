@@ -91,6 +91,7 @@ class Compat:
         # Encodings and file formats.
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
         self.plain_list_nodes: bool =           row(".   .   .   .   .   x   x", at)
+        self.short_back_lengths: bool =         row(".   .   .   .   x   .   x", at)
         self.zset_presizes_by_length: bool =    row(".   .   .   .   .   x   x", at)
         self.bgsave_cancel: bool =              row(".   .   .   .   .   .   x", at)
         self.valkey_rdb_format: bool =          row(".   .   .   .   .   x   x", at)

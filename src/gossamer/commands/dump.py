@@ -11,15 +11,19 @@ from gossamer.base.errors import CommandError, CorruptError, UnsupportedError
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
+from gossamer.datatypes.back_lengths import UNKNOWN
+from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
 from gossamer.keyspace.database import NO_EXPIRE
 from gossamer.keyspace.events import NOTIFY_GENERIC
 from gossamer.keyspace.state import ACCESS_LFU
-from gossamer.rdb.format import TYPE_HASH_ZIPMAP, VERSION_VALKEY, includes
+from gossamer.rdb.ambiguous import form_of_payload
+from gossamer.rdb.format import TYPE_HASH_ZIPMAP, VERSION_OLDEST_WRITTEN, VERSION_VALKEY, includes
+from gossamer.rdb.payload import default_form, is_accepted
 from gossamer.rdb.payload import dump as dump_payload
-from gossamer.rdb.payload import is_accepted
 from gossamer.rdb.payload import restore as restore_payload
-from gossamer.rdb.values import needs_newer_rdb
+from gossamer.rdb.stream_commands import stream_commands
+from gossamer.rdb.values import needs_newer_rdb, version_for
 from gossamer.resp.errors import BUSY_KEY, SYNTAX
 
 BAD_VERSION_OR_CHECKSUM: Final = b"ERR DUMP payload version or checksum are wrong"
@@ -42,21 +46,32 @@ def own_payload(session: Session, value: bytes | Value) -> bytes:
     """A value in the RDB version of the emulated release."""
     compat = session.limits.compat
     for_valkey = compat.valkey_rdb_format or session.limits.rdb_version == VERSION_VALKEY
-    return dump_payload(value, compat.dump_version, session.limits.rdb_compression != 0, for_valkey)
+    form = default_form(session.limits, version_for(value, compat.dump_version, for_valkey))
+    return dump_payload(value, compat.dump_version, session.limits.rdb_compression != 0, for_valkey, form)
 
 
 def propagate_restore(session: Session, argv: list[bytes], value: bytes | Value, absolute_ms: i64) -> None:
-    """Replace a relative TTL (if `absolute_ms` is not 0), and a payload too new for the emulated release."""
+    """Replace a relative TTL (if `absolute_ms` is not 0), and a payload that a replica may not read.
+
+    No payload of an ambiguous stream suits every release, so an empty one is restored and filled by commands.
+    """
     is_too_new = not includes(session.limits.compat.dump_version, argv[3][-10])
-    if absolute_ms == 0 and not is_too_new:
+    is_ambiguous: bool = session.listener.wants_effects() and form_of_payload(argv[3]) != UNKNOWN
+    if absolute_ms == 0 and not is_too_new and not is_ambiguous:
         return
     argv = argv[:]
-    if is_too_new and session.listener.wants_effects():
+    filling: list[list[bytes]] = []
+    if is_ambiguous and isinstance(value, Stream):
+        argv[3] = dump_payload(Stream(), VERSION_OLDEST_WRITTEN)
+        filling = list(stream_commands(argv[1], value))
+    elif (is_too_new or is_ambiguous) and session.listener.wants_effects():
         argv[3] = own_payload(session, value)
     if absolute_ms != 0:
         argv[2] = b"%d" % absolute_ms
         argv.append(b"ABSTTL")
     session.propagate(argv)
+    for command in filling:
+        session.propagate(command)
 
 
 @final

@@ -60,7 +60,7 @@ def integer_bytes(value: i64) -> i64:
 
 
 def _backlen_bytes(size: i64) -> i64:
-    """How many bytes the length `size` of an entry takes behind it (the bounds are Redis's, one short)."""
+    """How many bytes the length `size` of an entry takes behind it (the long form of back_lengths.py)."""
     if size <= 127:
         return 1
     if size < 16383:

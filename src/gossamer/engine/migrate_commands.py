@@ -13,15 +13,18 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.base.numbers import is_int64, to_int64
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.dump import BAD_FORMAT, BAD_VERSION_OR_CHECKSUM
 from gossamer.commands.key_positions import migrate_keys
 from gossamer.commands.table import Command, KeySpec
+from gossamer.datatypes.back_lengths import DESCRIPTION, LONG, UNKNOWN, form_of_server
 from gossamer.engine.engine import Caller
 from gossamer.engine.migration_door import NO_DATABASE, MigrationTarget, TargetLost
 from gossamer.keyspace.events import NOTIFY_GENERIC
 from gossamer.rdb.format import TYPE_HASH_2, TYPE_HASH_METADATA, VERSION_VALKEY, VERSION_WITH_FIELD_EXPIRY
 from gossamer.rdb.payload import dump
+from gossamer.rdb.streams import is_ambiguous_stream
 from gossamer.resp.errors import SYNTAX
 from gossamer.resp.requests import request_bytes
 
@@ -32,6 +35,10 @@ CANNOT_CONNECT: Final = b"IOERR error or timeout connecting to the client"
 CANNOT_WRITE: Final = b"IOERR error or timeout writing to target instance"
 CANNOT_READ: Final = b"IOERR error or timeout reading to target instance"
 TARGET_REFUSED: Final = b"ERR Target instance replied with error: "
+RELEASE_UNKNOWN: Final = (
+    f"ERR A stream has {DESCRIPTION}, whose encoding depends on the target's release, but INFO does not show it"
+).encode()
+INFO_MAX_BYTES: Final = 64 * 1024
 DEFAULT_TIMEOUT_MS: Final = 1000
 CHUNK_BYTES: Final = 64 * 1024
 
@@ -97,14 +104,46 @@ class Transfer:
         self.replied: i64 = 0  # of the keys
         self.moved: list[bytes] = [b"DEL"]
         self.refusal: bytes | None = None  # the first error that the target sent
+        self.back_lengths: i64 = LONG
 
     def run(self) -> None:
         """Send every key and read every reply; raises TargetLost."""
+        if any([is_ambiguous_stream(self.client.db.peek(key)) for key in self.migration.keys]):
+            self.ask_release()
+            if self.back_lengths == UNKNOWN:
+                return
         self.send_requests()
         self.writing = False
         self.read_replies()
         if self.to_repeat:
             self.repeat_in_other_format()
+
+    def ask_release(self) -> None:
+        """Find the target's form of back-lengths: it would accept the other one, and crash later."""
+        timeout_ms = self.migration.timeout_ms
+        login = self.migration.login
+        if login:
+            self.request(login)
+        self.request([b"INFO", b"server"])
+        self.flush()
+        self.writing = False
+        login_reply = self.target.read_line(timeout_ms) if login else b""
+        head = self.target.read_line(timeout_ms)
+        fields: dict[bytes, bytes] = {}
+        if head.startswith(b"$") and is_int64(head[1:]):
+            left: i64 = to_int64(head[1:])
+            if left > INFO_MAX_BYTES:
+                raise TargetLost(False)
+            while left >= 0:
+                line = self.target.read_line(timeout_ms)
+                left -= len(line) + 2
+                name, _, text = line.partition(b":")
+                fields[name] = text
+        self.back_lengths = form_of_server(fields)
+        if login_reply.startswith(b"-") or head.startswith(b"-NOAUTH"):
+            self.back_lengths = UNKNOWN
+            self.refusal = (login_reply if login_reply.startswith(b"-") else head)[1:]
+        self.writing = True
 
     def repeat_in_other_format(self) -> None:
         """Redis and Valkey each refuse the other's form of expiring fields, and a target does not say which it is."""
@@ -143,8 +182,9 @@ class Transfer:
             if ttl_ms < 0:
                 return  # due while others were sent
             ttl_ms = max(ttl_ms, 1)
+        limits = client.limits
         payload = dump(
-            value, version, client.limits.rdb_compression != 0, client.limits.compat.valkey_rdb_format
+            value, version, limits.rdb_compression != 0, limits.compat.valkey_rdb_format, self.back_lengths
         )
         if payload[0] == TYPE_HASH_METADATA:
             self.other_versions[key] = VERSION_VALKEY
@@ -248,6 +288,8 @@ def migrate(client: Caller, argv: list[bytes]) -> None:
         client.reply.error(TARGET_REFUSED + transfer.refusal)
     elif lost is not None:
         client.reply.error(CANNOT_WRITE if transfer.writing else CANNOT_READ)
+    elif transfer.back_lengths == UNKNOWN:
+        client.reply.error(RELEASE_UNKNOWN)
     else:
         target.database = migration.database
         client.reply.ok()

@@ -20,6 +20,7 @@ from gossamer.base.event_log import EventLog
 from gossamer.base.limits import POLICY_LFU, POLICY_LRU
 from gossamer.base.processes import CALLED_OFF, Job, Processes
 from gossamer.config.config import Config
+from gossamer.datatypes.back_lengths import UNKNOWN
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
 from gossamer.engine.observation.latency import LatencyMonitor
@@ -28,6 +29,7 @@ from gossamer.keyspace.access import lfu_decayed, lru_idle_seconds
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.walker import Walker
+from gossamer.rdb.ambiguous import form_notice
 from gossamer.rdb.format import (
     VERSION_LAST,
     VERSION_VALKEY,
@@ -39,6 +41,7 @@ from gossamer.rdb.format import (
 from gossamer.rdb.hashes import version_with_field_expiry
 from gossamer.rdb.loader import LoadReport
 from gossamer.rdb.modules import aux_records
+from gossamer.rdb.payload import default_form
 from gossamer.rdb.streams import has_history
 from gossamer.rdb.values import version_for
 from gossamer.rdb.writer import Writer
@@ -94,6 +97,8 @@ class SnapshotContent:
         self.replication_aux: list[tuple[bytes, bytes]] = []
         self.readers: i64 = READERS_UNKNOWN
         self.wanted_version: int = 0  # in place of the configured one, where it is for a replica
+        self.back_lengths: i64 = UNKNOWN  # the form that a replica needs
+        self.form_notice: str = ""  # set if the last file has a stream that only some releases can read
         self.processes: Processes | None = None  # told how many keys are written
         self.keys_written: i64 = 0
         self.find_replication_aux: Callable[[], list[tuple[bytes, bytes]]] | None = None
@@ -162,6 +167,10 @@ class SnapshotContent:
         config = self.config
         compat = self.keyspace.state.limits.compat
         writer = Writer(sink, self.version(), config.settings.rdbcompression, config.settings.rdbchecksum)
+        output = writer.output
+        output.back_lengths = self.back_lengths or default_form(
+            self.keyspace.state.limits, int(output.version)
+        )
         writer.begin()
         writer.aux(b"valkey-ver" if compat.is_valkey else b"redis-ver", compat.version)
         writer.aux(b"redis-bits", b"64")
@@ -183,6 +192,7 @@ class SnapshotContent:
             if database.size() > 0:
                 self.write_database(writer, database, hint)
         writer.end()
+        self.form_notice = form_notice(output.back_lengths) if output.is_ambiguous else ""
 
     def write_database(self, writer: Writer, database: Database, hint: i64) -> None:
         """All keys of one database, due ones included."""
@@ -273,6 +283,8 @@ class Snapshots(SnapshotDoor):
                 if notice is not None:
                     self.log.notice(notice)
                 self.content.write(sink.write, self.clock.unix_us() // 1_000_000, False)
+                if self.content.form_notice:
+                    self.log.warning(self.content.form_notice)
                 file.sync()
             finally:
                 file.close()

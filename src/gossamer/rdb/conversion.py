@@ -10,10 +10,20 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.limits import Limits
+from gossamer.datatypes.back_lengths import LEAST_BYTES, LONG, UNKNOWN
 from gossamer.datatypes.value import Value
+from gossamer.rdb.ambiguous import (
+    copy_nodes,
+    form_of_value,
+    has_nodes,
+    is_one_listpack,
+    stored_string,
+    unknown_reader,
+)
 from gossamer.rdb.entries import Entry, oldest_version, skip_value
 from gossamer.rdb.format import (
     TYPE_HASH_2,
+    TYPE_HASH_LISTPACK_EX,
     TYPE_HASH_LISTPACK_EX_PRE_GA,
     TYPE_MODULE_2,
     includes,
@@ -23,6 +33,7 @@ from gossamer.rdb.modules import skip_module
 from gossamer.rdb.payload import dump
 from gossamer.rdb.reader import KeyAttributes, Passer
 from gossamer.rdb.registry import FORMS, type_of
+from gossamer.rdb.streams import is_ambiguous_stream
 from gossamer.rdb.values import Decoder
 from gossamer.rdb.writer import Writer
 
@@ -81,20 +92,26 @@ class Converter(Passer):
             writer.select(attributes.db_index)
             self.databases[writer] = int(attributes.db_index)
         self.keys += 1
-        if can_hold(value_type, self.version, self.is_valkey_file):
-            writer.raw_key(
-                key,
-                value_type,
-                b"",
-                attributes.expire_at_ms,
-                attributes.idle_seconds,
-                attributes.frequency,
-            )
+        if not can_hold(value_type, self.version, self.is_valkey_file):
+            self._rewrite(source, key, attributes, writer)
+        elif is_one_listpack(value_type):
+            self._copy_listpack(source, key, attributes, writer)
+        elif has_nodes(value_type):
+            _begin_key(writer, key, b"", attributes)
+            copy_nodes(source, value_type, key, writer.output)
+        else:
+            _begin_key(writer, key, b"", attributes)
             source.begin_copy(writer.raw)
             skip_value(source, value_type, self.is_valkey_file)
             writer.raw(source.end_copy())
+
+    def _copy_listpack(self, source: Input, key: bytes, attributes: KeyAttributes, writer: Writer) -> None:
+        value = source.take(8) if attributes.value_type == TYPE_HASH_LISTPACK_EX else b""
+        value += stored_string(source)
+        if source.passed_bytes >= LEAST_BYTES and form_of_value(attributes.value_type, value) != UNKNOWN:
+            self._rewrite(Input(value), key, attributes, writer)
         else:
-            self._rewrite(source, key, attributes, writer)
+            _begin_key(writer, key, value, attributes)
 
     def _rewrite(self, source: Input, key: bytes, attributes: KeyAttributes, writer: Writer) -> None:
         self.decoder.is_valkey = self.is_valkey_file
@@ -103,8 +120,21 @@ class Converter(Passer):
         if kept is None:
             self.keys -= 1
             return
+        if writer.output.back_lengths == UNKNOWN and is_ambiguous_stream(kept):
+            raise unknown_reader(key)
         self.rewritten += 1
         writer.key(key, kept, attributes.expire_at_ms, attributes.idle_seconds, attributes.frequency)
+
+
+def _begin_key(writer: Writer, key: bytes, value: bytes, attributes: KeyAttributes) -> None:
+    writer.raw_key(
+        key,
+        attributes.value_type,
+        value,
+        attributes.expire_at_ms,
+        attributes.idle_seconds,
+        attributes.frequency,
+    )
 
 
 def downgraded(
@@ -135,4 +165,6 @@ def payload_for(
         return entry.payload()
     value = Decoder(Limits(), is_valkey_file).read(Input(entry.value), entry.value_type)
     kept = downgraded(entry.key, value, entry.value_type, version, now_ms, losses)
-    return None if kept is None else dump(kept, version)
+    if kept is None:
+        return None
+    return dump(kept, version, True, False, form_of_value(entry.value_type, entry.value) or LONG)

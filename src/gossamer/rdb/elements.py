@@ -130,9 +130,9 @@ class ElementReader(Passer):
 def _unpacked(source: Input, is_ziplist: bool) -> list[bytes]:
     """The elements of a listpack or ziplist."""
     offset = source.offset()
-    packed = source.string()
     if is_ziplist:
-        return ziplist_entries(packed, offset)
+        return ziplist_entries(source.string(), offset)
+    packed = source.listpack()
     checked_count(packed, offset)
     return listpack.entries(packed)
 

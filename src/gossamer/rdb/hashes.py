@@ -25,6 +25,7 @@ from gossamer.base.compat import Compat
 from gossamer.base.digests import Digest
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
+from gossamer.datatypes.back_lengths import is_ambiguous
 from gossamer.datatypes.field_expiry import NEVER_EXPIRES, earliest_expire_ms
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.packed_content import all_items, by_bucket, items_in
@@ -60,7 +61,7 @@ def read_hash(source: Input, value_type: i64, limits: Limits) -> Hash:
     if value_type == TYPE_HASH:
         return _read_plain(source, limits)
     offset = source.offset()
-    packed = source.string()
+    packed = source.listpack() if value_type == TYPE_HASH_LISTPACK else source.string()
     if value_type == TYPE_HASH_ZIPMAP:
         return _from_pairs(source, zipmap_entries(packed, offset), limits)
     if value_type == TYPE_HASH_ZIPLIST:
@@ -142,7 +143,7 @@ def _read_metadata(source: Input, table: PackedTable, is_relative: bool) -> None
 def _read_triples(source: Input, table: PackedTable) -> None:
     """Take apart a listpack of field, value, time."""
     offset = source.offset()
-    packed = source.string()
+    packed = source.listpack()
     if checked_count(packed, offset) % 3:
         raise source.fail_at("Hash has a field without a value or a time", offset)
     position: i64 = listpack.first(packed)
@@ -170,16 +171,16 @@ def hash_type(value: Hash, version: i64) -> i64:
     """The form in which a hash is written."""
     if value.expiring() > 0:
         return TYPE_HASH_2 if version == VERSION_VALKEY else TYPE_HASH_METADATA
-    return (
-        TYPE_HASH
-        if value.packed() is None or value.compact or version < VERSION_WITH_LISTPACKS
-        else TYPE_HASH_LISTPACK
-    )
+    return TYPE_HASH if value.packed() is None or value.compact else packed_hash_type(value.pairs, version)
+
+
+def packed_hash_type(packed: bytes, version: i64) -> i64:
+    return TYPE_HASH if version < VERSION_WITH_LISTPACKS or is_ambiguous(packed) else TYPE_HASH_LISTPACK
 
 
 def write_hash_listpack(output: Output, packed: bytes) -> None:
     """A hash that is one listpack, in the form that the version knows."""
-    if output.version >= VERSION_WITH_LISTPACKS:
+    if packed_hash_type(packed, output.version) == TYPE_HASH_LISTPACK:
         output.string(packed)
     else:
         write_plain(output, packed, 2)

@@ -14,6 +14,7 @@ from librt.strings import read_f64_le, read_i16_le, read_i32_be, read_i32_le, re
 from mypy_extensions import i64
 
 from gossamer.base.errors import CorruptError
+from gossamer.datatypes.back_lengths import LONG, in_form
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.format import ENCODING_INT8, ENCODING_INT16, ENCODING_INT32, ENCODING_LZF
 from gossamer.rdb.lzf import decompress
@@ -282,6 +283,10 @@ class Input:
             position = self.position
         self.position = position + size
         return self.data[position : position + size]
+
+    def listpack(self) -> bytes:
+        """A string that is a listpack, with its back-lengths as they are in memory. It is not checked yet."""
+        return in_form(self.string(), LONG)
 
     def _special_string(self, form: i64) -> bytes:
         if form == ENCODING_LZF:

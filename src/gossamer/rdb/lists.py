@@ -8,6 +8,7 @@
     container 1: the node is one element, as it is    2: the node is a listpack
 
 Written is LIST_QUICKLIST_2, whose nodes go out and come in as they are; before version 10 it is LIST.
+A node with an ambiguous entry (back_lengths.py) is written as plain nodes, which every release reads alike.
 """
 
 from collections.abc import Iterable, Iterator
@@ -19,8 +20,10 @@ from gossamer.base.compat import Compat
 from gossamer.base.digests import Digest
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
-from gossamer.datatypes.list_nodes import exceeds
+from gossamer.datatypes.back_lengths import LEAST_BYTES, is_ambiguous, is_ambiguous_element
+from gossamer.datatypes.list_nodes import Node, exceeds, packed_node, raw_node
 from gossamer.datatypes.lists import PACKED_MAX_BYTES, List
+from gossamer.datatypes.quicklist import Quicklist
 from gossamer.datatypes.value import Value
 from gossamer.rdb.format import (
     QUICKLIST_NODE_PACKED,
@@ -64,7 +67,7 @@ def _read_quicklist_2(source: Input, limits: Limits) -> List:
     while rest > 0:
         container = source.length()
         offset = source.offset()
-        data = source.string()
+        data = source.listpack() if container == QUICKLIST_NODE_PACKED else source.string()
         rest -= 1
         if container == QUICKLIST_NODE_PACKED:
             count = checked_count(data, offset)
@@ -91,9 +94,47 @@ def write_single_node(output: Output, packed: bytes) -> None:
     if output.version < VERSION_WITH_LISTPACKS:
         write_plain(output, packed, 1)
         return
+    if is_ambiguous(packed):
+        parts = _divided(packed)
+        output.length(len(parts))
+        _write_parts(output, parts)
+        return
     output.length(1)
     output.length(QUICKLIST_NODE_PACKED)
     output.string(packed)
+
+
+def _divided(packed: bytes) -> list[Node]:
+    """Each ambiguous element of a listpack as a plain node, and what is between them as listpacks."""
+    parts: list[Node] = []
+    run: list[bytes] = []
+    for element in listpack.entries(packed):
+        if not is_ambiguous_element(len(element)):
+            run.append(element)
+            continue
+        if run:
+            parts.append(packed_node(listpack.encode(run)))
+            run = []
+        parts.append(raw_node(element))
+    if run:
+        parts.append(packed_node(listpack.encode(run)))
+    return parts
+
+
+def _write_parts(output: Output, parts: list[Node]) -> None:
+    for part in parts:
+        output.length(QUICKLIST_NODE_PLAIN if part.raw else QUICKLIST_NODE_PACKED)
+        output.string(part.data)
+
+
+def _written_nodes(quick: Quicklist) -> i64:
+    count: i64 = quick.node_count()
+    for at in range(quick.first, len(quick.nodes)):
+        if quick.nodes[at].size >= LEAST_BYTES and not quick.nodes[at].raw:
+            data = quick.whole_node(at).data
+            if is_ambiguous(data):
+                count += len(_divided(data)) - 1
+    return count
 
 
 def write_list(output: Output, value: List) -> None:
@@ -110,12 +151,14 @@ def write_list(output: Output, value: List) -> None:
                 output.string(element)
             output.flush_if_large()
         return
-    output.length(quick.node_count())
+    output.length(_written_nodes(quick))
     for at in range(quick.first, len(quick.nodes)):
         node = quick.whole_node(at)
-        if node.raw and plain_nodes:
+        if node.raw and (plain_nodes or is_ambiguous_element(len(node.data))):
             output.length(QUICKLIST_NODE_PLAIN)
             output.string(node.data)
+        elif not node.raw and is_ambiguous(node.data):
+            _write_parts(output, _divided(node.data))
         else:
             output.length(QUICKLIST_NODE_PACKED)
             output.string(listpack.encode([node.data]) if node.raw else node.data)

@@ -401,7 +401,7 @@ class Measurer(Passer):
             offset = source.offset()
             scan.of_elements(ziplist_entries(source.string(), offset))
         elif self.in_detail:
-            scan.of_listpack(source, source.string())
+            scan.of_listpack(source, source.listpack())
         else:
             scan.of_head(source)
         self._scanned(facts, stride, limit)
@@ -447,7 +447,7 @@ class Measurer(Passer):
                     scan.size = source.pass_string()
                     scan.largest = scan.size
                 elif self.in_detail:
-                    scan.of_listpack(source, source.string())
+                    scan.of_listpack(source, source.listpack())
                 else:
                     scan.of_head(source)
                 facts.elements += scan.count

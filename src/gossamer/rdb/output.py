@@ -17,6 +17,7 @@ from librt.strings import (
 )
 from mypy_extensions import i16, i32, i64, u8
 
+from gossamer.datatypes.back_lengths import LONG, SHORT, in_form, is_ambiguous
 from gossamer.rdb.format import COMPRESS_MIN_BYTES, VERSION_DEFAULT
 from gossamer.rdb.lzf import Compressor
 
@@ -44,6 +45,8 @@ class Output:
         self.compressor: Compressor | None = compressor
         self.sink: Callable[[bytes], None] | None = sink
         self.writer: BytesWriter = BytesWriter()
+        self.back_lengths: i64 = LONG  # the form that the reader needs
+        self.is_ambiguous: bool = False  # something was written in that form
 
     def size(self) -> i64:
         return len(self.writer)
@@ -69,6 +72,19 @@ class Output:
 
     def raw(self, data: bytes) -> None:
         self.writer.write(data)
+
+    def copy(self, data: bytes) -> None:
+        """Like `raw`, for a piece of a value of any size."""
+        self.writer.write(data)
+        self.flush_if_large()
+
+    def listpack(self, packed: bytes) -> None:
+        """A listpack that may have ambiguous entries, in the reader's form."""
+        if is_ambiguous(packed):
+            self.is_ambiguous = True
+            if self.back_lengths == SHORT:
+                packed = in_form(packed, SHORT)
+        self.string(packed)
 
     def int64(self, value: i64) -> None:
         write_i64_le(self.writer, value)

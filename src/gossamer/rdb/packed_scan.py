@@ -104,5 +104,5 @@ class PackedScan:
         return (
             position
             + body
-            + (2 if body < 16384 else (3 if body < 2097152 else (4 if body < 268435456 else i64(5))))
+            + (2 if body < 16383 else (3 if body < 2097151 else (4 if body < 268435455 else i64(5))))
         )

@@ -13,10 +13,11 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
+from gossamer.datatypes.back_lengths import LONG, SHORT
 from gossamer.datatypes.value import Value
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.crc64 import with_footer as with_footer
-from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES, VERSION_LAST, VERSION_VALKEY
+from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES, VERSION_LAST, VERSION_VALKEY, VERSION_WITH_ARRAYS
 from gossamer.rdb.input import Input
 from gossamer.rdb.lzf import Compressor
 from gossamer.rdb.output import Output
@@ -28,10 +29,24 @@ _COMPRESSOR: Final = Compressor()
 _TWO_TO_64: Final = 1 << 64
 
 
-def dump(value: bytes | Value, version: int, compress: bool = True, for_valkey: bool = False) -> bytes:
+def default_form(limits: Limits, version: int) -> i64:
+    """The back-lengths for an unknown reader: the emulated release's, unless the version is for other releases."""
+    if version == VERSION_WITH_ARRAYS or version == VERSION_VALKEY:
+        return SHORT
+    return SHORT if limits.compat.short_back_lengths else LONG
+
+
+def dump(
+    value: bytes | Value,
+    version: int,
+    compress: bool = True,
+    for_valkey: bool = False,
+    back_lengths: int = LONG,
+) -> bytes:
     """The payload of a value, in `version` or else the oldest one that can hold it."""
     version = version_for(value, version, for_valkey)
     output = Output(version, _COMPRESSOR if compress else None)
+    output.back_lengths = back_lengths
     output.byte(value_type_of(value, version))
     write_value(output, value)
     return with_footer(output.drain(), version)

@@ -16,6 +16,7 @@ from gossamer.base.compat import Compat
 from gossamer.base.digests import Digest
 from gossamer.base.limits import Limits
 from gossamer.datatypes import intset
+from gossamer.datatypes.back_lengths import is_ambiguous
 from gossamer.datatypes.packed_content import by_bucket, keys_in
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.value import Value
@@ -38,7 +39,7 @@ def read_set(source: Input, value_type: i64, limits: Limits) -> Set:
     if value_type == TYPE_SET:
         return _read_plain(source, limits)
     offset = source.offset()
-    packed = source.string()
+    packed = source.string() if value_type == TYPE_SET_INTSET else source.listpack()
     if value_type == TYPE_SET_INTSET:
         intset.validate(packed, offset)
         value = Set.from_intset(packed, limits)
@@ -78,12 +79,16 @@ def set_type(value: Set, version: i64) -> i64:
         return TYPE_SET
     if value.is_intset:
         return TYPE_SET_INTSET
-    return TYPE_SET_LISTPACK if version >= VERSION_WITH_SET_LISTPACK else TYPE_SET
+    return packed_set_type(value.data, version)
+
+
+def packed_set_type(packed: bytes, version: i64) -> i64:
+    return TYPE_SET if version < VERSION_WITH_SET_LISTPACK or is_ambiguous(packed) else TYPE_SET_LISTPACK
 
 
 def write_set_listpack(output: Output, packed: bytes) -> None:
     """A set that is one listpack, in the form that the version knows."""
-    if output.version >= VERSION_WITH_SET_LISTPACK:
+    if packed_set_type(packed, output.version) == TYPE_SET_LISTPACK:
         output.string(packed)
         return
     write_plain(output, packed, 1)

@@ -23,6 +23,7 @@ from gossamer.base.digests import Digest
 from gossamer.base.intrinsics import detached
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
+from gossamer.datatypes.back_lengths import is_ambiguous
 from gossamer.datatypes.stream_groups import (
     ENTRIES_READ_UNKNOWN,
     NOBODY,
@@ -122,7 +123,7 @@ def _read_nodes(source: Input, stream: Stream) -> None:
             raise source.fail("Stream nodes are out of order")
         previous = node_id
         offset = source.offset()
-        node = source.string()
+        node = source.listpack()
         listpack.validate(node, offset)
         facts = check_node(node_id, node, offset)
         if stream.entry_count > 0 and node_id <= stream.top_id:
@@ -214,6 +215,13 @@ def has_history(stream: Stream) -> bool:
     return False
 
 
+def is_ambiguous_stream(value: object) -> bool:
+    """Whether a value is a stream whose encoding depends on the reader; see back_lengths.py."""
+    if not isinstance(value, Stream):
+        return False
+    return any([is_ambiguous(value.node_listpack(index)) for index in range(len(value.nodes))])
+
+
 def stream_type(version: i64) -> i64:
     """The form in which a stream stands in files of that version."""
     if includes(version, VERSION_WITH_ARRAYS):
@@ -233,7 +241,7 @@ def write_stream(output: Output, stream: Stream) -> None:
     output.length(len(stream.nodes))
     for i in range(len(stream.nodes)):
         output.string(stream.node_id(i))
-        output.string(stream.node_listpack(i))
+        output.listpack(stream.node_listpack(i))
         output.flush_if_large()
     output.length(stream.entry_count)
     _write_id(output, stream.last_id)
@@ -299,6 +307,10 @@ def _skip_stream(source: Input, value_type: i64) -> None:
         source.skip_string()
         source.skip_string()
         nodes -= 1
+    skip_after_nodes(source, value_type)
+
+
+def skip_after_nodes(source: Input, value_type: i64) -> None:
     numbers: i64 = 3 if value_type == TYPE_STREAM_LISTPACKS else 8
     while numbers > 0:
         source.unsigned()

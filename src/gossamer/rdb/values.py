@@ -18,22 +18,16 @@ from gossamer.datatypes.value import (
     Value,
 )
 from gossamer.rdb.format import (
-    TYPE_HASH,
-    TYPE_HASH_LISTPACK,
-    TYPE_SET,
     TYPE_SET_INTSET,
-    TYPE_SET_LISTPACK,
     TYPE_STRING,
     VERSION_WITH_FIELD_EXPIRY,
-    VERSION_WITH_LISTPACKS,
-    VERSION_WITH_SET_LISTPACK,
 )
-from gossamer.rdb.hashes import write_hash_listpack
+from gossamer.rdb.hashes import packed_hash_type, write_hash_listpack
 from gossamer.rdb.input import Input
 from gossamer.rdb.lists import list_type, write_single_node
 from gossamer.rdb.output import Output
 from gossamer.rdb.registry import type_at, type_of
-from gossamer.rdb.sets import write_set_listpack
+from gossamer.rdb.sets import packed_set_type, write_set_listpack
 from gossamer.rdb.zsets import packed_zset_type, write_zset_listpack
 
 
@@ -54,20 +48,20 @@ class Decoder:
         )
 
 
-def packed_type(kind: i64, version: i64) -> i64:
+def packed_type(kind: i64, content: bytes, version: i64) -> i64:
     """The type byte of a string or packed value that is at hand as its bytes, by its KIND_."""
     if kind <= KIND_LAST_STRING:
         return TYPE_STRING
     if kind == KIND_HASH_LISTPACK:
-        return TYPE_HASH_LISTPACK if version >= VERSION_WITH_LISTPACKS else TYPE_HASH
+        return packed_hash_type(content, version)
     if kind == KIND_LIST_LISTPACK:
         return list_type(version)
     if kind == KIND_SET_INTSET:
         return TYPE_SET_INTSET
     if kind == KIND_ZSET_LISTPACK:
-        return packed_zset_type(version)
+        return packed_zset_type(content, version)
     assert kind == KIND_SET_LISTPACK
-    return TYPE_SET_LISTPACK if version >= VERSION_WITH_SET_LISTPACK else TYPE_SET
+    return packed_set_type(content, version)
 
 
 def write_packed(output: Output, kind: i64, content: bytes) -> None:

@@ -114,7 +114,7 @@ class Writer:
         """As `key`, for a string or a packed value (by its KIND_) that is at hand as its bytes."""
         output = self.output
         self._attributes(expire_at_ms, idle_seconds, frequency)
-        output.byte(packed_type(kind, output.version))
+        output.byte(packed_type(kind, content, output.version))
         output.string(key)
         write_packed(output, kind, content)
         output.flush_if_large()

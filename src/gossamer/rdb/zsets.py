@@ -18,6 +18,7 @@ from gossamer.base.digests import Digest
 from gossamer.base.limits import Limits
 from gossamer.base.numbers import NotANumber, format_double_17, format_double_shortest, parse_double
 from gossamer.datatypes import listpack
+from gossamer.datatypes.back_lengths import is_ambiguous
 from gossamer.datatypes.value import Value
 from gossamer.datatypes.zsets import ZSet
 from gossamer.rdb.format import (
@@ -47,7 +48,7 @@ def read_zset(source: Input, value_type: i64, limits: Limits) -> ZSet:
     if value_type == TYPE_ZSET_2 or value_type == TYPE_ZSET:
         return _read_plain(source, value_type, limits)
     offset = source.offset()
-    packed = source.string()
+    packed = source.listpack() if value_type == TYPE_ZSET_LISTPACK else source.string()
     if value_type != TYPE_ZSET_LISTPACK:
         # Scores keep their text: it may tell a zero's sign.
         packed = listpack.encode(ziplist_entries(packed, offset))
@@ -113,19 +114,29 @@ def _parse_score(source: Input, text: bytes) -> float:
 
 def zset_type(value: ZSet, version: i64) -> i64:
     """The form in which a sorted set is written."""
-    return TYPE_ZSET_2 if value.packed() is None or value.compact else packed_zset_type(version)
+    return TYPE_ZSET_2 if value.packed() is None or value.compact else packed_zset_type(value.pairs, version)
 
 
-def packed_zset_type(version: i64) -> i64:
-    return TYPE_ZSET_LISTPACK if version >= VERSION_WITH_LISTPACKS else TYPE_ZSET_ZIPLIST
+def packed_zset_type(packed: bytes, version: i64) -> i64:
+    if version < VERSION_WITH_LISTPACKS:
+        return TYPE_ZSET_ZIPLIST
+    return TYPE_ZSET_2 if is_ambiguous(packed) else TYPE_ZSET_LISTPACK
 
 
 def write_zset_listpack(output: Output, packed: bytes) -> None:
     """A sorted set that is one listpack, in the form that the version knows."""
-    if output.version >= VERSION_WITH_LISTPACKS:
+    type_byte = packed_zset_type(packed, output.version)
+    if type_byte == TYPE_ZSET_LISTPACK:
         output.string(packed)
-    else:
+    elif type_byte == TYPE_ZSET_ZIPLIST:
         write_as_ziplist(output, packed)
+    else:
+        flat = listpack.entries(packed)
+        output.length(len(flat) // 2)
+        while flat:
+            score = parse_double(flat.pop())
+            output.string(flat.pop())
+            output.double(score)
 
 
 def write_zset(output: Output, value: ZSet) -> None:

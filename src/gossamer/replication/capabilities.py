@@ -11,13 +11,22 @@ from mypy_extensions import i64
 
 from gossamer.base.compat import REDIS_72, compat_for
 from gossamer.commands.table import WRITE, Command
+from gossamer.datatypes.back_lengths import LONG, SHORT
 from gossamer.engine.engine import Engine
 from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
 from gossamer.replication import requirements
 from gossamer.replication.doors import Surroundings
 from gossamer.replication.probe import Probe
 from gossamer.replication.replica import Replica
-from gossamer.replication.requirements import ARRAYS, MODULE_TYPES, REDIS_7, RELEASES_OF, VALKEY_9
+from gossamer.replication.requirements import (
+    ARRAYS,
+    BACK_LENGTHS,
+    MODULE_TYPES,
+    REDIS_7,
+    REDIS_812,
+    RELEASES_OF,
+    VALKEY_9,
+)
 
 PROBE_POLL_MS: Final = 2
 PROBE_CONNECT_US: Final = 1_500_000
@@ -40,7 +49,7 @@ class Capabilities:
             return False
         if replica.is_being_probed or self.engine.turn.now_us < replica.next_probe_us:
             return False
-        names = {*RELEASES_OF, *MODULE_TYPES.values(), *self.guard_commands()}
+        names = {*RELEASES_OF, REDIS_812, *MODULE_TYPES.values(), *self.guard_commands()}
         attempt = ProbeAttempt(self.engine, replica, Probe(sorted(names)), then)
         attempt.start(surroundings)
         return True
@@ -158,7 +167,12 @@ class ProbeAttempt:
                     f"Cannot ask replica {replica.label()} for its commands ({failure}): "
                     f"assuming {release.name} without modules, unless allow-newer-data is set"
                 )
-        replica.supported = requirements.met_by(commands, replica.says_valkey)
+        supported = requirements.met_by(commands, replica.says_valkey)
+        if not failure and not replica.says_valkey:
+            replica.back_lengths = SHORT if ARRAYS in commands and REDIS_812 not in commands else LONG
+        if not failure or replica.says_valkey:
+            supported.add(BACK_LENGTHS)
+        replica.supported = supported
         replica.is_identified = not failure
         replica.is_being_probed = False
         replica.next_probe_us = self.engine.turn.now_us + PROBE_RETRY_US

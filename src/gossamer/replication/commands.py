@@ -8,6 +8,7 @@ from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.table import Command
+from gossamer.datatypes.back_lengths import form_of_release
 from gossamer.engine.client_text import client_line
 from gossamer.engine.engine import Caller
 from gossamer.engine.replication_door import NO_REPLICATION
@@ -201,6 +202,7 @@ def configure(replicas: Replicas, client: Caller, name: bytes, value: bytes) -> 
         parts = value.split(b".")
         replica = replicas.replica_of(client)
         replica.says_valkey = True
+        replica.back_lengths = form_of_release(True, value)
         replica.valkey_version = int(parts[0]) if parts[0].isdigit() and len(parts[0]) < 4 else 0
         if not client.limits.compat.replconf_version:  # Redis answers so; a replica goes on all the same
             raise CommandError(b"ERR Unrecognized REPLCONF option: " + name)

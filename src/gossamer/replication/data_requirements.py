@@ -8,13 +8,15 @@ from gossamer.persistence.snapshot import SnapshotContent
 from gossamer.rdb.format import VERSION_WITH_ARRAYS, VERSION_WITH_FIELD_EXPIRY, VERSION_WITH_IDEMPOTENCE
 from gossamer.rdb.input import Input
 from gossamer.rdb.modules import module_type_name
-from gossamer.replication.requirements import FIELD_EXPIRY, MODULE_TYPES, REDIS_7, rdb_version
+from gossamer.rdb.streams import is_ambiguous_stream
+from gossamer.replication.requirements import BACK_LENGTHS, FIELD_EXPIRY, MODULE_TYPES, REDIS_7, rdb_version
 
 DATA_REQUIREMENTS: Final = [
     REDIS_7,
     FIELD_EXPIRY,
     rdb_version(VERSION_WITH_IDEMPOTENCE),
     rdb_version(VERSION_WITH_ARRAYS),
+    BACK_LENGTHS,
     *MODULE_TYPES.values(),
 ]
 
@@ -32,7 +34,18 @@ def first_required(content: SnapshotContent, lacking: list[bytes]) -> bytes:
             return version
     if REDIS_7 in lacking and not content.fits_version_9():
         return REDIS_7
+    if BACK_LENGTHS in lacking and has_ambiguous_stream(content):
+        return BACK_LENGTHS
     return first_module(content, {name: each for name, each in MODULE_TYPES.items() if each in lacking})
+
+
+def has_ambiguous_stream(content: SnapshotContent) -> bool:
+    for database in content.keyspace.databases:
+        walker = Walker(database)
+        while walker.next():
+            if is_ambiguous_stream(walker.value):
+                return True
+    return False
 
 
 def first_module(content: SnapshotContent, lacking: dict[bytes, bytes]) -> bytes:

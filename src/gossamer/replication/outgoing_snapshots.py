@@ -42,6 +42,7 @@ class TransferWork:
         self.source: SnapshotContent = source
         self.left_out: i64 = replica.filter
         self.version: int = replica.version
+        self.back_lengths: i64 = replica.wanted_back_lengths()
         self.write: Callable[[bytes], None] = write
         self.mark: bytes = b""
         self.aux: list[tuple[bytes, bytes]] = []
@@ -74,6 +75,7 @@ class TransferWork:
         content.processes = source.processes
         content.replication_aux = self.aux
         content.readers = self.readers
+        content.back_lengths = self.back_lengths
         content.wanted_version = content.version_for_replica(self.version)
         return content
 

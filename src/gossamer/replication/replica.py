@@ -4,6 +4,7 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
+from gossamer.datatypes.back_lengths import LONG, UNKNOWN
 from gossamer.engine.client import Client
 
 HANDSHAKE: Final = 0
@@ -37,6 +38,7 @@ class Replica:
         self.rdb_only: bool = False
         self.says_valkey: bool = False  # REPLCONF version, which Redis does not say
         self.valkey_version: i64 = 0  # the first number of its version
+        self.back_lengths: i64 = UNKNOWN  # the form that it reads, by its version or its commands
         self.is_server: bool = False  # it announced a listening port, which tools do not
         self.stops_at_errors: bool = False
         self.supported: set[bytes] | None = None  # see requirements.py; None: it is sent everything
@@ -79,10 +81,15 @@ class Replica:
         """Whether it has been given the data set."""
         return self.is_heard or self.state == BULK or self.state == ONLINE
 
+    def wanted_back_lengths(self) -> i64:
+        """Every release of Gossamer reads the long form."""
+        return LONG if self.stops_at_errors else self.back_lengths
+
     def shares_snapshot_with(self, other: "Replica") -> bool:
         return (
             self.filter == other.filter
             and self.version == other.version
+            and self.wanted_back_lengths() == other.wanted_back_lengths()
             and self.supported == other.supported
         )
 

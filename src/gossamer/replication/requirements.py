@@ -10,6 +10,7 @@ from gossamer.base.compat import Compat
 from gossamer.base.errors import CorruptError
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.commands.field_requests import LAST_REDIS_EXPIRE_MS
+from gossamer.datatypes.back_lengths import DESCRIPTION
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES, TYPE_ARRAY, TYPE_MODULE_2, VERSION_OLDEST_WRITTEN
 from gossamer.rdb.input import Input
 from gossamer.rdb.modules import module_type_name
@@ -19,6 +20,8 @@ REDIS_7: Final = b"function"
 ARRAYS: Final = b"arset"
 REDIS_82: Final = b"xdelex"
 VALKEY_9: Final = b"delifeq"
+REDIS_812: Final = b"spexpireat"
+BACK_LENGTHS: Final = b"back-lengths"  # it is known which form the replica reads
 NONE: Final[list[bytes]] = []
 
 # The releases that have each command, as marks of base/compat.py.
@@ -176,6 +179,8 @@ def commands_of(release: Compat) -> set[bytes]:
 def described(requirement: bytes) -> bytes:
     if requirement == FIELD_EXPIRY:
         return b"hash field expiry"
+    if requirement == BACK_LENGTHS:
+        return b"this release's encoding of streams with " + DESCRIPTION.encode()
     if requirement.startswith(b"rdb-"):
         return b"RDB version " + requirement[4:]
     if is_module_command(requirement):

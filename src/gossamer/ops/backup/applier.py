@@ -29,6 +29,7 @@ from gossamer.ops.data.destination import check_databases
 from gossamer.ops.data.indexes import drop_indexes, is_definition
 from gossamer.ops.data.router import Request, Router
 from gossamer.ops.data.write_stream import Unit
+from gossamer.rdb.ambiguous import form_of_payload
 from gossamer.resp.reply_reader import ErrorReply
 
 DELETING: Final = frozenset((b"DEL", b"UNLINK"))
@@ -101,6 +102,11 @@ def is_doubtful(command: Sequence[Word], reply: Reply) -> bool:
     if command[0] in RENEWING_FIELDS and isinstance(reply, list):
         return any(code != 1 for code in reply)
     return isinstance(reply, ErrorReply)
+
+
+def is_for_some_releases(argv: list[bytes]) -> bool:
+    """Whether a write is a RESTORE whose payload may crash the target."""
+    return argv[0] == b"RESTORE" and len(argv) > 3 and bool(form_of_payload(argv[3]))
 
 
 class Applier:
@@ -205,6 +211,7 @@ class Applier:
             return False
         if (
             write.argv[0] in NOT_REPLAYED
+            or is_for_some_releases(write.argv)
             or any(
                 name in self.stale or name in self.settling or not self.scope.covers(*name) for name in names
             )

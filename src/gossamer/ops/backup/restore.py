@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from itertools import chain, islice
 from typing import Any, Final
 
+from gossamer.datatypes.back_lengths import LONG
 from gossamer.ops.backup.origins import Choice, NoBackup, parts_of
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word
 from gossamer.ops.common.discovery import Connect
@@ -28,6 +29,7 @@ from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.data.snapshot_file import SnapshotFile
 from gossamer.ops.data.writer import TrialWriter, encoded_for
+from gossamer.rdb.ambiguous import form_of_file
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
 
@@ -100,9 +102,9 @@ def restore_to_file(parts: Sequence[Part], path: str, options: Options, progress
     reader = DataReader(parts, options.scope(), ledger, progress)
     with closing(timed_entries(reader, options.ttl)) as entries:
         first = list(islice(entries, 1))
-        with SnapshotFile(
-            path, max(reader.version, VERSION_OLDEST_WRITTEN), options.replaces, "--replace"
-        ) as file:
+        version = max(reader.version, VERSION_OLDEST_WRITTEN)
+        form = form_of_file(reader.version, reader.aux) or LONG
+        with SnapshotFile(path, version, options.replaces, "--replace", form) as file:
             created_ms = now_ms() if options.ttl == "shift" else reader.taken_ms[0]
             file.writer.aux(b"ctime", b"%d" % (created_ms // 1000))
             file.add_extras(reader.extras)

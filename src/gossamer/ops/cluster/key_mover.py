@@ -11,8 +11,10 @@ import json
 import os
 import time
 from collections.abc import Callable, Sequence
+from functools import cached_property
 from typing import Final
 
+from gossamer.datatypes.back_lengths import UNKNOWN, form_of_server
 from gossamer.ops.cluster.plan import journal_directory, refusal
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.view import Member
@@ -97,6 +99,8 @@ class KeyMover:
         deadline_s = time.monotonic() + min(options.timeout_ms / 1000, RETRY_FOR_S)
         while True:
             try:
+                if self.forms_differ:
+                    return self.migrate_unambiguous(words, keys)
                 source.call(*words, "KEYS", *keys)
                 return True
             except Refused as error:
@@ -105,6 +109,42 @@ class KeyMover:
                 if time.monotonic() > deadline_s or not any(part in refusal(error) for part in TRANSIENT):
                     raise
             time.sleep(RETRY_S)
+
+    @cached_property
+    def forms_differ(self) -> bool:
+        """Whether MIGRATE could plant a value that crashes the target; see datatypes/back_lengths.py."""
+        infos = [member.info("server") for member in (self.source, self.target)]
+        if any("gossamer_version" in info for info in infos):
+            return False  # it reads both forms, and asks which one to send
+        forms = {
+            form_of_server({k.encode(): v.encode(errors="replace") for k, v in info.items()})
+            for info in infos
+        }
+        return len(forms) > 1 or UNKNOWN in forms
+
+    def migrate_unambiguous(self, words: list[Word], keys: Sequence[bytes]) -> bool:
+        """MIGRATE keys that were inspected and have not changed since. False if some must be converted."""
+        from gossamer.rdb.ambiguous import form_of_payload
+
+        connection = self.source.connection
+        for begin in range(0, len(keys), CONVERTED_AT_ONCE):
+            batch = keys[begin : begin + CONVERTED_AT_ONCE]
+            requests: list[list[Word]] = []
+            for key in batch:
+                requests += [["ASKING"], ["WATCH", key], ["ASKING"], ["DUMP", key]]
+            replies = connection.call_each(requests)
+            if any(
+                isinstance(reply, ErrorReply) or (isinstance(reply, bytes) and form_of_payload(reply))
+                for reply in replies
+            ):
+                connection.call("UNWATCH")
+                return False
+            results = connection.call_each([["ASKING"], ["MULTI"], [*words, "KEYS", *batch], ["EXEC"]])[-1]
+            if not isinstance(results, list):
+                return False
+            if isinstance(results[0], ErrorReply):
+                raise Refused(self.source.address, results[0])
+        return True
 
     def convert(self, keys: Sequence[bytes]) -> None:
         """Copy keys in a format that the target reads, then delete them. Writes to the source wait meanwhile."""

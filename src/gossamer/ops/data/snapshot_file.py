@@ -12,11 +12,14 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from gossamer.datatypes.back_lengths import LONG
+from gossamer.ops.common.console import complain
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.data.dataset import DataError, Ledger
 from gossamer.ops.data.extras import Extras
-from gossamer.ops.data.writer import encoded_for
+from gossamer.ops.data.writer import encoded_for, is_ambiguous, unambiguous
+from gossamer.rdb.ambiguous import form_notice, is_stream
 from gossamer.rdb.conversion import Losses
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.format import VERSION_WITH_LISTPACKS
@@ -40,7 +43,14 @@ def writing(path: str) -> Iterator[None]:
 class SnapshotFile:
     """A snapshot that is being written; `-` is standard output. A dry run discards the bytes."""
 
-    def __init__(self, path: str, version: int, replaces: bool = False, option: str = "--force") -> None:
+    def __init__(
+        self,
+        path: str,
+        version: int,
+        replaces: bool = False,
+        option: str = "--force",
+        back_lengths: int = LONG,
+    ) -> None:
         self.path = path
         self.version = version
         self.file: WholeFile | None = None
@@ -52,6 +62,7 @@ class SnapshotFile:
         self.db_index = -1
         self.extras: set[bytes] = set()  # the libraries and module records that are written
         self.writer = Writer(self.write, version)
+        self.writer.output.back_lengths = back_lengths
         self.writer.begin()
 
     def write(self, data: bytes) -> None:
@@ -86,6 +97,10 @@ class SnapshotFile:
         if entry is None:
             ledger.rejected += 1
             return
+        if is_ambiguous(entry):
+            output = self.writer.output
+            output.is_ambiguous |= is_stream(entry.value_type)
+            entry = unambiguous(entry, output.back_lengths)
         if entry.db_index != self.db_index:
             self.writer.select(entry.db_index)
             self.db_index = entry.db_index
@@ -99,6 +114,8 @@ class SnapshotFile:
     def finish(self) -> None:
         """Complete the file, and give it its name durably."""
         self.writer.end()
+        if self.writer.output.is_ambiguous:
+            complain(f"warning: {self.path}: {form_notice(self.writer.output.back_lengths)}")
         if self.file is None:
             sys.stdout.buffer.flush()
         else:

@@ -13,21 +13,34 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from gossamer.base.errors import CorruptError
+from gossamer.base.limits import Limits
+from gossamer.datatypes.back_lengths import UNKNOWN
 from gossamer.ops.common.client import LargeWord, Refused, Word, text_of
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.conflicts import already_held
 from gossamer.ops.data.dataset import DataError, Ledger, key_text, label, now_ms
 from gossamer.ops.data.digest import ends_ms, same_value
-from gossamer.ops.data.key_reader import KeyReader, entry_of_payload
-from gossamer.ops.data.pieces import PieceWriter
+from gossamer.ops.data.key_reader import KeyReader, entry_of_payload, make_entry
+from gossamer.ops.data.pieces import PieceWriter, partial_name
 from gossamer.ops.data.router import Interrupted, Request, Router
 from gossamer.ops.data.series_rules import SplitRules
+from gossamer.rdb.ambiguous import copy_nodes, form_of_payload, form_of_value, is_stream
 from gossamer.rdb.conversion import Losses, can_hold, payload_for
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.entries import Entry, oldest_version
-from gossamer.rdb.format import TYPE_HASH_2, TYPE_MODULE_2, VERSION_VALKEY, VERSION_WITH_FIELD_EXPIRY
+from gossamer.rdb.format import (
+    PAYLOAD_FOOTER_BYTES,
+    TYPE_HASH_2,
+    TYPE_MODULE_2,
+    VERSION_VALKEY,
+    VERSION_WITH_FIELD_EXPIRY,
+)
 from gossamer.rdb.input import Input
+from gossamer.rdb.lzf import Compressor
 from gossamer.rdb.modules import module_type_name
+from gossamer.rdb.output import Output
+from gossamer.rdb.payload import dump
+from gossamer.rdb.values import Decoder
 from gossamer.rdb.writer import VERSIONS_WRITTEN
 
 PENDING_BYTES: Final = 1 << 19
@@ -75,6 +88,29 @@ def encoded_for(entry: Entry, version: int, at_ms: int = -1) -> Encoded:
         converted = entry_of_payload((entry.db_index, entry.key), payload, entry.expire_at_ms)
         converted.idle_seconds, converted.frequency = entry.idle_seconds, entry.frequency
     return Encoded(entry, converted, tuple(losses.counts))
+
+
+def is_ambiguous(entry: Entry) -> bool:
+    """Whether some releases would crash on the value as it is encoded; see datatypes/back_lengths.py."""
+    return form_of_value(entry.value_type, entry.value) != UNKNOWN
+
+
+def unambiguous(entry: Entry, form: int) -> Entry:
+    """An ambiguous entry in an encoding that all releases read, or, if it is a stream, in the given form."""
+    try:
+        if is_stream(entry.value_type):
+            output = Output(compressor=Compressor())
+            output.back_lengths = form
+            copy_nodes(Input(entry.value), entry.value_type, entry.key, output)
+            value_type, value = int(entry.value_type), output.drain()
+        else:
+            decoded = Decoder(Limits()).read(Input(entry.value), entry.value_type)
+            payload = dump(decoded, oldest_version(entry.value_type))
+            value_type, value = payload[0], payload[1:-PAYLOAD_FOOTER_BYTES]
+    except CorruptError as error:
+        raise DataError(f"cannot convert key {key_text(entry.key)}: {error.reason}") from None
+    name = (int(entry.db_index), entry.key)
+    return make_entry(name, value_type, value, entry.expire_at_ms, entry.idle_seconds, entry.frequency)
 
 
 def payload_of(entry: Entry) -> Word:
@@ -133,6 +169,12 @@ class KeyWriter:
         for entry in entries:
             if (encoded := self.encode(entry)) is None or encoded.entry is None:
                 continue
+            if is_ambiguous(encoded.entry):
+                if (readable := self.readable(encoded.entry)) is None:
+                    self.write_pieces(entry)
+                    continue
+                encoded = encoded._replace(entry=readable)
+            assert encoded.entry is not None
             request = Request(entry.db_index, entry.key, [self.restore_command(encoded.entry)])
             if len(encoded.entry.value) < LARGE_BYTES:
                 small.append(request)
@@ -163,6 +205,19 @@ class KeyWriter:
                 return encoded
         self.write_pieces(entry)
         return None
+
+    def readable(self, entry: Entry) -> Entry | None:
+        """An ambiguous entry as the key's node can read it; None if it must be written by commands."""
+        if not is_stream(entry.value_type):
+            return unambiguous(entry, UNKNOWN) if len(entry.value) <= CONVERTED_MAX_BYTES else None
+        # The node would accept either form, so see which one it writes.
+        name = partial_name(entry.key)
+        commands: list[list[Word]] = [["XADD", name, "*", "f", bytes(16378)], ["DUMP", name], ["DEL", name]]
+        request = Request(entry.db_index, entry.key, commands)
+        self.router.run([request])
+        payload = request.replies[1]
+        form = form_of_payload(payload) if isinstance(payload, bytes) else UNKNOWN
+        return None if form == UNKNOWN else unambiguous(entry, form)
 
     def count_if_expired(self, entry: Entry) -> bool:
         is_expired = 0 <= ends_ms(entry) <= now_ms()

@@ -12,6 +12,8 @@ from contextlib import ExitStack
 from typing import Final
 
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
+from gossamer.base.errors import CorruptError
+from gossamer.datatypes.back_lengths import UNKNOWN, form_of_release
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import discover
 from gossamer.ops.common.guard import is_dry_run
@@ -20,12 +22,15 @@ from gossamer.ops.common.targets import Access, TargetError, parse_target
 from gossamer.ops.data.dataset import LOST_FIELD_EXPIRY, key_text, loss_lines
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.key_table import KeyTable
+from gossamer.ops.data.reader import Discarding
 from gossamer.ops.data.snapshot_file import LOST_FUNCTIONS, SnapshotFile
 from gossamer.ops.data.sources import Source
 from gossamer.ops.files.key_parts import KeyParts, parts_for
 from gossamer.ops.files.rdb_reading import Head, Selection, ToolError, read_source
 from gossamer.ops.files.rdb_text import backslashed
+from gossamer.rdb.ambiguous import form_of_file
 from gossamer.rdb.conversion import LOST_MODULE, Converter
+from gossamer.rdb.entries import EntryReader
 from gossamer.rdb.format import (
     VERSION_LAST,
     VERSION_OLDEST_WRITTEN,
@@ -43,6 +48,8 @@ TARGETS: Final = {
     "redis-8": 12,
     "redis-8.6": 13,
     "redis-8.8": 14,
+    "redis-8.10": 14,
+    "redis-8.12": 14,
     "valkey-7.2": 11,
     "valkey-8": 11,
     "valkey-9": VERSION_VALKEY,
@@ -171,6 +178,26 @@ def known_version(sources: Sequence[Source], target: str) -> int:
     return common_version([version_like(source) for source in sources])
 
 
+def form_like(source: Source) -> int:
+    """The form of back-lengths of the server that wrote a snapshot."""
+    with source.open() as stream:
+        try:
+            reader = EntryReader(stream.read, False, Discarding())
+            reader.batch(1)
+        except CorruptError:
+            return UNKNOWN  # the pass over the file reports it
+        return int(form_of_file(reader.version(), dict(reader.aux())))
+
+
+def known_form(sources: Sequence[Source], target: str) -> int:
+    """The form of back-lengths of the server that the user named, or else that of all sources."""
+    if target:
+        product, _, release = target.partition("-")
+        return int(form_of_release(product == "valkey", release.encode()))
+    forms = set(map(form_like, sources))
+    return forms.pop() if len(forms) == 1 else UNKNOWN
+
+
 def convert(
     source: Source,
     path: str,
@@ -182,7 +209,7 @@ def convert(
 ) -> list[str]:
     """Write a snapshot for another server. Returns the report."""
     version = target_version(target)
-    with SnapshotFile(path, version, replaces) as file:
+    with SnapshotFile(path, version, replaces, back_lengths=known_form([source], target)) as file:
         transfer = Transfer([file], lambda database, key: file.writer, keeps_modules)
         return transfer.run([source], progress, accepted)
 
@@ -215,8 +242,12 @@ def split(
 ) -> list[str]:
     """Write each key into the file of its slot. Keys outside all ranges are omitted, which is reported."""
     version = known_version(sources, target)
+    form = known_form(sources, target)
     with ExitStack() as resources, KeyTable() as seen:
-        files = [resources.enter_context(SnapshotFile(path, version, replaces)) for path in paths]
+        files = [
+            resources.enter_context(SnapshotFile(path, version, replaces, back_lengths=form))
+            for path in paths
+        ]
         owners: list[Writer | None] = [None] * SLOT_COUNT
         for file, each in zip(files, ranges, strict=True):
             for first, last in each:
@@ -279,7 +310,7 @@ def merge(
         raise ToolError(
             f"{len(repeated):,} keys are in several snapshots, such as {example}; --duplicates first or last chooses"
         )
-    with SnapshotFile(path, version, replaces) as file:
+    with SnapshotFile(path, version, replaces, back_lengths=known_form(sources, target)) as file:
         left = dict(repeated)
 
         def route(database: int, key: bytes) -> Writer | None:

@@ -335,4 +335,8 @@ class ProtocolText(TextVisitor):
 
     def end(self) -> None:
         if self.expire_at_ms >= 0 and self.expires:
-            self.emit(b"EXPIREAT", self.key, b"%d" % (self.expire_at_ms // 1000 + self.later_s))
+            time_ms = self.expire_at_ms + self.later_s * 1000
+            if time_ms % 1000:
+                self.emit(b"PEXPIREAT", self.key, b"%d" % time_ms)
+            else:  # as rdbtools writes it
+                self.emit(b"EXPIREAT", self.key, b"%d" % (time_ms // 1000))

@@ -34,6 +34,7 @@ from gossamer.engine.doors import HEARS_AOF, HEARS_REPLICAS, WriteFeed
 from gossamer.engine.engine import Engine
 from gossamer.persistence.aof_content import write_value_commands
 from gossamer.rdb.payload import dump
+from gossamer.rdb.streams import is_ambiguous_stream
 from gossamer.resp.parser import RequestParser
 from gossamer.resp.requests import write_request
 from gossamer.server.cluster.node_request import NodeRequest, connect_to, login_requests
@@ -294,7 +295,11 @@ class SlotExport(OutgoingHandler):
 
     def send_value(self, key: bytes, value: bytes | Value) -> None:
         """A stream with pending entries goes whole if it can: XCLAIM drops those of deleted messages."""
-        if isinstance(value, Stream) and any([group.pending.count > 0 for group in value.groups.values()]):
+        if (
+            isinstance(value, Stream)
+            and any([group.pending.count > 0 for group in value.groups.values()])
+            and not is_ambiguous_stream(value)
+        ):
             payload = dump(value, DUMP_VERSION, False)
             if len(payload) <= self.links.engine.limits.proto_max_bulk_len_bytes:
                 write_request(self.out, [b"RESTORE", key, b"0", payload])
