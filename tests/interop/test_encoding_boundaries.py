@@ -45,6 +45,7 @@ def start(kind, *arguments, directory=None):
     names = ["hash-max-ziplist-value", "zset-max-ziplist-value"]
     names += ["set-max-listpack-value"] * (kind not in ("redis-server-6.2", "redis-server"))
     options = [word for name in names for word in (f"--{name}", "3000000")]
+    options += ["--rdbcompression", "no"] * IS_FULL  # interpreted, LZF takes minutes for that much
     options += ["--repl-diskless-sync-delay", "0", *arguments]
     return ServerProcess(kind, options, directory=directory)
 

@@ -91,7 +91,9 @@ def test_protocol_is_what_a_server_takes_with_the_expiry_that_is_asked_for(capfd
         plain.startswith("*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n*3\r\n$3\r\nSET\r\n") and "EXPIREAT" not in plain
     )
     later = run(capfd, "-c", "protocol", "-a", "100", path)
-    assert later.endswith("EXPIREAT\r\n$7\r\nsession\r\n$10\r\n4102444900\r\n")
+    assert later.endswith("\nPEXPIREAT\r\n$7\r\nsession\r\n$13\r\n4102444900250\r\n")
+    whole = run(capfd, "-c", "protocol", old_file(tmp_path, "seconds"))
+    assert whole.endswith("\nEXPIREAT\r\n$7\r\nsession\r\n$10\r\n2000000000\r\n")
 
 
 def test_no_name_of_a_key_leaves_its_cell_or_becomes_a_formula(hostile, capfd):
