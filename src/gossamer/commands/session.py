@@ -50,10 +50,6 @@ class Session:
         """Whether a script sent the command."""
         return False
 
-    def is_reply_unwanted(self) -> bool:
-        """Whether the client will be closed for its unread output. Then a long reply may end early."""
-        return False
-
     def changed(self, key: bytes, event_class: i64, event: bytes, changes: i64 = 1) -> None:
         """Report that `key` of the selected database changed: every write must do so.
 

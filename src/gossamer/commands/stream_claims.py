@@ -118,7 +118,7 @@ class Claim:
         if self.ids_only:
             write_id(self.out, id_milliseconds(stream_id), id_sequence(stream_id))
         else:
-            stream.write_range(self.out, stream_id, stream_id, 1, False, None)
+            stream.write_range(self.out, stream_id, stream_id, 1, False, None, self.session.reply)
         self.claimed += 1
         consumer.active_time_ms = self.session.state.now_ms
         self.propagate(group, consumer.name, stream_id, entry)

@@ -159,7 +159,7 @@ def reply_full(session: Session, stream: Stream, count: i64) -> None:
     reply = session.reply
     reply.bulk(b"entries")
     out = BytesWriter()
-    written: i64 = stream.write_range(out, ID_MIN, ID_MAX, count, False, None)
+    written: i64 = stream.write_range(out, ID_MIN, ID_MAX, count, False, None, session.reply)
     reply.array(written)
     reply.raw(out.getvalue())
     reply.bulk(b"groups")

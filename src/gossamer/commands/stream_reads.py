@@ -255,6 +255,7 @@ def read_streams(session: Session, argv: list[bytes], grouped: bool) -> None:
     if session.ready_key is not None and options.count == 0:
         options.count = _BLOCKED_COUNT
     found: list[bytes] = []  # key, entries as a reply, key, entries ...
+    found_bytes: i64 = 0
     for each in wanted:
         if session.ready_key is None:
             session.db.find_read(each.key)  # Redis looks twice, so it counts and reports a miss twice
@@ -262,7 +263,8 @@ def read_streams(session: Session, argv: list[bytes], grouped: bool) -> None:
             entries = serve(session, each, each.stream, options)
             if entries is not None:
                 found.append(each.key)
-                found.append(entries)
+                found_bytes += len(entries)
+                found.append(entries if session.reply.accepts(found_bytes) else b"")
     reply = session.reply
     if found:
         served: i64 = len(found) // 2
@@ -301,7 +303,9 @@ def serve(session: Session, each: Wanted, stream: Stream, options: ReadOptions) 
     if group is None:
         if not has_news(session, stream, each.stream_id):
             return None
-        count = stream.write_range(entries, next_id(each.stream_id), ID_MAX, options.count, False, None)
+        count = stream.write_range(
+            entries, next_id(each.stream_id), ID_MAX, options.count, False, None, session.reply
+        )
         return counted(count, entries)
     reads_news: bool = each.stream_id == _NEW
     consumer: Consumer | None = None
@@ -360,9 +364,13 @@ def find_claimable(
     return list(found)
 
 
-def write_with_delivery(entries: BytesWriter, walk: StreamWalk, idle_ms: i64, deliveries: i64) -> None:
+def write_with_delivery(
+    session: Session, entries: BytesWriter, walk: StreamWalk, idle_ms: i64, deliveries: i64
+) -> None:
     """An entry as CLAIM replies it: its array has two more elements."""
     mark: i64 = len(entries)
+    if not session.reply.accepts(mark):
+        return
     write_entry(entries, walk.cursor)
     entries[mark + 1] = 52  # "*2" becomes "*4"
     entries.write(b":%d\r\n:%d\r\n" % (idle_ms, deliveries))
@@ -383,7 +391,7 @@ def claim_entry(
     now_ms: i64 = session.state.now_ms
     walk = StreamWalk(stream, stream_id, stream_id, False)
     walk.next()
-    write_with_delivery(entries, walk, now_ms - entry.delivery_time_ms, entry.delivery_count)
+    write_with_delivery(session, entries, walk, now_ms - entry.delivery_time_ms, entry.delivery_count)
     entry.delivery_time_ms = now_ms
     entry.delivery_count = next_delivery_count(session, entry)
     group.assign(stream_id, entry, consumer)
@@ -432,12 +440,12 @@ def read_news(
     ids: list[bytes] = []
     start = next_id(group.last_id)
     if options.min_idle_ms < 0:
-        stream.write_range(entries, start, ID_MAX, most, False, ids)
+        stream.write_range(entries, start, ID_MAX, most, False, ids, session.reply)
     else:
         walk = StreamWalk(stream, start, ID_MAX, False)
         while (most == 0 or len(ids) < most) and walk.next():
             ids.append(walk.cursor.stream_id())
-            write_with_delivery(entries, walk, 0, 0)
+            write_with_delivery(session, entries, walk, 0, 0)
     now_ms: i64 = session.state.now_ms
     group_name = options.group_name
     assert group_name is not None
@@ -488,7 +496,7 @@ def read_history(
             step = min(step, count - written)
         rows = consumer.pending.rows_from(start, step)
         for stream_id in rows:
-            if stream.write_range(entries, stream_id, stream_id, 1, False, None) == 0:
+            if stream.write_range(entries, stream_id, stream_id, 1, False, None, session.reply) == 0:
                 entries.write(b"*2\r\n")
                 write_id(entries, id_milliseconds(stream_id), id_sequence(stream_id))
                 entries.write(b"*-1\r\n" if session.reply.protocol == 2 else b"_\r\n")

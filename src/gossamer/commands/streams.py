@@ -176,9 +176,10 @@ def reply_range(session: Session, argv: list[bytes], start: bytes, stop: bytes, 
         reply.null_array()
         return
     entries = BytesWriter()
-    written: i64 = stream.write_range(entries, start, stop, max(count, 0), backward, None)
+    written: i64 = stream.write_range(entries, start, stop, max(count, 0), backward, None, reply)
     reply.array(written)
-    reply.raw(entries.getvalue())
+    if reply.accepts(len(entries)):
+        reply.raw(entries.getvalue())
 
 
 def xdel(session: Session, argv: list[bytes]) -> None:

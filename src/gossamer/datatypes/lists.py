@@ -256,7 +256,7 @@ class List(Value):
         """The `n` elements from `start` on as bulk strings, without a head."""
         quick = self.quick
         if quick is not None:
-            quick.write_range(reply.out, start, n)
+            quick.write_range(reply, start, n)
         elif n > 0:
             write_run(reply.out, self.lp, listpack.seek(self.lp, start), n)
 

@@ -18,7 +18,6 @@ nothing is open at an end whose node is raw; `nodes[:first]` is room for new fir
 
 from typing import Final, final
 
-from librt.strings import BytesWriter
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.intrinsics import detached, lent, prefetch_item
@@ -42,6 +41,7 @@ from gossamer.datatypes.list_nodes import (
     raw_node,
 )
 from gossamer.datatypes.listpack_replies import write_bulk, write_run
+from gossamer.resp.writer import ReplyWriter
 
 PREFETCHED_BYTES: Final = 192  # of an open element, with the header of its object
 _ROOM: Final = Node(b"", 0, 0, False)  # fills nodes[:first]; never read
@@ -353,12 +353,15 @@ class Quicklist:
             offset -= fronts
         return listpack.element_at(lent(node.data), listpack.seek(lent(node.data), offset))
 
-    def write_range(self, out: BytesWriter, start: i64, n: i64) -> None:
+    def write_range(self, reply: ReplyWriter, start: i64, n: i64) -> None:
         """The `n` elements from `start` on as bulk strings, without a head."""
+        out = reply.out
         fronts: i64 = len(self.front)
         for ahead in range(start, min(fronts, start + n)):  # open elements are scattered over the heap
             prefetch_item(self.front, fronts - 1 - ahead, PREFETCHED_BYTES)
         while start < fronts and n > 0:
+            if not reply.accepts(0):
+                return
             write_bulk(out, lent(self.front[fronts - 1 - start]))
             start += 1
             n -= 1
@@ -371,6 +374,8 @@ class Quicklist:
                 offset -= fronts
             while sealed > 0:
                 node = self.nodes[at]
+                if not reply.accepts(len(lent(node.data)) if node.raw else 0):
+                    return
                 if node.raw:
                     write_bulk(out, lent(node.data))
                     sealed -= 1
@@ -381,7 +386,7 @@ class Quicklist:
             start = back_start
         for ahead in range(start, start + n):
             prefetch_item(self.back, ahead - back_start, PREFETCHED_BYTES)
-        while n > 0:
+        while n > 0 and reply.accepts(0):
             write_bulk(out, lent(self.back[start - back_start]))
             start += 1
             n -= 1

@@ -51,6 +51,7 @@ from gossamer.datatypes.stream_nodes import (
 from gossamer.datatypes.stream_producers import Producers
 from gossamer.datatypes.stream_replies import write_entry
 from gossamer.datatypes.value import BYTES_OVERHEAD, OBJECT_BYTES, Value
+from gossamer.resp.writer import ReplyWriter
 
 NODE_BYTES_MAX: Final = 1 << 30  # of a node, and of the fields and values of one entry
 NODE_OVERHEAD_BYTES: Final = BYTES_OVERHEAD + 16
@@ -272,11 +273,18 @@ class Stream(Value):
     # -- reading ------------------------------------------------------------------------------------------
 
     def write_range(
-        self, out: BytesWriter, start: bytes, stop: bytes, count: i64, backward: bool, ids: list[bytes] | None
+        self,
+        out: BytesWriter,
+        start: bytes,
+        stop: bytes,
+        count: i64,
+        backward: bool,
+        ids: list[bytes] | None,
+        reply: ReplyWriter | None = None,
     ) -> i64:
         """Append up to `count` (0: all) entries from start to stop, both included, as replies; how many there were.
 
-        `ids` collects their ids.
+        `ids` collects their ids. `out` is meant for `reply`, and grows only while that would accept it.
         """
         walk = StreamWalk(self, start, stop, backward)
         cursor = walk.cursor
@@ -284,7 +292,8 @@ class Stream(Value):
         while walk.next():
             if ids is not None:
                 ids.append(cursor.stream_id())
-            write_entry(out, cursor)
+            if reply is None or reply.accepts(len(out)):
+                write_entry(out, cursor)
             written += 1
             if written == count:
                 break

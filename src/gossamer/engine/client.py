@@ -66,10 +66,6 @@ class ClientDoor:
         """Bytes of a large argument that are still to come."""
         return 0
 
-    def is_over_output_limit(self) -> bool:
-        """Whether so many replies wait that the connection is to be closed without them."""
-        return False
-
     def inline_bytes(self, argv: list[bytes]) -> i64:
         """The length of this request if it was sent as an inline command, else 0."""
         return 0
@@ -199,7 +195,9 @@ class Client(Session):
         self.close_after_reply: bool = False
         self.closed: bool = False
         self.no_evict: bool = False
-        self.accounted_bytes: i64 = 0  # client_memory.py's
+        self.accounted_bytes: i64 = 0  # against maxmemory-clients; client_memory.py's
+        self.held_bytes: i64 = 0  # in `used_memory`; client_memory.py's
+        self.is_dropped: bool = False  # over a limit: its connection closes without sending what is buffered
         self.last_write: i64 = 0  # what was fed to the append only file ended here then
         self.is_replica: bool = False  # it has asked for the stream of writes
         self.last_offset: i64 = 0  # and here in the stream for replicas
@@ -238,9 +236,6 @@ class Client(Session):
     def is_script(self) -> bool:
         return self.caller is not None
 
-    def is_reply_unwanted(self) -> bool:
-        return self.door.is_over_output_limit()
-
     def push_writer(self, is_message: bool) -> ReplyWriter:
         """Where a push is to be written: among the replies, or behind the reply of the command that runs.
 
@@ -255,6 +250,7 @@ class Client(Session):
         writer = self.kept_pushes
         if writer is None:
             writer = ReplyWriter(self.limits.compat)
+            writer.set_limit(self.reply.limit)
             self.kept_pushes = writer
         writer.protocol = self.reply.protocol
         return writer
@@ -264,6 +260,8 @@ class Client(Session):
         writer = self.kept_pushes
         if writer is not None:
             self.kept_pushes = None
+            if writer.is_discarding:
+                self.drop()
             self.reply.raw(writer.out.getvalue())
 
     def give_up_queue(self) -> None:
@@ -340,8 +338,17 @@ class Client(Session):
         """A request has its reply, which begins at `mark`: drop it where CLIENT REPLY says so. That uses a SKIP up."""
         if self.reply_mode != REPLY_ON:
             self.reply.out.truncate(mark)
+            if self.reply.is_discarding and not self.is_dropped:
+                self.reply.set_limit(self.reply.limit)
             if self.reply_mode == REPLY_SKIPPING:
                 self.set_reply_mode(REPLY_ON)
+
+    def drop(self) -> None:
+        """Discard its replies and run no further request; the next flush closes it. Safe inside any command."""
+        self.is_dropped = True
+        self.reply.start_discarding()
+        self.close_after_reply = True
+        self.set_gate(GATE_CLOSING, True)
 
     def close_soon(self) -> None:
         """Send what was replied so far, then close."""

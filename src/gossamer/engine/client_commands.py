@@ -97,7 +97,7 @@ def client_reply(client: Caller, argv: list[bytes]) -> None:
 
 def client_no_evict(client: Caller, argv: list[bytes]) -> None:
     client.no_evict = parse_switch(argv[2])
-    client.engine.client_memory.forget(client)  # where it counts again, it is noted when this reply leaves
+    client.engine.client_memory.note(client)
     client.reply.ok()
 
 

@@ -1,10 +1,11 @@
-"""The memory of clients' buffers, and `maxmemory-clients`: over that limit the largest clients are closed.
+"""The memory of clients' buffers: its part of `used_memory`, and `maxmemory-clients`.
 
-Owns the sum over the clients that may be evicted. Must not know: sockets; ClientDoor
-says how much a connection holds. Code that fills or empties a buffer calls note(), and only while there is a limit.
+Owns both sums. Must not know: sockets; ClientDoor says how much a connection holds. While either limit is set, code
+that fills or empties a buffer calls note(); without one, whoever reads the figure calls recount().
 
-Invariants: `total_bytes` is the sum of `Client.accounted_bytes`; that is 0 without a limit and for a client that said
-CLIENT NO-EVICT ON.
+Invariants: `held_bytes` is the sum of `Client.held_bytes`, which is 0 for a client that is closed or dropped, so no key
+is evicted for it. `total_bytes` is the sum of `Client.accounted_bytes`, which is 0 for those as well, without
+`maxmemory-clients`, and for a client that said CLIENT NO-EVICT ON.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from gossamer.engine.observation.statistics import Statistics
 
 CLIENT_BYTES: Final = 2200  # a Client, its parser, writer, connection and socket objects, as measured
 ENTRY_BYTES: Final = 100  # a watched key, a subscription, a prefix: its object and its place in two tables
+SMALL_CLIENT_BYTES: Final = 1 << 17  # up to two reads of input, counted again only when they have run
 
 
 def client_bytes(client: Client) -> i64:
@@ -56,48 +58,82 @@ class ClientMemory:
         self.statistics: Statistics = statistics
         self.limit_bytes: i64 = 0  # 0: none
         self.total_bytes: i64 = 0
+        self.held_bytes: i64 = 0
+        self.is_counting: bool = False  # a limit depends on the sums
 
-    def configure(self, limit_bytes: i64) -> None:
+    def configure(self, limit_bytes: i64, has_maxmemory: bool) -> None:
         """Set the limit that follows from maxmemory-clients; 0: none."""
         self.limit_bytes = limit_bytes
+        self.is_counting = has_maxmemory or limit_bytes > 0
+        self.recount()
+
+    def recount(self) -> None:
         for client in self.clients.values():
-            if self.limit_bytes > 0:
-                self.note(client)
-            else:
-                self.forget(client)
+            self.note(client)
 
     def note(self, client: Client) -> None:
         """The client's buffers may have changed."""
-        if client.no_evict or client.closed or client.client_id == 0:
-            return
-        if client.is_replica or client.brings_own_data:
+        if client.closed or client.is_dropped or client.client_id == 0:
+            self.forget(client)
             return
         size: i64 = client_bytes(client)
+        # An argument that is only announced takes no memory yet. Evictions would add to a replica's output.
+        held: i64 = i64(CLIENT_BYTES) if client.is_replica else size - client.door.announced_bytes()
+        self.held_bytes += held - client.held_bytes
+        client.held_bytes = held
+        self.account(client, size if self.is_evictable(client) else i64(0))
+
+    def before_eviction(self, client: Client) -> None:
+        """A request is about to run. The requests before it may have turned the client's buffers into data."""
+        if client.held_bytes > SMALL_CLIENT_BYTES:
+            self.note(client)
+
+    def is_evictable(self, client: Client) -> bool:
+        return self.limit_bytes > 0 and not (client.no_evict or client.is_replica or client.brings_own_data)
+
+    def account(self, client: Client, size: i64) -> None:
         self.total_bytes += size - client.accounted_bytes
         client.accounted_bytes = size
 
     def forget(self, client: Client) -> None:
-        """The client is gone, or is not to be evicted."""
-        self.total_bytes -= client.accounted_bytes
-        client.accounted_bytes = 0
+        """The client is gone, or as good as gone."""
+        self.account(client, 0)
+        self.held_bytes -= client.held_bytes
+        client.held_bytes = 0
+
+    def note_growth(self, client: Client, more_bytes: i64) -> None:
+        """Inside a command, a client's output is about to grow: drop the largest clients, perhaps this one."""
+        if not self.is_evictable(client):
+            return
+        self.account(client, client_bytes(client) + more_bytes)
+        if self.total_bytes > self.limit_bytes:
+            for victim in self.choose_victims(None):
+                if victim is not self.turn.served():
+                    victim.mark_pending()
 
     def evict(self) -> None:
         """Close the largest clients until the others keep to the limit; never the one whose command runs."""
-        if self.total_bytes <= self.limit_bytes or self.limit_bytes == 0:
-            return
-        current = self.turn.served()
+        if self.total_bytes > self.limit_bytes:
+            for victim in self.choose_victims(self.turn.served()):
+                victim.door.close()
+
+    def choose_victims(self, spared: Client | None) -> list[Client]:
+        """Drop the largest clients until the others keep to the limit, and return them."""
         sizes: list[tuple[int, int]] = []
         for client in self.clients.values():
-            if client.accounted_bytes > 0 and client is not current:
+            if client.accounted_bytes > 0 and client is not spared:
                 sizes.append((int(client.accounted_bytes), int(client.client_id)))
         sizes.sort(reverse=True)
+        victims: list[Client] = []
         for size, client_id in sizes:
             if self.total_bytes <= self.limit_bytes:
-                return
+                break
             victim = self.clients[client_id]
             self.doors.log.notice(
                 f"Evicting client: id={client_id} addr={victim.address.decode('latin-1')} tot-mem={size}"
             )
             self.statistics.evicted_clients += 1
+            victim.drop()
             self.forget(victim)
-            victim.door.close()
+            victims.append(victim)
+        return victims

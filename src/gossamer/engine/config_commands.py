@@ -199,7 +199,7 @@ class EngineSettings:
         limit = self.config.settings.maxmemory_clients
         if limit < 0:
             limit = self.config.settings.maxmemory * -limit // 100
-        self.engine.client_memory.configure(min(limit, MOST))
+        self.engine.client_memory.configure(min(limit, MOST), self.config.settings.maxmemory != 0)
 
     def take_password(self) -> None:
         self.engine.acl.set_default_password(self.config.settings.requirepass)

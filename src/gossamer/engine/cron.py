@@ -122,8 +122,7 @@ class Cron:
 
     def each_second(self, now_us: i64) -> None:
         """Idle clients, soft limits of output buffers, buffers' memory."""
-        self.memory.measure_clients()
-        self.memory.measure_scripts()
+        self.memory.measure()
         self.engine.statistics.end_second()
         for client in list(self.engine.clients.values()):
             if client.soft_limit_since_us != 0:

@@ -244,6 +244,8 @@ class Engine:
             self.run_released()
             self.resume_clients()  # what a client sent behind its request comes before the next client's
         try:
+            if self.waiting.rooms.ready:  # by expiry, eviction, a full sync: no command has served them
+                self.waiting.serve_ready()
             if self.waiting.rooms.deadlines:
                 self.waiting.time_out()
         except Exception as bug:
@@ -270,6 +272,8 @@ class Engine:
     def has_unfinished_work(self) -> bool:
         """Whether the next iteration has something to do although no request arrives."""
         if self.keyspace.modules.has_work and not self.gates.closed & GATE_LOADING:
+            return True
+        if self.waiting.rooms.ready and self.waiting.may_serve():
             return True
         return bool(self.turn.resumed or self.turn.pending or self.pausing.released)
 
@@ -324,7 +328,7 @@ class Engine:
                     client.door.flush()
                 except Exception as bug:
                     self.survive("sending a reply", bug, client)
-                if memory.limit_bytes:
+                if memory.is_counting:
                     memory.note(client)
         if memory.total_bytes > memory.limit_bytes:
             memory.evict()
@@ -383,6 +387,8 @@ class Engine:
             or command.needs_replica_support
             or (self.gates.closed != 0 and not self.is_only_memory_limited(client, command))
         ):
+            if self.gates.closed & GATE_MEMORY:
+                self.client_memory.before_eviction(client)
             answer = self.admission.answer(client, command, argv)
             if answer is not None:
                 self.act_on(answer, client, command, argv)
@@ -409,6 +415,7 @@ class Engine:
         stamp: i64 = self.state.now_ms + self.state.dirty if command.flags & READONLY else i64(-1)
         if stamp >= 0 and stamp == self.memory_checked:
             return True
+        self.client_memory.before_eviction(client)
         is_met = self.doors.hooks.free_memory()
         self.memory_checked = stamp if is_met else i64(-1)
         return is_met

@@ -9,7 +9,6 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
-from gossamer.engine.client_memory import client_bytes
 from gossamer.engine.engine import Engine
 
 SCRIPTS_IDLE_BYTES: Final = 4 << 20  # of Lua runtimes in which nothing was left behind, with room to spare
@@ -25,8 +24,7 @@ class MemoryAccount:
         self.startup_bytes: i64 = 0  # `used_memory` before there was data
         self.peak_bytes: i64 = 0
         self.peak_unix_s: i64 = 0
-        self.clients_bytes: i64 = 0  # as of the last cron
-        self.scripts_bytes: i64 = 0  # the same
+        self.scripts_bytes: i64 = 0  # as of the last measure_scripts()
         self.scripts_kept_bytes: i64 = 0  # what was left of them after the last garbage collection
         self.lazyfree_bytes: i64 = 0
 
@@ -35,26 +33,26 @@ class MemoryAccount:
         self.program_bytes = resident_bytes
         self.startup_bytes = self.engine.keyspace.used_bytes()
 
-    def measure_clients(self) -> None:
-        """Add the clients' buffers up (cron)."""
-        total: i64 = 0
-        for client in self.engine.clients.values():
-            total += client_bytes(client)
-        self.clients_bytes = total
+    def measure(self) -> None:
+        """Update the parts that are not counted at every change (cron, INFO)."""
+        self.engine.client_memory.recount()
+        self.measure_scripts()
 
     def measure_scripts(self) -> None:
-        """Ask the Lua runtimes (cron)."""
         self.scripts_bytes = self.engine.scripts.memory_bytes() + self.engine.functions.memory_bytes()
 
     def free_scripts_garbage(self) -> bool:
         """Free the memory that scripts have left behind, before any key is evicted; False if there is little."""
+        if self.scripts_bytes <= SCRIPTS_IDLE_BYTES:
+            return False
+        self.measure_scripts()  # a flush or the collector may have freed it since
+        self.scripts_kept_bytes = min(self.scripts_kept_bytes, self.scripts_bytes)
         if self.scripts_bytes > SCRIPTS_IDLE_BYTES + 2 * self.scripts_kept_bytes:
             self.engine.scripts.collect()
             self.engine.functions.collect()
             self.measure_scripts()
             self.scripts_kept_bytes = self.scripts_bytes
-            return True
-        return False
+        return True
 
     def used_bytes(self) -> i64:
         """`used_memory`; remembers the highest."""
@@ -68,4 +66,4 @@ class MemoryAccount:
         """The memory that is compared with `maxmemory`, without the buffers of replicas and of the AOF."""
         if self.engine.keyspace.modules.active:
             self.engine.keyspace.modules.deliver()
-        return self.clients_bytes + self.scripts_bytes + self.engine.keyspace.used_bytes()
+        return self.engine.client_memory.held_bytes + self.scripts_bytes + self.engine.keyspace.used_bytes()

@@ -161,7 +161,8 @@ def send_message(subscribers: dict[Client, None], kind: bytes, channel: bytes, m
     encoded = request_bytes([kind, channel, message])
     for client in subscribers:
         reply = client.push_writer(True)
-        reply.out.write(b"*" if reply.protocol == 2 else b">")
-        write_span(reply.out, encoded, 1, len(encoded))
+        if reply.accepts(len(encoded)):
+            reply.out.write(b"*" if reply.protocol == 2 else b">")
+            write_span(reply.out, encoded, 1, len(encoded))
         client.mark_pending()
     return len(subscribers)

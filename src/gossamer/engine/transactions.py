@@ -62,8 +62,11 @@ def exec_command(client: Caller, argv: list[bytes]) -> None:
     engine.turn.enter_unit()
     begun_us: i64 = engine.turn.now_us
     client.reply.array(i64(len(queued)))
+    mark: i64 = len(client.reply.out)
     try:
         for request in queued:
+            if client.reply.is_discarding:
+                client.reply.out.truncate(min(mark, i64(len(client.reply.out))))
             command = engine.commands.find(request)
             assert command is not None, "an unknown command is never queued"
             refusal = (

@@ -17,6 +17,7 @@ from gossamer.engine.access.users import Acl
 from gossamer.engine.acknowledgements import Acknowledgements
 from gossamer.engine.calls import Calls
 from gossamer.engine.client import GATE_ACL, GATE_REDIRECT, Client, Turn
+from gossamer.engine.gates import GATE_LOADING
 from gossamer.engine.waiting_rooms import Line, WaitingRooms, awaited_type
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.resp.errors import FORCED_UNBLOCK
@@ -53,10 +54,14 @@ class Waiting:
 
     # -- service ------------------------------------------------------------------------------------------
 
+    def may_serve(self) -> bool:
+        """A data set that is half loaded serves nobody: keys that changed stay noted until it is whole."""
+        return self.calls.gates.closed & GATE_LOADING == 0
+
     def serve_ready(self) -> None:
         """Run again, in order of arrival, the commands that wait for keys which changed."""
         rooms = self.rooms
-        while rooms.ready:
+        while rooms.ready and self.may_serve():
             ready = rooms.ready
             rooms.ready = []
             rooms.ready_set = set()
@@ -86,7 +91,9 @@ class Waiting:
                 command = client.blocked_command
                 if command is None:
                     continue
-                if found == awaited_type(command):
+                if client.is_dropped:
+                    pass  # it would never get what it took
+                elif found == awaited_type(command):
                     client.ready_key = key if not client.limits.compat.since_72 else None
                     self.run_again(client)
                     client.ready_key = None

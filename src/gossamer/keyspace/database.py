@@ -176,9 +176,12 @@ class Database(Storage):
         """Copy the string found last straight into a reply; raises WRONGTYPE."""
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
-            reply.bulk(self.found_buffer().value())
+            buffer = self.found_buffer()
+            if reply.accepts(buffer.length()):
+                reply.bulk(buffer.value())
             return
-        reply.begin_bulk(table.found_length())
+        if not reply.begin_bulk(table.found_length()):
+            return
         if may_attach and table.at_meta & META_OBJECT and not self.state.has_child:
             reply.attach(table.outside.strings[table.found_reference()])
         else:

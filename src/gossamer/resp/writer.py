@@ -1,9 +1,13 @@
 """Replies: RESP2 and RESP3 bytes, appended to one buffer per connection.
 
-It owns the shapes of replies and nothing else: which protocol version a client speaks is the only state beside
-the buffer. A command calls one method per reply element; the same calls give both protocols.
+A command calls one method per reply element; the same calls give both protocols.
+
+The writer also enforces its client's limits while a reply grows. Once `limit` refuses, the writer discards what it is
+given: the command runs to its end, so its writes are complete, and the connection closes without sending the buffer.
+Code that appends to `out` itself, or builds a reply in a buffer of its own, calls accepts() as it goes.
 """
 
+from collections.abc import Callable
 from typing import Final, final
 
 from librt.strings import BytesWriter, write_i16_le
@@ -13,6 +17,8 @@ from gossamer.base.compat import REDIS_72, Compat
 from gossamer.base.intrinsics import write_number, write_span
 from gossamer.base.numbers import format_double, format_int, write_decimal
 
+LIMIT_STEP_BYTES: Final = 16384  # a buffer grows by this much between two checks of the limit
+_UNLIMITED: Final = i64(0x7FFFFFFFFFFFFFFF)
 _SMALL: Final = 1024
 _LINE_END: Final = 0x0A0D  # CR LF, in one store
 _BULK_HEADS: Final = [b"$%d\r\n" % n for n in range(_SMALL)]
@@ -36,6 +42,33 @@ class ReplyWriter:
         self.attached_at: i64 = 0
         self.attached_bytes: i64 = 0
         self.compat: Compat = compat
+        self.limit: Callable[[int], bool] | None = None  # whether `out` may grow to so many bytes
+        self.unchecked_bytes: i64 = _UNLIMITED  # up to this length, `limit` is not called
+        self.is_discarding: bool = False
+
+    def set_limit(self, limit: Callable[[int], bool] | None) -> None:
+        """Check the buffer against this limit from now on, and stop discarding."""
+        self.limit = limit
+        self.unchecked_bytes = _UNLIMITED if limit is None else i64(LIMIT_STEP_BYTES)
+        self.is_discarding = False
+
+    def accepts(self, size: i64) -> bool:
+        """Whether `size` more bytes may be appended. If not, the writer discards from now on."""
+        return i64(len(self.out)) + size <= self.unchecked_bytes or self.check_limit(size)
+
+    def check_limit(self, size: i64) -> bool:
+        length: i64 = i64(len(self.out)) + size
+        limit = self.limit
+        if self.is_discarding or (limit is not None and not limit(length)):
+            self.start_discarding()
+            return False
+        self.unchecked_bytes = length + LIMIT_STEP_BYTES
+        return True
+
+    def start_discarding(self) -> None:
+        """The buffer is incomplete from now on, and must not be sent."""
+        self.is_discarding = True
+        self.unchecked_bytes = -1
 
     def renew(self) -> None:
         """Free the memory of a large reply."""
@@ -43,12 +76,15 @@ class ReplyWriter:
 
     def raw(self, data: bytes) -> None:
         """Append bytes that are a reply already."""
-        self.out.write(data)
+        if self.accepts(len(data)):
+            self.out.write(data)
 
     def ok(self) -> None:
         write_span(self.out, b"+OK\r\n", 0, 5)
 
     def simple(self, text: bytes) -> None:
+        if not self.accepts(len(text)):
+            return
         out = self.out
         out.append(43)
         out.write(text)
@@ -68,12 +104,18 @@ class ReplyWriter:
 
     def integer_text(self, text: bytes) -> None:
         """An integer whose decimal text is at hand."""
+        if not self.accepts(0):
+            return
         out = self.out
         out.append(58)
         out.write(text)
         write_i16_le(out, _LINE_END)
 
     def head(self, mark: i64, number: i64) -> None:
+        if i64(len(self.out)) <= self.unchecked_bytes or self.check_limit(0):
+            self.write_head(mark, number)
+
+    def write_head(self, mark: i64, number: i64) -> None:
         """A type byte, a number and CRLF; up to three digits in one store."""
         if number < 0 or number > 999:
             write_number(self.out, 1, mark)
@@ -89,13 +131,17 @@ class ReplyWriter:
 
     def bulk(self, value: bytes) -> None:
         n: i64 = len(value)
-        self.head(36, n)
-        write_span(self.out, value, 0, n)
-        write_number(self.out, 2, _LINE_END)
+        if i64(len(self.out)) + n <= self.unchecked_bytes or self.check_limit(n):
+            self.write_head(36, n)
+            write_span(self.out, value, 0, n)
+            write_number(self.out, 2, _LINE_END)
 
-    def begin_bulk(self, length: i64) -> None:
-        """The head of a bulk string whose content the caller appends to `out`."""
-        self.head(36, length)
+    def begin_bulk(self, length: i64) -> bool:
+        """The head of a bulk string whose content the caller appends to `out`, unless this returns False."""
+        if i64(len(self.out)) + length <= self.unchecked_bytes or self.check_limit(length):
+            self.write_head(36, length)
+            return True
+        return False
 
     def attach(self, content: bytes) -> None:
         self.attached = content
@@ -125,10 +171,10 @@ class ReplyWriter:
         self.bulk(format_int(value))
 
     def null(self) -> None:
-        self.out.write(b"$-1\r\n" if self.protocol == 2 else b"_\r\n")
+        self.raw(b"$-1\r\n" if self.protocol == 2 else b"_\r\n")
 
     def null_array(self) -> None:
-        self.out.write(b"*-1\r\n" if self.protocol == 2 else b"_\r\n")
+        self.raw(b"*-1\r\n" if self.protocol == 2 else b"_\r\n")
 
     def array(self, length: i64) -> None:
         self.head(42, length)
@@ -158,6 +204,8 @@ class ReplyWriter:
         if self.protocol == 2:
             self.bulk(text)
             return
+        if not self.accepts(0):
+            return
         out = self.out
         out.append(44)
         out.write(text)
@@ -167,14 +215,16 @@ class ReplyWriter:
         if self.protocol == 2:
             self.integer(1 if value else 0)
         else:
-            self.out.write(b"#t\r\n" if value else b"#f\r\n")
+            self.raw(b"#t\r\n" if value else b"#f\r\n")
 
     def verbatim(self, kind: bytes, text: bytes) -> None:
         """Text with a three-letter kind (`txt`, `mkd`)."""
         if self.protocol == 2:
             self.bulk(text)
             return
-        self.head(61, i64(len(text)) + 4)
+        if not self.accepts(len(text)):
+            return
+        self.write_head(61, i64(len(text)) + 4)
         out = self.out
         out.write(kind)
         out.append(58)
@@ -196,12 +246,14 @@ class ReplyWriter:
         follows: bool = False
         for value in values:
             n: i64 = len(value)
+            if i64(len(out)) + n > self.unchecked_bytes and not self.check_limit(n):
+                return
             if follows and n < _SMALL:
                 out.write(_LATER_BULK_HEADS[n])  # one call for two
             else:
                 if follows:
                     write_i16_le(out, _LINE_END)
-                self.head(36, n)
+                self.write_head(36, n)
                 follows = True
             out.write(value)
         if follows:

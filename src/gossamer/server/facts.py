@@ -49,10 +49,11 @@ class ProcessFacts:
 
     def add_memory(self, facts: Facts) -> None:
         memory = self.memory
+        memory.measure()
         used = int(memory.used_bytes())
         resident = resident_bytes()
         startup = int(memory.startup_bytes)
-        clients = int(memory.clients_bytes)
+        clients = int(memory.engine.client_memory.held_bytes)
         overhead = startup + clients
         dataset = max(0, used - overhead)
         system = system_memory_bytes()

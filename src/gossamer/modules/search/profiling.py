@@ -91,7 +91,7 @@ def profile(session: Caller, argv: list[bytes]) -> None:
         catalog.profiled = None
         results.clear()  # the result refers to this list
     if reply.protocol == 3:
-        if not redis_8:
+        if not redis_8 and not reply.is_discarding:
             reply.out[start + 1] += 1  # the profile is one more entry of the query's map
         reply.simple(b"Profile" if redis_8 else b"profile")
     write_tree(reply, report)

@@ -253,7 +253,7 @@ def vrandmember(session: Session, argv: list[bytes]) -> None:
         reply.bulk_array([names[row] for row in rng.distinct_below(len(names), count)])
     else:
         reply.array(-count)
-        while count < 0 and not session.is_reply_unwanted():
+        while count < 0 and not session.reply.is_discarding:
             reply.bulks([names[rng.below(len(names))] for _ in range(min(-count, _RANDOM_BATCH))])
             count += _RANDOM_BATCH
 

@@ -21,6 +21,7 @@ from gossamer.engine.client import (
     GATE_LARGE_REQUEST,
     GATE_MULTI,
     GATE_REPLY,
+    REPLY_ON,
     Client,
     ClientDoor,
     is_blocked,
@@ -28,6 +29,7 @@ from gossamer.engine.client import (
 from gossamer.engine.engine import Engine
 from gossamer.engine.prefetching import prefetch_keys
 from gossamer.resp.parser import RequestParser
+from gossamer.resp.writer import LIMIT_STEP_BYTES
 from gossamer.server.loop import EARLY_FLUSH_BYTES, Loop
 from gossamer.server.network.endpoint import ClientEndpoint
 from gossamer.server.network.poller import READ, WRITE
@@ -112,9 +114,6 @@ class ConnectionDoor(ClientDoor):
     def announced_bytes(self) -> i64:
         return self.connection.parser.announced_bytes()
 
-    def is_over_output_limit(self) -> bool:
-        return self.connection.is_over_output_limit()
-
     def inline_bytes(self, argv: list[bytes]) -> i64:
         parser = self.connection.parser
         return parser.inline_bytes if parser.inline_words is argv else i64(0)
@@ -144,6 +143,7 @@ class Connection(ClientEndpoint):
         self.processing: bool = False
         self.read_was_full: bool = False
         client.door = ConnectionDoor(self)
+        client.reply.set_limit(self.may_buffer)
 
     def on_readable(self) -> None:
         if self.read_input():
@@ -204,7 +204,7 @@ class Connection(ClientEndpoint):
             client.gate |= GATE_LARGE_REQUEST
         elif client.gate & GATE_LARGE_REQUEST:
             client.gate &= ~GATE_LARGE_REQUEST
-        if engine.client_memory.limit_bytes:
+        if engine.client_memory.is_counting:
             engine.client_memory.note(client)
             engine.client_memory.evict()
         return not self.closed
@@ -247,7 +247,8 @@ class Connection(ClientEndpoint):
                         break
                 parser.authenticated = client.authenticated
                 if i64(len(reply.out)) > self.loop.reply_watch_bytes:
-                    if self.is_over_output_limit():
+                    if self.is_over_output_limit(len(reply.out)):
+                        self.drop_over_limit()
                         break
                     if i64(len(reply.out)) > EARLY_FLUSH_BYTES:
                         engine.doors.hooks.before_flush()  # no reply leaves before what it promises is durable
@@ -260,6 +261,8 @@ class Connection(ClientEndpoint):
         self.processing = False
         if self.closed:
             return
+        if engine.client_memory.is_counting:
+            engine.client_memory.note(client)
         if not client.pending:
             client.pending = True
             engine.turn.pending.append(client)
@@ -292,7 +295,10 @@ class Connection(ClientEndpoint):
         if client.reply.attached_bytes != 0:
             self.gather()
         size: i64 = len(out) + self.gathered_bytes
-        if size > self.loop.reply_watch_bytes and self.is_over_output_limit():
+        if client.reply.is_discarding:
+            self.close()
+            return
+        if size > self.loop.reply_watch_bytes and self.is_over_output_limit(len(out)):
             self.close_over_limit()
             return
         if size > 0:
@@ -312,18 +318,32 @@ class Connection(ClientEndpoint):
                 rest = self.tls.send(out.getvalue())
                 sent = self.send_now(rest)
             out.truncate(0)
+            client.reply.unchecked_bytes = LIMIT_STEP_BYTES
             if size > 4 * EARLY_FLUSH_BYTES:
                 client.reply.renew()
             self.keep_rest(rest, sent)
         if client.close_after_reply and self.unsent.size == 0:
             self.close()
 
-    def is_over_output_limit(self) -> bool:
-        """Whether the waiting replies are too many: then the next flush() closes the connection instead.
+    def may_buffer(self, length: int) -> bool:
+        """The writer's limit: whether its buffer may grow to this length. If not, the client is dropped."""
+        client = self.client
+        is_over = self.is_over_output_limit(length)
+        if client.reply_mode != REPLY_ON and self.engine.turn.served() is client:
+            limit: i64 = self.engine.client_memory.limit_bytes
+            return not (is_over or 0 < limit < length)  # CLIENT REPLY discards it anyway
+        if is_over:
+            self.drop_over_limit()
+        else:
+            self.engine.client_memory.note_growth(client, max(length - len(client.reply.out), 0))
+        return not client.is_dropped
+
+    def is_over_output_limit(self, writer_bytes: i64) -> bool:
+        """Whether the waiting replies are too many, with so many bytes in the writer.
 
         Replies to a client that has not logged in count only once the kernel refuses them.
         """
-        pending: i64 = len(self.client.reply.out) + self.gathered_bytes
+        pending: i64 = writer_bytes + self.gathered_bytes
         if pending <= FREE_REPLY_BYTES or self.client.gate & GATE_AUTHENTICATION:
             return False
         return self.loop.hooks.output_limit_reached(self.client, pending + self.unsent.size)
@@ -333,14 +353,23 @@ class Connection(ClientEndpoint):
         pending: i64 = self.unsent.size + i64(len(self.client.reply.out))
         if not self.closed and self.loop.hooks.output_limit_reached(self.client, pending):
             self.close_over_limit()
+        elif self.engine.client_memory.is_counting:
+            self.engine.client_memory.note(self.client)
 
     def close_over_limit(self) -> None:
-        """Drop the replies that the client has not read, and close the connection."""
+        self.drop_over_limit()
+        self.close()
+
+    def drop_over_limit(self) -> None:
+        """Give up the replies that the client has not read; the next flush() closes the connection."""
+        if self.client.is_dropped:
+            return
         self.engine.statistics.output_buffer_limit_disconnections += 1
         self.loop.note_closing(
             self.client, "scheduled to be closed ASAP for overcoming of output buffer limits."
         )
-        self.close()
+        self.client.drop()
+        self.engine.client_memory.forget(self.client)
 
     def send(self, data: bytes) -> None:
         """Give bytes to the kernel, or keep what it does not take."""
@@ -402,7 +431,7 @@ class Connection(ClientEndpoint):
             return
         if self.unsent.size < before:
             self.client.last_interaction_us = self.engine.turn.now_us
-            if self.engine.client_memory.limit_bytes:
+            if self.engine.client_memory.is_counting:
                 self.engine.client_memory.note(self.client)
         if self.unsent.size > 0:
             return
@@ -447,6 +476,8 @@ class Connection(ClientEndpoint):
         self.loop.remove(self.descriptor)
         self.engine.free_client(self.client)
         self.unsent.clear()
+        self.client.reply.set_limit(None)
+        self.client.reply.start_discarding()
         self.client.door = ClientDoor()  # no cycle may stay: the collector is off
         self.socket.close()
 
