@@ -72,7 +72,7 @@ def test_without_extras_the_error_names_them_and_nothing_is_lost(tmp_path):
         with gossamer.Server(data="{DATA}/stack74-hash-index.rdb", dir="{tmp_path}") as server:
             for line in "JSON.SET j $ 1", "FT.SEARCH hidx *":
                 reply = server.client().pipeline().execute_command(*line.split()).execute(raise_on_error=False)
-                assert "pip install '.[" in str(reply[0]), reply
+                assert "pip install 'WHEEL_OR_CLONE[" in str(reply[0]), reply
             assert server.execute("BF.ADD", "b", "a") == server.execute("TS.ADD", "t", 1, 1) == 1
             server.execute("SAVE")
         assert main(["rdb", "merge", "{DATA}/stack74-all-types.rdb", "{tmp_path}/copy.rdb"]) == 0

@@ -30,7 +30,7 @@ class Lazy:
                 self.missing = library
         if self.missing:
             raise MissingExtra(
-                f"ERR the library {self.missing} is not installed: run pip install '.[{self.extra}]' "
-                "in a clone of Gossamer and restart".encode()
+                f"ERR the library {self.missing} is not installed: install Gossamer's extra {self.extra} "
+                f"(pip install 'WHEEL_OR_CLONE[{self.extra}]', with the path of either) and restart".encode()
             )
         return self.loaded

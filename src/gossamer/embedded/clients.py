@@ -6,8 +6,12 @@ Each new connection first makes sure that a server runs. So a client outlives a 
 from __future__ import annotations
 
 import asyncio
+import atexit
 import inspect
 import os
+import socket
+import threading
+import weakref
 from contextlib import suppress
 from typing import Any, Self
 
@@ -15,38 +19,90 @@ import redis.asyncio.connection
 import redis.connection
 from redis.asyncio.client import Redis as AsyncRedis
 from redis.client import Redis
+from redis.exceptions import AuthenticationError, ResponseError
+from redis.exceptions import ConnectionError as RedisConnectionError
 
-from gossamer.config.config import find_in_any_version
+from gossamer.embedded.arguments import check_options
+from gossamer.embedded.installation import NOT_RUN
 from gossamer.embedded.opener import Opener
+from gossamer.server.embedded_directory import ENDS_WITHIN_S, EmbeddedDirectory
 
 START_TIMEOUT_S = 120.0
-# The directory decides where the server and its files are.
-FIXED = frozenset(
-    """host port unix_socket_path connection_pool ssl tls_port bind unixsocket dir dbfilename appendonly
-    appendfilename appenddirname daemonize logfile replicaof slaveof cluster_enabled""".split()
-)
+PROBE_TIMEOUT_S = 5.0
+OPEN_CLIENTS: weakref.WeakSet[EmbeddedRedis] = weakref.WeakSet()
+USED_DIRECTORIES: set[str] = set()
+
+
+class SocketPath(str):
+    """Carries the opener to a pool's connections. Libraries such as RQ copy a pool's arguments as plain values."""
+
+    opener: Opener
+
+    def __reduce__(self) -> tuple[type[str], tuple[str]]:
+        return str, (str(self),)
+
+
+def opener_of(path: str) -> Opener:
+    """A pool that was pickled for another process has a plain path, and opens the directory for itself."""
+    if isinstance(path, SocketPath):
+        return path.opener
+    return Opener(os.path.dirname(os.path.dirname(path)), START_TIMEOUT_S)
+
+
+class Diagnosis:
+    """Adds the cause to the errors of one connection."""
+
+    def __init__(self, opener: Opener) -> None:
+        self.directory = opener.directory
+        self.earlier_error = self.directory.write_error()
+
+    def explain(self, error: RedisConnectionError, has_password: bool) -> None:
+        path, latest = self.directory.path, self.directory.write_error()
+        if isinstance(error, AuthenticationError):
+            if not has_password:
+                error.args = (f"{path} is protected by requirepass or an ACL: pass password= to open()",)
+        elif latest is not None and latest != self.earlier_error:
+            error.args = (f"The server of {path} could not write to the disk and has ended: {latest[0]}",)
 
 
 class EmbeddedConnection(redis.connection.UnixDomainSocketConnection):
-    def __init__(self, *, opener: Opener, **options: Any) -> None:
-        super().__init__(**options)  # type: ignore[no-untyped-call]
-        self.opener = opener
+    def __init__(self, *, path: str, **options: Any) -> None:
+        super().__init__(path=str(path), **options)  # type: ignore[no-untyped-call]
+        self.opener = opener_of(path)
+        self.diagnosis = Diagnosis(self.opener)
 
     def _connect(self) -> Any:
         self.opener.join()
+        self.diagnosis = Diagnosis(self.opener)
         with self.opener.directory.short_socket_path() as self.path:
             return super()._connect()  # type: ignore[no-untyped-call]
 
+    def read_response(self, *arguments: Any, **options: Any) -> Any:
+        try:
+            return super().read_response(*arguments, **options)
+        except RedisConnectionError as error:
+            self.diagnosis.explain(error, bool(self.password or self.credential_provider))
+            raise
+
 
 class AsyncEmbeddedConnection(redis.asyncio.connection.UnixDomainSocketConnection):
-    def __init__(self, *, opener: Opener, **options: Any) -> None:
-        super().__init__(**options)
-        self.opener = opener
+    def __init__(self, *, path: str, **options: Any) -> None:
+        super().__init__(path=str(path), **options)
+        self.opener = opener_of(path)
+        self.diagnosis = Diagnosis(self.opener)
 
     async def _connect(self) -> None:
         await asyncio.to_thread(self.opener.join)
+        self.diagnosis = Diagnosis(self.opener)
         with self.opener.directory.short_socket_path() as self.path:
             await super()._connect()  # type: ignore[no-untyped-call]
+
+    async def read_response(self, *arguments: Any, **options: Any) -> Any:
+        try:
+            return await super().read_response(*arguments, **options)
+        except RedisConnectionError as error:
+            self.diagnosis.explain(error, bool(self.password or self.credential_provider))
+            raise
 
 
 class EmbeddedRedis(Redis):
@@ -57,6 +113,15 @@ class EmbeddedRedis(Redis):
 
     def __enter__(self) -> Self:  # redis-py leaves the type open
         return self
+
+    def execute_command(self, *words: Any, **options: Any) -> Any:
+        try:
+            return super().execute_command(*words, **options)  # type: ignore[no-untyped-call]
+        except ResponseError as error:
+            if not (needs_new_server(self, error) and self.opener and self.opener.replace_server()):
+                raise
+        self.connection_pool.disconnect(inuse_connections=False)
+        return super().execute_command(*words, **options)  # type: ignore[no-untyped-call]
 
     def close(self) -> None:
         """Close the connections. If this was the last client, wait until the server has ended."""
@@ -82,10 +147,23 @@ class AsyncEmbeddedRedis(AsyncRedis):
         if self.opener is not None and self.opener.use is None:
             try:
                 await asyncio.to_thread(self.opener.join)
+                await asyncio.to_thread(check_password, self.opener, self.connection_pool.connection_kwargs)
             except (OSError, ValueError):
                 self.opener.use = None
                 raise
         return await super().initialize()
+
+    async def execute_command(self, *words: Any, **options: Any) -> Any:
+        try:
+            return await super().execute_command(*words, **options)  # type: ignore[no-untyped-call]
+        except ResponseError as error:
+            opener = self.opener
+            if not (
+                needs_new_server(self, error) and opener and await asyncio.to_thread(opener.replace_server)
+            ):
+                raise
+        await self.connection_pool.disconnect(inuse_connections=False)
+        return await super().execute_command(*words, **options)  # type: ignore[no-untyped-call]
 
     async def aclose(self, close_connection_pool: bool | None = None) -> None:
         """Close the connections. If this was the last client, wait until the server has ended."""
@@ -95,6 +173,23 @@ class AsyncEmbeddedRedis(AsyncRedis):
             await asyncio.to_thread(self.opener.leave)
 
     close = aclose
+
+
+def needs_new_server(client: Redis | AsyncRedis, error: ResponseError) -> bool:
+    """Whether only another server can run the command. A single connection may have state, such as a WATCH."""
+    return str(error).startswith(NOT_RUN) and client.connection is None
+
+
+@atexit.register
+def close_at_exit() -> None:
+    """Leave the directories at rest when the process ends, unless a daemon thread may still use a client."""
+    if threading.active_count() == 1:
+        for client in list(OPEN_CLIENTS):
+            with suppress(OSError):
+                client.close()
+        for path in USED_DIRECTORIES:  # of clients that were dropped
+            with suppress(OSError):
+                EmbeddedDirectory(path).wait_for_end(ENDS_WITHIN_S)
 
 
 def open(
@@ -110,11 +205,13 @@ def open(
     arguments = prepare(opener, Redis, EmbeddedConnection, options)
     try:
         opener.join()
+        check_password(opener, arguments)
         client = EmbeddedRedis(**arguments)
     except BaseException:
         opener.leave()
         raise
     client.opener, client.socket_path = opener, opener.directory.socket_path
+    OPEN_CLIENTS.add(client)
     return client
 
 
@@ -128,15 +225,26 @@ def open_async(
     return client
 
 
+def check_password(opener: Opener, arguments: dict[str, Any]) -> None:
+    """A server without a password accepts any, so the caller would believe that the store is protected."""
+    if not arguments.get("password") or arguments.get("username"):
+        return
+    with opener.directory.short_socket_path() as path, socket.socket(socket.AF_UNIX) as probe:
+        probe.settimeout(PROBE_TIMEOUT_S)
+        with suppress(OSError):  # a server that is busy or ending; the first command will show it
+            probe.connect(path)
+            probe.sendall(b"PING\r\n")
+            if probe.recv(64).startswith(b"+PONG"):
+                raise ValueError(
+                    f"password= logs in, but {opener.directory.path} has no password: use requirepass= to set one"
+                )
+
+
 def prepare(opener: Opener, kind: Any, connection_class: type, options: dict[str, Any]) -> dict[str, Any]:
     """Give the directives to the directory; return the client's arguments."""
     of_client = inspect.signature(kind.__init__).parameters
     options = {name.lower().replace("-", "_"): value for name, value in options.items()}
-    for name in options:
-        if name in FIXED:
-            raise ValueError(f"{name}= cannot be set for an embedded server: use `gossamer serve --dir PATH`")
-        if name not in of_client and find_in_any_version(name.replace("_", "-").encode()) is None:
-            raise TypeError(f"{name!r} is neither an argument of redis.Redis nor a directive of redis.conf")
+    check_options(options, of_client)
     opener.prepare({name: value for name, value in options.items() if name not in of_client})
     # No retries: a command that was cut off by a crash may have been applied.
     arguments = {"retry": None, "socket_timeout": None, "password": options.get("requirepass")}
@@ -147,5 +255,7 @@ def prepare(opener: Opener, kind: Any, connection_class: type, options: dict[str
     draft.auto_close_connection_pool = False
     pool = draft.connection_pool
     pool.connection_class = connection_class
-    pool.connection_kwargs["opener"] = opener
+    path = pool.connection_kwargs["path"] = SocketPath(opener.directory.socket_path)
+    path.opener = opener
+    USED_DIRECTORIES.add(opener.directory.path)
     return {**arguments, "connection_pool": pool}

@@ -10,10 +10,16 @@ import os
 import signal
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
+from gossamer.embedded.disk_space import DiskSpace
+from gossamer.embedded.installation import ImportGuard, is_replaced
+from gossamer.persistence.persistence import Persistence
+from gossamer.rdb.crc64 import crc64
 from gossamer.server.embedded_directory import ENDS_WITHIN_S, EmbeddedDirectory
 from gossamer.server.host import AddTimer, Host
+from gossamer.server.log import LINE_MAX_BYTES
 from gossamer.server.main import run
 from gossamer.server.process.file_lock import FileLock
 
@@ -21,16 +27,30 @@ LOOKS_FOR_USERS_MS = 50
 LOG_MAX_BYTES = 1 << 20  # a larger log is rotated at the next start
 HERE = EmbeddedDirectory(".")  # the working directory, also after it was renamed or deleted
 LOG = Path(HERE.place("server.log"))
+RESTART = Path(HERE.place("restart"))
 
 
 class EmbeddedHost(Host):
+    persistence: Persistence
+    space: DiskSpace
+
     def __init__(self) -> None:
         self.alive = FileLock(HERE.place("server.lock"))
         self.users = FileLock(HERE.place("users.lock"))
         self.is_ending = False
 
+    def attach(self, persistence: Persistence) -> None:
+        self.persistence = persistence
+        self.space = DiskSpace(persistence)
+
     def ready(self, add_timer: AddTimer, stop: Callable[[], None]) -> None:
         self.alive.acquire(ENDS_WITHIN_S)
+        HERE.return_to_owner()
+        RESTART.unlink(missing_ok=True)
+        self.space.measure()
+        crc64(b"")  # imports its library, so that a rewrite works without the installation
+        scripts = self.persistence.engine.scripts
+        sys.meta_path.insert(0, ImportGuard(lambda: scripts.running is not None))
         with LOG.open("ab") as log:
             os.dup2(log.fileno(), 1)
             os.dup2(log.fileno(), 2)
@@ -41,11 +61,47 @@ class EmbeddedHost(Host):
         if self.is_ending or not HERE.exists():  # the shutdown has failed, or the directory was deleted
             stop()
             return -1
-        if not self.users.try_acquire():
-            return LOOKS_FOR_USERS_MS
+        self.space.measure()
+        if not (RESTART.exists() and is_replaced()):
+            if not self.users.try_acquire():
+                return LOOKS_FOR_USERS_MS
+            if self.is_saving():
+                self.users.release()  # a new opener can still use this server
+                return LOOKS_FOR_USERS_MS
         self.is_ending = True
         signal.raise_signal(signal.SIGTERM)
         return int(ENDS_WITHIN_S * 1000)
+
+    def is_saving(self) -> bool:
+        """Whether a rewrite or a snapshot is under way, which a shutdown would cancel. Starts one that is due."""
+        persistence = self.persistence
+        persistence.on_cron(0)
+        rewrites = persistence.rewrites
+        return rewrites.in_progress() or bool(rewrites.removing) or persistence.snapshots.in_background()
+
+    def give_up(self, text: str) -> None:
+        """The clients only see their connections close, so leave them the reason."""
+        aof = self.persistence.aof
+        if aof.write_error and aof.file is not None:
+            with suppress(OSError):  # else the next start cuts off the incomplete command
+                aof.file.truncate(aof.written_bytes)
+        HERE.record_write_error(aof.trouble() or text)
+        with suppress(OSError):  # so that no client connects again to this process
+            os.unlink(HERE.socket_path)
+        super().give_up(text)
+
+
+def reason_for_refusal() -> str:
+    """The last lines that this process has logged, and why it could not log more."""
+    lines: list[str] = []
+    try:
+        logged = LOG.read_text(encoding="utf-8", errors="replace").splitlines()
+        lines = [line for line in logged if line.startswith(f"{os.getpid()}:")][-4:]
+        with LOG.open("ab") as log:
+            log.write(b"The server did not start.".ljust(LINE_MAX_BYTES) + b"\n")
+    except OSError as error:
+        lines.append(f"{LOG.absolute()} cannot be written: {error.strerror}")
+    return "\n".join(lines) or f"see {LOG.absolute()}"
 
 
 def main(path: str) -> None:
@@ -58,9 +114,8 @@ def main(path: str) -> None:
         LOG.replace(f"{LOG}.1")
     host = EmbeddedHost()
     status = run(["--port", "0", "--logfile", str(LOG)], host=host)
-    if status and LOG.exists():
-        lines = LOG.read_text(encoding="utf-8", errors="replace").splitlines()
-        print(*[line for line in lines if line.startswith(f"{os.getpid()}:")][-4:], sep="\n")
+    if status:
+        print(reason_for_refusal())
     sys.stdout.flush()
     sys.stderr.flush()
     os._exit(status)  # the locks last until here

@@ -8,17 +8,19 @@ from __future__ import annotations
 import errno
 import os
 import subprocess
-import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from gossamer.base.durable import replace_file
 from gossamer.config.config import ConfigDoor
 from gossamer.config.file import FileError, start
+from gossamer.config.hints import line_hints
 from gossamer.config.keywords import lines_of
+from gossamer.embedded.arguments import directory_path
+from gossamer.embedded.installation import is_installed, module_path, python_program
 from gossamer.embedded.occupants import occupant_of
-from gossamer.server.embedded_directory import EmbeddedDirectory
-from gossamer.server.process.file_lock import FileLock
+from gossamer.server.embedded_directory import ENDS_WITHIN_S, EmbeddedDirectory
+from gossamer.server.process.file_lock import FileLock, poll
 from gossamer.server.process.system import IS_POSIX
 from gossamer.server.storage import SystemDisk
 
@@ -41,9 +43,9 @@ class Opener:
             raise OSError(
                 "gossamer.open() needs a POSIX system; use gossamer.Server(dir=..., appendonly=True)"
             )
-        if not os.fspath(path):
-            raise ValueError("the path is empty")
-        self.directory = EmbeddedDirectory(os.path.realpath(os.fsdecode(path)))
+        if not isinstance(timeout_s, int | float):
+            raise TypeError(f"start_timeout must be a number of seconds, not {timeout_s!r}")
+        self.directory = EmbeddedDirectory(directory_path(path))
         self.timeout_s = timeout_s
         self.use: FileLock | None = None
         self.wanted: Mapping[str, object] = {}  # directives, until a server runs with them
@@ -54,16 +56,19 @@ class Opener:
         Raises ValueError if they are wrong or come too late, OSError if another kind of server runs there.
         """
         directory = self.directory
+        if directory.exists():
+            directory.make_private()
         is_stored = self.is_stored(self.merged(directives))  # checked before anything is created
         if not directory.exists():
             occupant = occupant_of(directory.path) if os.path.isdir(directory.path) else ""
             if occupant and not directory.exists():  # else another opener has just started it
                 raise OSError(f"{directory.path} is in use by {occupant}: stop it first")
             create_durably(os.path.dirname(directory.socket_path))
+            directory.make_private()
         self.wanted = directives
         if not is_stored:
             with self.turn():
-                directory.wait_for_end()
+                directory.wait_for_end(self.timeout_s)
                 self.is_served_as_wanted()
 
     def is_served_as_wanted(self) -> bool:
@@ -99,7 +104,9 @@ class Opener:
             try:
                 start([b"-"], Text(text))
             except FileError as error:
-                raise ValueError(error.explained().strip()) from None
+                name = error.line.partition(b" ")[0].decode(errors="replace").replace("-", "_")
+                problem = f"invalid value for {name or ', '.join(directives)}: {error.reason}."
+                raise ValueError(" ".join([problem, *line_hints(error.line, error.compat)])) from None
         return text
 
     @contextmanager
@@ -154,6 +161,8 @@ class Opener:
 
     def start_server(self) -> str:
         """Wait until a new server listens or has ended; what it has printed."""
+        if not is_installed():
+            return "the installation of Gossamer that this process imported has been removed: restart the process"
         try:
             return subprocess.run(
                 [python_program(), "-P", "-m", "gossamer.embedded.daemon", self.directory.path],
@@ -161,7 +170,8 @@ class Opener:
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
                 errors="replace",
-                env={**os.environ, "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path))},
+                env={**os.environ, "PYTHONPATH": module_path()},
+                cwd=self.directory.path,
                 start_new_session=True,  # Ctrl-C is for the openers
                 timeout=self.timeout_s,
                 check=False,
@@ -174,7 +184,15 @@ class Opener:
         use, self.use = self.use, None
         if use is not None:
             use.release()
-            self.directory.wait_for_end()
+            self.directory.wait_for_end(max(self.timeout_s, ENDS_WITHIN_S))
+
+    def replace_server(self) -> bool:
+        """End a server whose installation is gone, if this process can start another; whether it has ended."""
+        if not is_installed():
+            return False
+        request = self.directory.place("restart")
+        open(request, "wb").close()
+        return poll(lambda: not os.path.exists(request) or not self.directory.is_served(), ENDS_WITHIN_S)
 
 
 def create_durably(path: str) -> None:
@@ -184,10 +202,3 @@ def create_durably(path: str) -> None:
         create_durably(parent)
     os.makedirs(path, 0o700, exist_ok=True)
     SystemDisk().sync_directory(parent)
-
-
-def python_program() -> str:
-    """This interpreter. Inside uWSGI and similar hosts, sys.executable names the host."""
-    if os.path.basename(sys.executable).lower().startswith(("python", "pypy")):
-        return sys.executable
-    return os.path.join(sys.exec_prefix, "bin", "python3")

@@ -123,6 +123,10 @@ class Admission:
                     return redirection
             if refusal is None:
                 refusal = self.refusal_by_state(client, command, flags)
+            if refusal is None and self.gates.closed & GATE_DISK_ERROR and flags & WRITE:
+                space_refusal = self.doors.space_refusal
+                if space_refusal is not None:
+                    refusal = space_refusal(client, argv, flags)
             if refusal is None and command.needs_replica_support:
                 refusal = self.doors.replication.refusal(command, argv)
             if refusal is not None:

@@ -9,6 +9,7 @@ from typing import Final, final
 from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.event_log import EventLog
+from gossamer.engine.client import Client
 from gossamer.engine.cluster_door import ClusterDoor
 from gossamer.engine.migration_door import MigrationTargets
 from gossamer.engine.replication_door import ReplicationDoor, RoleDoor
@@ -139,6 +140,8 @@ class Doors:
         self.fact_sources: list[Callable[[Facts], None]] = []  # each adds the fields of INFO that it knows
         self.snapshots: SnapshotDoor = SnapshotDoor()
         self.request_rewrite: Callable[[bool], bool] = no_rewrite
+        # The error for a write (client, request, flags) that a nearly full disk has no room for.
+        self.space_refusal: Callable[[Client, list[bytes], int], bytes | None] | None = None
         self.durability: DurabilityDoor = DurabilityDoor()
         self.replication: ReplicationDoor = ReplicationDoor()
         self.role: RoleDoor = RoleDoor()

@@ -178,7 +178,8 @@ class Rewrites:
             self.listed_bytes = loaded_bytes - size
             self.manifest = listed
         self.state = ON
-        self.size_after_rewrite = self.current_bytes()
+        base = listed.base  # growth counts from the last rewrite, however many starts lie in between
+        self.size_after_rewrite = self.size_of(self.path(base.name)) if base is not None else 0
         self.remove_history()
 
     def make_first_base(self, listed: Manifest) -> None:

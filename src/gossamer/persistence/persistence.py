@@ -34,6 +34,7 @@ AOF_DIRECTIVES = ("appendfsync", "aof-timestamp-enabled", "aof-checksum-enabled"
 RELOAD_FAILED = b"ERR Error trying to load the RDB dump, check server logs."
 RELOAD_FAILED_70 = b"ERR Error trying to load the RDB dump"
 LOOK_AGAIN_MS = 1  # between two looks at a sync that is under way
+START_REWRITE_MIN_US = 5_000_000
 
 
 class LoadingFailed(ServerEnds):
@@ -82,6 +83,9 @@ class Persistence:
         self.manifest: Manifest | None = None  # of the append only file that is loaded
         self.loading_since_us: i64 = 0
         self.aof_in_trouble = False
+        self.disk_is_nearly_full = False  # then admission checks that each write fits
+        self.rewrites_at_start = False  # whether a rewrite that is due counts as a part of loading
+        self.start_deadline_us: i64 = 0  # until when the start waits for that rewrite
         self.replacing = False  # a replica's data set is: nothing may be written of it
         self.loaded_aux: dict[bytes, bytes] = {}  # of the snapshot that was loaded at the start
         self.starts_as_replica: bool = config.primary() is not None  # then its primary says what has expired
@@ -174,6 +178,8 @@ class Persistence:
         loading = self.loading
         if loading is None:
             return -1
+        if self.start_deadline_us:
+            return self.await_rewrite()
         if isinstance(loading, AofLoading):
             return self.step_aof(loading)
         return self.step_snapshot(loading)
@@ -189,6 +195,20 @@ class Persistence:
         loading.close()
         self.snapshots.note_loaded(loading.report)
         self.begin_appending(loading.current_bytes, loading)
+        if self.rewrites_at_start and self.rewrites.is_due() and self.rewrites.start():
+            now_us: i64 = self.engine.clock.now_us()
+            self.start_deadline_us = now_us + max(now_us - self.loading_since_us, START_REWRITE_MIN_US)
+        return self.await_rewrite()
+
+    def await_rewrite(self) -> int:
+        """A shutdown cancels a rewrite, so a server whose runs are all short would never finish one.
+
+        The start therefore waits for a rewrite that is due, for as long as the loading took.
+        """
+        if self.rewrites.in_progress() and self.engine.clock.now_us() < self.start_deadline_us:
+            self.rewrites.cron()
+            return LOOK_AGAIN_MS
+        self.start_deadline_us = 0
         self.end_loading()
         return -1
 
@@ -374,7 +394,7 @@ class Persistence:
 
     def refuse_or_allow_writes(self) -> None:
         self.aof_in_trouble = self.aof.trouble() != ""
-        self.engine.gates.set(GATE_DISK_ERROR, self.refusal() is not None)
+        self.engine.gates.set(GATE_DISK_ERROR, self.disk_is_nearly_full or self.refusal() is not None)
 
     # -- cron ---------------------------------------------------------------------------------------------
 
@@ -401,9 +421,11 @@ class Persistence:
 
     def before_shutdown(self, save: bool | None, force: bool) -> bool:
         """Do what a shutdown has to do with the disk; False where the server must not end (that failed)."""
+        rewrites = self.rewrites
+        if self.start_deadline_us:
+            rewrites.cancel()
         if self.loading is not None or self.replacing:
             return True
-        rewrites = self.rewrites
         rewrites.finish_ended()
         if rewrites.state == FIRST_REWRITE and rewrites.in_progress():
             if not force:

@@ -9,22 +9,29 @@
         start.lock            a server from its start until it listens
         server.lock           an embedded server, until its process has ended
         server.log
+        restart               empty; asks an embedded server whose installation is gone to end
+        write-error.REASON    empty, since the disk may be full; why the last embedded server had to exit
 
 Invariant: only the lock of the append only file decides who may write. The locks above merely keep processes
 from starting servers in vain, and from ending one that is in use.
 """
 
+import errno
 import os
+import re
 import socket
+import stat
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from gossamer.server.process.file_lock import FileLock, is_free, poll
 from gossamer.server.process.system import IS_POSIX, UNIX_FAMILY, sync_file
 from gossamer.server.storage import SystemDisk
 
 SNAPSHOT, AOF_DIRECTORY, AOF_PREFIX = "dump.rdb", "appendonlydir", "appendonly.aof"
-DURABLE = b'appendonly yes\nappendfsync always\nsave ""\n'
+# Each start replays the AOF, so it is rewritten at a smaller size than a server's.
+DURABLE = b'appendonly yes\nappendfsync always\nsave ""\nauto-aof-rewrite-min-size 4mb\n'
+WRITE_ERROR = "write-error."
 SOCKET_PATH_MAX = 100  # bytes; macOS allows 103, Linux 107
 ENDS_WITHIN_S = 10.0
 LOADS_WITHIN_S = 3600.0
@@ -47,9 +54,76 @@ class EmbeddedDirectory:
     def settings(self) -> bytes:
         try:
             with open(self.place("settings.conf"), "rb") as file:
-                return file.read()
+                # Earlier releases stored the `timeout` of open(), which its callers meant as a client's.
+                return b"".join(line for line in file if not line.startswith(b"timeout "))
         except FileNotFoundError:
             return b""
+
+    def make_private(self) -> None:
+        """Restore the mode that keeps other users from the socket, which archives and copies lose. Raises OSError."""
+        path = self.place("")
+        status = os.stat(path)
+        if stat.S_IMODE(status.st_mode) & 0o777 != 0o700:
+            with suppress(OSError):  # the result is checked
+                os.chmod(path, 0o700)
+            status = os.stat(path)
+        is_own = os.geteuid() in (0, status.st_uid)
+        if not is_own and (
+            status.st_mode & 0o007 or not os.access(path, os.W_OK | os.X_OK, effective_ids=True)
+        ):
+            raise PermissionError(
+                errno.EACCES,
+                f"{self.path} belongs to the user with id {status.st_uid}, and only its owner can open it: "
+                "run as that user, or change the owner with chown -R",
+            )
+        if is_own and status.st_mode & 0o077:
+            raise PermissionError(
+                errno.EPERM, f"{path} is open to other users, and chmod 700 has no effect on it"
+            )
+
+    def return_to_owner(self) -> None:
+        """Give the files that root has created in another user's store to that user, who must write to them."""
+        owner = os.stat(self.place(""))
+        if os.geteuid() != 0 or owner.st_uid == 0:
+            return
+        for name in (self.NAME, AOF_DIRECTORY):
+            with suppress(OSError):  # a link, or not created yet
+                folder = os.open(os.path.join(self.path, name), os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+                try:
+                    for entry in (".", *os.listdir(folder)):
+                        with suppress(FileNotFoundError):
+                            status = os.stat(entry, dir_fd=folder, follow_symlinks=False)
+                            if status.st_uid == 0 and (entry == "." or status.st_nlink == 1):
+                                os.chown(
+                                    entry, owner.st_uid, owner.st_gid, dir_fd=folder, follow_symlinks=False
+                                )
+                finally:
+                    os.close(folder)
+
+    def remove_leftovers(self) -> None:
+        """Remove a copy of the socket, whatever kind of file it became, and the output of killed children."""
+        with suppress(FileNotFoundError):
+            os.unlink(self.socket_path)
+        for name in os.listdir(self.path):
+            found = re.fullmatch(r"temp-rewriteaof-bg-(\d{1,9})\.aof", name)
+            if found and not is_running(int(found[1])):
+                with suppress(FileNotFoundError):
+                    os.unlink(os.path.join(self.path, name))
+
+    def record_write_error(self, reason: str) -> None:
+        with suppress(OSError):
+            for name in os.listdir(self.place("")):
+                if name.startswith(WRITE_ERROR):
+                    os.unlink(self.place(name))
+            open(self.place(WRITE_ERROR + reason.replace("/", " ")), "wb").close()
+
+    def write_error(self) -> tuple[str, int] | None:
+        """The last reason that was recorded, and its time in nanoseconds."""
+        with suppress(OSError):
+            for name in os.listdir(self.place("")):
+                if name.startswith(WRITE_ERROR):
+                    return name.removeprefix(WRITE_ERROR), os.stat(self.place(name)).st_mtime_ns
+        return None
 
     @contextmanager
     def short_socket_path(self) -> Iterator[str]:
@@ -75,7 +149,7 @@ class EmbeddedDirectory:
                 pass  # its backlog is full
             return True
 
-    def wait_for_end(self) -> None:
+    def wait_for_end(self, timeout_s: float = LOADS_WITHIN_S) -> None:
         """If an embedded server has lost its last opener, wait until it is gone."""
         users, server = self.place("users.lock"), self.place("server.lock")
 
@@ -83,17 +157,29 @@ class EmbeddedDirectory:
             is_used = not is_free(users) and is_free(users, shared=True)
             return is_used or is_free(server, shared=True)
 
-        poll(is_settled, ENDS_WITHIN_S)
+        poll(is_settled, timeout_s)
 
     def claim(self, aof_lock: str) -> str:
         """Prepare for a server that starts here; why it must not, or nothing. It releases `starting` later."""
+        if IS_POSIX:
+            self.make_private()
         if not self.starting.acquire(LOADS_WITHIN_S):
             return "another server is still loading it"
         self.wait_for_end()
         if self.is_served() or not poll(lambda: is_free(aof_lock), ENDS_WITHIN_S):
             return "it is in use by another server. An embedded server ends when its last client is closed"
+        if IS_POSIX:
+            self.remove_leftovers()
         import_snapshot(self.path, SNAPSHOT, AOF_DIRECTORY, AOF_PREFIX)
         return ""
+
+
+def is_running(process_id: int) -> bool:
+    try:
+        os.kill(process_id, 0)
+    except OSError as error:
+        return isinstance(error, PermissionError)
+    return True
 
 
 def has_aof(path: str, directory: str, prefix: str) -> bool:

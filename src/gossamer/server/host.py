@@ -15,6 +15,7 @@ from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.disk import Disk
 from gossamer.base.processes import Background, ChildPipe, Processes
+from gossamer.persistence.persistence import Persistence
 from gossamer.server.network.endpoint import Endpoint
 from gossamer.server.network.listener import listen_addresses
 from gossamer.server.network.poller import Poller, new_poller
@@ -44,6 +45,9 @@ class Host:
     def new_identity(self) -> bytes:
         """Forty random hexadecimal digits that name one run of a server, or one history of a data set."""
         return self.random_bytes(20).hex().encode()
+
+    def attach(self, persistence: Persistence) -> None:
+        """The server is about to load its data set."""
 
     def ready(self, add_timer: AddTimer, stop: Callable[[], None]) -> None:
         """The data set is loaded and the server serves now. The two calls are those of its loop."""

@@ -156,6 +156,8 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
 
     def load_and_serve() -> None:
         take_over(server)
+        server.persistence.rewrites_at_start = True
+        host.attach(server.persistence)
         if config.settings.daemonize and not supervisor:
             release_parent()
         server.load(lambda: tell_of_readiness(log, supervisor, server))

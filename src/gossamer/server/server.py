@@ -188,6 +188,7 @@ class Server:
         self.facts: ProcessFacts | None = None  # since it listens
         self.launch: Launch | None = None  # of a server that is a process of its own
         self.tell_supervisor: Callable[[str], bool] = nobody
+        self.when_closed: list[Callable[[], None]] = []
         self.cron.tasks.append(self.persistence.on_cron)
         self.allocator: Allocator = Allocator(self.memory, config.settings)
         self.cron.tasks.append(self.allocator.on_cron)
@@ -362,5 +363,7 @@ class Server:
         self.replication.close()
         self.migration_targets.close_all()
         self.debugger.close()
+        for call in self.when_closed:
+            call()
         self.persistence.disk.unlock()
         self.loop.poller.close()

@@ -1,13 +1,35 @@
 """How a server process takes over a directory of `gossamer.open()`, be it `gossamer serve` or an embedded one."""
 
 import os
+from contextlib import suppress
+
+from mypy_extensions import i64
 
 from gossamer.persistence.aof_rewrite import lock_name
 from gossamer.persistence.persistence import LoadingFailed
 from gossamer.server.config_door import embedded_directory
-from gossamer.server.embedded_directory import AOF_DIRECTORY, AOF_PREFIX
+from gossamer.server.embedded_directory import AOF_DIRECTORY, AOF_PREFIX, EmbeddedDirectory
 from gossamer.server.network.listener import ListenError, listen_unix
+from gossamer.server.process.system import IS_POSIX
 from gossamer.server.server import Server
+
+
+class Ownership:
+    """Keeps the files of a store its owner's while root serves it."""
+
+    def __init__(self, server: Server) -> None:
+        self.server = server
+        self.manifest: object = None  # a new one means new files
+
+    def on_cron(self, now_ms: i64) -> None:
+        manifest = self.server.persistence.rewrites.manifest
+        if manifest is not self.manifest:
+            self.manifest = manifest
+            self.restore()
+
+    def restore(self) -> None:
+        with suppress(FileNotFoundError):  # the directory was deleted
+            EmbeddedDirectory(".").return_to_owner()
 
 
 def take_over(server: Server) -> None:
@@ -32,6 +54,12 @@ def take_over(server: Server) -> None:
             sock = listen_unix(path, 0o666, settings.tcp_backlog)
         except ListenError as refusal:
             raise LoadingFailed(str(refusal)) from None
+        if IS_POSIX:
+            ownership = Ownership(server)
+            ownership.on_cron(0)
+            server.cron.tasks.append(ownership.on_cron)
+            server.when_closed.append(ownership.restore)
+            os.chmod(path, 0o600)
         server.listening.add(sock, False)
         server.listening.unix_path = server.listening.unix_path or path  # removed at the end
         directory.starting.release()

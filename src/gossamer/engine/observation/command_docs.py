@@ -40,9 +40,10 @@ class CommandDocs:
             import json
             import pkgutil
 
+            of_modules = Lazy("docs:records").get()()
             data = pkgutil.get_data("gossamer.engine.observation", "command_docs.json")
             assert data is not None
-            self.records = {**json.loads(data), **Lazy("docs:records").get()()}
+            self.records = {**json.loads(data), **of_modules}
         record = self.records.get(full_name.decode("latin-1"), {})
         for versions, variant in record.get("variants", {}).items():
             if compat.has(versions):

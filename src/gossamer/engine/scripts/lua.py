@@ -426,10 +426,14 @@ def integer_of(number: Any) -> i64:
     return INT64_MIN
 
 
+_SOURCES: Final[dict[str, bytes]] = {}
+
+
 def source_of(name: str) -> bytes:
     """The text of one of the Lua sources of this package."""
-    import pkgutil
+    if not _SOURCES:  # all at once: an upgrade may replace the files under a running server
+        from importlib.resources import files
 
-    data = pkgutil.get_data("gossamer.engine.scripts", f"lua/{name}.lua")
-    assert data is not None, "part of the package"
-    return data
+        folder = files("gossamer.engine.scripts").joinpath("lua")
+        _SOURCES.update({file.name: file.read_bytes() for file in folder.iterdir() if file.is_file()})
+    return _SOURCES[f"{name}.lua"]

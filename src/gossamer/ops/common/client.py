@@ -8,8 +8,10 @@ and on a read-only target, no request that may change the server is sent (`guard
 
 from __future__ import annotations
 
+import os
 import re
 import select
+import shlex
 import socket
 from collections.abc import Iterable, Sequence
 from types import TracebackType
@@ -18,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 from gossamer.base.errors import ProtocolError
 from gossamer.ops.common.guard import ReadOnlyError, check_change, is_dry_run
 from gossamer.ops.common.read_commands import first_write
-from gossamer.ops.common.targets import Access, Address, Tls
+from gossamer.ops.common.targets import EMBEDDED_FOLDER, Access, Address, Tls
 from gossamer.resp.reply_reader import NOTHING, ErrorReply, PushReply, ReplyReader
 from gossamer.resp.requests import request_bytes
 
@@ -69,6 +71,19 @@ def encode(words: Iterable[Word]) -> bytes:
     )
 
 
+def embedded_hint(address: Address) -> str:
+    """What to do if an address that cannot be reached means a directory of gossamer.open()."""
+    folder = os.path.dirname(address.path)
+    if os.path.basename(folder) == EMBEDDED_FOLDER and os.access(folder, os.X_OK):
+        return (
+            "; no program has this embedded store open. Copy the directory, or start "
+            f"`gossamer serve --port 0 --dir {shlex.quote(os.path.dirname(folder))}` first"
+        )
+    if address.host and os.path.isdir(os.path.join(address.host, EMBEDDED_FOLDER)):
+        return f"; for the embedded store of that name, write ./{address.host}"
+    return "; it is a directory, not a socket" if os.path.isdir(address.path) else ""
+
+
 class Connection:
     """One connection. `call` sends a request and returns the reply; an error reply is raised as Refused.
 
@@ -97,7 +112,7 @@ class Connection:
         try:
             return self.open_socket(timeout_s) if tls is None else self.open_tls(tls, timeout_s)
         except (OSError, UnicodeError) as error:
-            raise Unreachable(self.address, reason_of(error)) from None
+            raise Unreachable(self.address, reason_of(error) + embedded_hint(self.address)) from None
 
     def open_socket(self, timeout_s: float) -> socket.socket:
         address = self.address

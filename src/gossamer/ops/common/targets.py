@@ -32,6 +32,7 @@ SENTINEL_PASSWORD_VARIABLE: Final = "GOSSAMER_SENTINEL_AUTH"
 VIA_VARIABLE: Final = "GOSSAMER_VIA"
 PASSWORD_COMMAND_TIMEOUT_S: Final = 60
 TLS_SCHEMES: Final = ("rediss", "valkeys", "sentinels")
+EMBEDDED_FOLDER: Final = "gossamer-embedded"  # in a directory of gossamer.open()
 SCHEMES: Final = ("redis", "valkey", "sentinel", "unix", *TLS_SCHEMES)
 # Query parameters of a URL (redis-py's names) and keys of the targets file -> fields of Access or Tls.
 LOGIN_PARAMETERS: Final = {
@@ -178,6 +179,10 @@ def target_of_text(text: str, given: Access) -> Target:
         return named_target(text[1:], names_file(), given)
     if "://" in text:
         return target_of_url(text, given)
+    if "/" in text and os.path.isdir(os.path.join(text, EMBEDDED_FOLDER)):
+        return Target(
+            (Address("", 0, os.path.abspath(os.path.join(text, EMBEDDED_FOLDER, "socket"))),), given
+        )
     if text.startswith("/"):
         return Target((Address("", 0, text),), given)
     login, _, place = text.rpartition("@")

@@ -23,7 +23,7 @@ class FileLock:
         self.path = path
         self.shared = shared
         self.descriptor = -1
-        self.closer: Callable[[], object] | None = None
+        self.closer: weakref.finalize[[int], FileLock] | None = None
 
     def try_acquire(self) -> bool:
         """Take the lock; False if somebody else has it. Raises OSError."""
@@ -59,8 +59,8 @@ class FileLock:
 
     def close(self) -> None:
         closer, self.closer = self.closer, None
-        if closer is not None:
-            closer()
+        if closer is not None and closer.detach():  # calling it would do nothing in an atexit handler
+            os.close(self.descriptor)
 
 
 def flock(descriptor: int, operation: str) -> None:
