@@ -41,7 +41,9 @@ OURS = {
     "aof-checksum-enabled",
     "aof-load-skip-failed",
     "builtin-modules",
+    "safe-start-delay",
     "safe-start-guard",
+    "safe-start-replicas",
     "allow-newer-data",
 } | {
     f"commandlog-{name}"

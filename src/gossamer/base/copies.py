@@ -16,13 +16,17 @@ BEHIND: Final = 1  # the existing copy contains every write of the candidate, an
 DIVERGED: Final = 2  # they have a common past, and each has writes that the other lacks
 UNRELATED: Final = 3  # no common history is known
 
+ANCESTORS_MAX: Final = 10
+RIVALS_MAX: Final = 4
+
 
 @final
 class Copy:
     """What is known about one copy. An empty `replication_id` means that its history is unknown.
 
     `offset` is the last byte of the replication stream that it contains. After a promotion, it shares the history
-    `previous_id` up to `previous_offset`.
+    `previous_id` up to `previous_offset`. A server with `safe-start-guard` knows more than that, and sets the other
+    attributes.
     """
 
     def __init__(
@@ -38,6 +42,33 @@ class Copy:
         self.offset: i64 = offset
         self.previous_id: str = previous_id
         self.previous_offset: i64 = previous_offset
+        self.ancestors: dict[str, i64] = {}  # earlier histories, oldest first, and its last offset in each
+        self.restarts: list[str] = []  # those of them that a restart ended, and not a failover
+        self.rivals: list[str] = []  # histories that were found to conflict with this one
+        self.began_empty: bool = False  # it has no history but its own and `ancestors`
+
+    def at(self, keys: i64, replication_id: str, offset: i64) -> Copy:
+        """A copy with the same past, at another position."""
+        other = Copy(keys, replication_id, offset, self.previous_id, self.previous_offset)
+        other.ancestors = self.ancestors.copy()
+        other.restarts = self.restarts.copy()
+        other.rivals = self.rivals.copy()
+        other.began_empty = self.began_empty
+        return other
+
+    def add_ancestor(self, replication_id: str, end: i64, by_restart: bool) -> None:
+        self.ancestors.pop(replication_id, 0)
+        self.ancestors[replication_id] = end
+        if len(self.ancestors) > ANCESTORS_MAX:
+            del self.ancestors[next(iter(self.ancestors))]
+            self.began_empty = False
+        self.restarts = [each for each in self.restarts if each in self.ancestors and each != replication_id]
+        if by_restart:
+            self.restarts.append(replication_id)
+
+    def add_rival(self, replication_id: str) -> None:
+        if replication_id and replication_id not in self.rivals:
+            self.rivals = [*self.rivals, replication_id][-RIVALS_MAX:]
 
     def end_in(self, replication_id: str) -> i64:
         """The last offset of that history which this copy contains; -1 if it is not known to share it."""
@@ -45,7 +76,7 @@ class Copy:
             return self.offset
         if replication_id and replication_id == self.previous_id:
             return self.previous_offset
-        return -1
+        return self.ancestors.get(replication_id, -1)
 
 
 def relation(candidate: Copy, existing: Copy) -> i64:
@@ -53,8 +84,9 @@ def relation(candidate: Copy, existing: Copy) -> i64:
         return CONTINUES
     if existing.end_in(candidate.replication_id) >= candidate.offset:
         return BEHIND
-    if candidate.end_in(existing.replication_id) >= 0 or candidate.end_in(existing.previous_id) >= 0:
-        return DIVERGED
+    for replication_id in [existing.replication_id, existing.previous_id, *existing.ancestors]:
+        if candidate.end_in(replication_id) >= 0:
+            return DIVERGED
     return UNRELATED
 
 
@@ -66,13 +98,20 @@ def has_collapsed(keys_before: i64, keys_after: i64) -> bool:
 def objection(candidate: Copy, existing: Copy) -> str:
     """Why `candidate` must not take the place of `existing` without an operator's consent; empty if it may.
 
-    A continued history may have any content, because its deletions were commanded. Otherwise the content decides.
+    A continued history may have any content, because its deletions were commanded. A failover may drop the last
+    writes, but a restart may not. A conflict that was found once stays one. Otherwise the content decides.
     """
     how = relation(candidate, existing)
     if how == CONTINUES:
         return ""
     if how == BEHIND:
         return "it is an earlier state of the same replication history"
+    if existing.replication_id in candidate.restarts:
+        missing: i64 = existing.offset - candidate.end_in(existing.replication_id)
+        return f"it restarted without the last {missing:,} bytes of the replication history"
     if has_collapsed(existing.keys, candidate.keys):
         return f"it has another replication history, and {candidate.keys:,} keys instead of {existing.keys:,}"
+    for rival in existing.rivals:
+        if existing.keys > 0 and candidate.end_in(rival) > existing.end_in(rival):
+            return "it has another replication history, and each has writes that the other lacks"
     return ""

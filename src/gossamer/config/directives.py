@@ -271,6 +271,8 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     also(integer("replica-priority", 100, 0, INT_MAX), "slave-priority"),
     yes_no("replica-announced", True),
     yes_no("safe-start-guard", False),
+    integer("safe-start-delay", 3, 0, INT_MAX),
+    integer("safe-start-replicas", 0, 0, INT_MAX),
     limited(yes_no("allow-newer-data", False), "allow_newer_data"),
     choice("propagation-error-behavior", 0, numbered("ignore panic panic-on-replicas")),
     yes_no("replica-ignore-disk-write-errors", False),

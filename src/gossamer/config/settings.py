@@ -130,6 +130,8 @@ class Settings:
         self.replica_serve_stale_data: bool = False
         self.requirepass: bytes = b""
         self.safe_start_guard: bool = False
+        self.safe_start_delay: int = 0
+        self.safe_start_replicas: int = 0
         self.set_proc_title: bool = False
         self.shutdown_timeout: int = 0
         self.slowlog_entry_max_argc: int = 32

@@ -36,6 +36,7 @@ from gossamer.engine.gates import (
     GATE_GUARDED,
     GATE_LOADING,
     GATE_MEMORY,
+    GATE_OUTDATED,
     GATE_PAUSED,
     GATE_READ_ONLY,
     GATE_REPLICAS,
@@ -43,7 +44,7 @@ from gossamer.engine.gates import (
     Gates,
 )
 from gossamer.engine.lookup import CommandTable
-from gossamer.engine.pausing import BY_FAILOVER, Pausing
+from gossamer.engine.pausing import BY_FAILOVER, BY_SAFE_START, Pausing
 from gossamer.engine.protected import shut_reason
 from gossamer.engine.replica_clients import NO_KEYSPACE, may_ask
 from gossamer.engine.request_flags import may_write, request_flags
@@ -192,12 +193,12 @@ class Admission:
             return OUT_OF_MEMORY
         against: i64 = self.gates.against(flags)
         if command.name == b"ping":  # it tells that writes would fail
-            against |= self.gates.closed & (GATE_DISK_ERROR | GATE_GUARDED)
+            against |= self.gates.closed & (GATE_DISK_ERROR | GATE_OUTDATED)
         if against & GATE_DISK_ERROR:
             refusal = self.doors.hooks.disk_error()
             if refusal is not None:
                 return refusal
-        if against & GATE_GUARDED:
+        if against & (GATE_GUARDED | GATE_OUTDATED):
             return GUARDED
         if against & GATE_REPLICAS:
             return TOO_FEW_REPLICAS
@@ -241,6 +242,8 @@ class Admission:
             return True
         if not self.pausing.stops_writes():
             return False
+        if command.name == b"publish" and self.pausing.holders == BY_SAFE_START and not self.pausing.is_on():
+            return False  # a Sentinel's PING would wait behind its hello message
         if command.name == b"exec" and client.queued is not None:
             for request in client.queued:
                 queued = self.commands.find(request)

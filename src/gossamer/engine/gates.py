@@ -21,6 +21,7 @@ GATE_ASYNC_LOADING: Final = 1 << 15  # another data set is being loaded beside t
 GATE_GUARDED: Final = 1 << 16  # safe-start-guard: replicas may have more than this primary
 GATE_UNTOUCHED: Final = 1 << 17  # the last command was one of a client in NO-TOUCH: the next may be another's
 GATE_METERED: Final = 1 << 18  # cluster-slot-stats-enabled: requests are counted by slot
+GATE_OUTDATED: Final = 1 << 24  # with GATE_GUARDED: a replica does have more, so PING fails too
 
 AGAINST_WRITES: Final = GATE_DISK_ERROR | GATE_GUARDED | GATE_REPLICAS | GATE_READ_ONLY
 AGAINST_REQUESTS: Final = AGAINST_WRITES | GATE_STALE | GATE_ASYNC_LOADING | GATE_LOADING | GATE_BUSY

@@ -21,6 +21,7 @@ from gossamer.keyspace.state import KeyspaceState
 BY_FAILOVER: Final = 1
 BY_SHUTDOWN: Final = 2
 BY_MIGRATION: Final = 4
+BY_SAFE_START: Final = 64
 
 
 @final

@@ -99,6 +99,8 @@ class AppendOnlyFile(WriteFeed):
         self.out: BytesWriter = BytesWriter()
         self.database: i64 = -1  # selected in the file
         self.timestamp_s: i64 = 0  # told last
+        self.annotate_history: Callable[[bool], bytes] | None = None  # its argument: the file has none yet
+        self.lacks_history: bool = True
         # The file
         self.file: OutputFile | None = None
         self.written_bytes: i64 = 0  # how long the file is
@@ -142,6 +144,7 @@ class AppendOnlyFile(WriteFeed):
         self.sums = sums
         self.database = -1
         self.timestamp_s = 0
+        self.lacks_history = True
         self.rest = b""
 
     def detach(self) -> None:
@@ -272,6 +275,10 @@ class AppendOnlyFile(WriteFeed):
             return
         if self.sync_task is not None:
             self.see_sync()
+        annotate = self.annotate_history
+        if annotate is not None:
+            self.out.write(annotate(self.lacks_history))
+            self.lacks_history = False
         if len(self.out) == 0 and not self.rest:
             if self.synced_bytes < self.written_bytes:
                 self.sync_by_policy(file)

@@ -6,6 +6,8 @@ A file is a row of items: commands, as a client sends them, and annotations, lin
     #TS:1700000000\\r\\n                             the time from here on, in seconds
     #CRC64:00000000000001f4:9a3d5c0e8b7f6a21\\r\\n   a checksum line: its own offset in the file, and the CRC-64 of
                                                  the bytes since the end of the last such line (or the beginning)
+    #HISTORY:0 8c1f...e2 5120 empty\\r\\n            with safe-start-guard: the replication history of the data so far
+    #OFFSET:5347\\r\\n                               and its offset in that history (replication/history.py)
 
 Other annotations are passed over, as Redis does; so does Redis with the checksum lines.
 
@@ -59,6 +61,8 @@ MAX_ARGUMENTS: Final = 0x7FFFFFFF
 CHECKSUM_MARK: Final = b"#CRC64:"
 _CHECKSUM_SHAPE: Final = b"#CRC64:hhhhhhhhhhhhhhhh:hhhhhhhhhhhhhhhh\r\n"
 DAMAGED_MAX_BYTES: Final = 8  # so many bytes may differ from the shape in what was a checksum line once
+HISTORY_MARK: Final = b"#HISTORY:"
+OFFSET_MARK: Final = b"#OFFSET:"
 _TIMESTAMP_MARK: Final = b"#TS:"
 _INCOMPLETE: Final = -1
 _DIGITS_MAX: Final = 18
@@ -132,6 +136,7 @@ class AofScanner:
         self.argv: list[bytes] = []
         self.remaining: i64 = 0  # arguments to come
         self.length: i64 = -1  # of the argument that is being read
+        self.annotation: bytes = b""  # the last OTHER_ANNOTATION
         self.timestamp_s: i64 = 0
         # The prefix
         self.complete_end: i64 = start_offset
@@ -312,6 +317,8 @@ class AofScanner:
             kind = TIMESTAMP
         elif has_checksum_shape(line, DAMAGED_MAX_BYTES):
             raise self._fail("Checksum line is damaged", start)
+        else:
+            self.annotation = line
         self.position = end + 1
         if self.unit_start < 0:
             self.complete_end = self.end_offset

@@ -24,7 +24,15 @@ from gossamer.engine.client import Client
 from gossamer.engine.doors import WriteFeed
 from gossamer.engine.engine import Engine
 from gossamer.engine.snapshot_door import SnapshotDoor
-from gossamer.persistence.aof_format import COMMAND, NEED_MORE, AofScanner, ChecksumState
+from gossamer.persistence.aof_format import (
+    COMMAND,
+    HISTORY_MARK,
+    NEED_MORE,
+    OFFSET_MARK,
+    OTHER_ANNOTATION,
+    AofScanner,
+    ChecksumState,
+)
 from gossamer.persistence.loading import SnapshotLoading
 from gossamer.persistence.manifest import (
     BASE,
@@ -43,6 +51,9 @@ from gossamer.rdb.loader import LoadReport
 STEP_BYTES: Final = 2 << 20
 READ_BYTES: Final = 1 << 18
 REPLY_KEPT_BYTES: Final = 1 << 16
+UNRECORDED_COMMANDS_MAX: Final = 1000  # a torn batch has fewer, as a rule
+HISTORY_FIELD: Final = b"repl-history"
+HISTORY_OFFSET_FIELD: Final = b"repl-history-offset"
 
 
 class AofLoadError(GossamerError):
@@ -209,6 +220,9 @@ class AofLoading:
         self.report: LoadReport = LoadReport()
         self.commands: i64 = 0
         self.last_checksums: ChecksumState | None = None
+        self.history: bytes = b""  # of the last such annotations
+        self.history_offset: bytes = b""
+        self.commands_after_history: i64 = 0
         # The file under way
         self.index: i64 = -1
         self.input: InputFile | None = None
@@ -416,8 +430,11 @@ class AofLoading:
             kind = scanner.next()
             if kind == COMMAND:
                 client.run_command(scanner.argv, scanner.unit_start >= 0, scanner.offset)
+                self.commands_after_history += 1
                 if limits.key_load_delay_us != 0:
                     self.engine.state.delay(limits.key_load_delay_us)
+            elif kind == OTHER_ANNOTATION:
+                self.note_history(scanner.annotation)
             elif kind == NEED_MORE:
                 data = file.read(READ_BYTES)
                 if not data:
@@ -425,6 +442,21 @@ class AofLoading:
                     return True
                 scanner.feed(data)
         return False
+
+    def note_history(self, line: bytes) -> None:
+        if line.startswith(HISTORY_MARK):
+            self.history = line.removeprefix(HISTORY_MARK).strip()
+            self.history_offset = b""
+            self.commands_after_history = 0
+        elif line.startswith(OFFSET_MARK):
+            self.history_offset = line.removeprefix(OFFSET_MARK).strip()
+            self.commands_after_history = 0
+
+    def history_aux(self) -> dict[bytes, bytes]:
+        """The replication history in the files. It is void if a server that records none has written much since."""
+        if not self.history or self.commands_after_history > UNRECORDED_COMMANDS_MAX:
+            return {}
+        return {HISTORY_FIELD: self.history, HISTORY_OFFSET_FIELD: self.history_offset}
 
     def end_file(self, file: AofFile, was_truncated: bool) -> None:
         """Go on to the next file."""

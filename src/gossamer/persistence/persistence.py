@@ -1,7 +1,8 @@
 """Persistence in a running server: loading at the start, snapshots and the append only file, the end.
 
 Joins persistence/ to the engine, the loop and the log. While files are loaded the loop turns: clients connect and
-hear -LOADING. Where there is an append only file it is the data set, and the snapshot is not looked at.
+hear -LOADING. Where there is an append only file it is the data set, and only `safe-start-guard` looks at the
+snapshot (`replication/file_guard.py`).
 """
 
 from collections.abc import Callable
@@ -91,6 +92,8 @@ class Persistence:
         self.starts_as_replica: bool = config.primary() is not None  # then its primary says what has expired
         self.transfer_runs = False  # a child makes a snapshot for replicas
         self.fail: Callable[[str], None] = self.raise_failure
+        self.prefers_snapshot: Callable[[AofLoading | None], bool] | None = None
+        self.check_unused_aof: Callable[[], None] | None = None
         self.when_loaded: list[Callable[[], None]] = []
         self.call_soon: Callable[[Callable[[], int]], None] = self.leave_to_cron
         self.aof.follow()
@@ -133,9 +136,23 @@ class Persistence:
                 self.loading = AofLoading(self.engine, self.disk, self.config, self.log, self.manifest)
         except AofLoadError as error:
             raise LoadingFailed(str(error)) from error
-        if self.manifest is None:
+        if self.manifest is None and not self.change_to_snapshot(None):
             self.warn_of_snapshot()
             self.begin_appending(0, None)
+
+    def change_to_snapshot(self, loading: AofLoading | None) -> bool:
+        """Begin to load the snapshot if it is a better copy than the AOF. Raises LoadingFailed."""
+        prefers_snapshot = self.prefers_snapshot
+        try:
+            if prefers_snapshot is None or not prefers_snapshot(loading):
+                return False
+        except OSError as error:
+            raise LoadingFailed(f"Cannot read {self.snapshots.file_name()}: {error.strerror}") from error
+        self.log.warning(f"Safe start: loading {self.snapshots.file_name()}, and making the AOF from it.")
+        self.empty_databases()
+        self.engine.functions.clear()
+        self.begin_loading_snapshot()
+        return True
 
     def warn_of_snapshot(self) -> None:
         """There is no append only file yet: as in Redis the data set begins empty, whatever a snapshot holds."""
@@ -155,6 +172,9 @@ class Persistence:
         name = self.snapshots.file_name()
         try:
             self.know_manifest()
+            check_unused_aof = self.check_unused_aof
+            if check_unused_aof is not None and not self.config.settings.appendonly:
+                check_unused_aof()
             file = self.disk.open(name)
         except ManifestError as problem:
             raise LoadingFailed("\n".join(problem.explain())) from problem
@@ -193,7 +213,14 @@ class Persistence:
             self.fail(str(error))
             return -1
         loading.close()
+        try:
+            if self.change_to_snapshot(loading):
+                return 0
+        except LoadingFailed as refusal:
+            self.fail(str(refusal))
+            return -1
         self.snapshots.note_loaded(loading.report)
+        self.loaded_aux = loading.history_aux()
         self.begin_appending(loading.current_bytes, loading)
         if self.rewrites_at_start and self.rewrites.is_due() and self.rewrites.start():
             now_us: i64 = self.engine.clock.now_us()
@@ -252,6 +279,11 @@ class Persistence:
             f"Done loading RDB, keys loaded: {report.keys_loaded}, keys expired: {report.keys_expired}."
         )
         self.log.notice(f"DB loaded from disk: {elapsed_s:.3f} seconds")
+        if self.config.settings.appendonly and self.manifest is None:
+            self.begin_appending(0, None)
+        elif not self.resume_appending():
+            self.fail("Can't rewrite the append only file from the snapshot. Exiting.")
+            return -1
         self.end_loading()
         return -1
 

@@ -259,6 +259,7 @@ class Snapshots(SnapshotDoor):
         self.scheduled: bool = False
         self.load_warnings: list[str] = []
         self.other_child_active: bool = False  # an AOF rewrite, a transfer to a replica
+        self.before_replacing: Callable[[], None] | None = None  # the last snapshot
         self.last_save_s = self.now_s()
 
     def now_s(self) -> i64:
@@ -288,6 +289,9 @@ class Snapshots(SnapshotDoor):
                 file.sync()
             finally:
                 file.close()
+            before_replacing = self.before_replacing
+            if before_replacing is not None:
+                before_replacing()
             disk.rename(temporary, self.file_name())
             disk.sync_directory()
         except OSError as error:

@@ -13,6 +13,7 @@ from gossamer.engine.client_text import client_line
 from gossamer.engine.engine import Caller
 from gossamer.engine.replication_door import NO_REPLICATION
 from gossamer.replication.failover import NOTHING
+from gossamer.replication.history import COPY_OPTION
 from gossamer.replication.primary_link import CONNECTED, NO_PRIMARY, STATE_NAMES
 from gossamer.replication.replica import ONLINE, STOPS_AT_ERRORS, WITHOUT_DATA, WITHOUT_FUNCTIONS
 from gossamer.replication.replicas import Replicas
@@ -85,7 +86,7 @@ def replicaof(client: Caller, argv: list[bytes]) -> None:
     if role_of(client).failover.state != NOTHING:
         raise CommandError(b"ERR REPLICAOF not allowed while failing over.")
     if argv[1].lower() == b"no" and argv[2].lower() == b"one":
-        replicas_of(client).safe_start.decide()
+        replicas_of(client).safe_start.confirm()
         if not changing.is_primary():
             changing.promote()
             link.log.notice(f"MASTER MODE enabled (user request from '{describe(client)}')")
@@ -149,6 +150,9 @@ def replconf(client: Caller, argv: list[bytes]) -> None:
         value = argv[i + 1]
         if name == b"ack":
             acknowledge(replicas, client, argv, i)
+            return
+        if name == COPY_OPTION and n == 3 and client.engine.config.settings.safe_start_guard:
+            client.reply.simple(replicas.safe_start.exchange(replicas.replica_of(client), value))
             return
         if name == b"getack":
             link = role_of(client).link

@@ -200,6 +200,15 @@ class IncomingSnapshot(LinkDoor):
     def begin_snapshot(self, size: i64) -> None:
         mode = self.config.settings.repl_diskless_load
         is_empty: bool = self.engine.keyspace.size() == 0 and not self.engine.functions.codes
+        if self.link.guard.needs_snapshot_check():
+            mode = b"disabled"
+        elif (
+            self.link.guard.is_on() and not is_empty and mode not in (b"disabled", b"on-empty-db", b"swapdb")
+        ):
+            self.log.notice(
+                "Safe start: the snapshot goes to a file, so that a broken transfer costs no data"
+            )
+            mode = b"disabled"
         if mode != b"disabled" and (mode != b"on-empty-db" or is_empty):
             self.begin_directly(size, mode == b"swapdb")
             return
@@ -255,6 +264,12 @@ class IncomingSnapshot(LinkDoor):
             self.check = check
             if not check.step(self.persistence.step_bytes()):
                 return 0
+            link = self.link
+            if link.guard.refuses_snapshot(check.target.keys, link.coming_id, link.coming_offset):
+                link.health.back_off(self.engine.turn.now_us)
+                self.close_file()
+                link.snapshot_loaded(False, 0)
+                return -1
             snapshot = self.keep_file()
         except (CorruptError, CommandError, OSError) as error:
             self.note_failure(error)

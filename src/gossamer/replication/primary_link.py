@@ -24,6 +24,7 @@ from gossamer.replication.incoming_stream import IncomingStream, WriteFailed
 from gossamer.replication.position import ID_BYTES, NO_OFFSET, is_replication_id, offset_of
 from gossamer.replication.replica import STOPS_AT_ERRORS
 from gossamer.replication.replicas import Replicas
+from gossamer.replication.sync_guard import CONNECT_TIMEOUT_US, SyncGuard
 from gossamer.resp.writer import ReplyWriter
 
 NO_PRIMARY: Final = 0
@@ -46,6 +47,9 @@ ASKED_ADDRESS: Final = 3
 ASKED_CAPABILITIES: Final = 4
 ASKED_VERSION: Final = 5
 ASKED_PSYNC: Final = 6
+ASKED_COPY: Final = 20  # these three before PSYNC, with safe-start-guard
+ASKED_INFO: Final = 21
+ASKED_INFO_END: Final = 22
 
 LINE_MAX_BYTES: Final = 4096
 NEVER_MS: Final = 1 << 50
@@ -91,6 +95,8 @@ class PrimaryLink:
         self.knows_history: bool = False  # and may ask to go on from where it stands
         self.incoming: IncomingStream = IncomingStream(engine, replicas.stream)
         self.health: ReplicaHealth = ReplicaHealth(engine)
+        self.guard: SyncGuard = SyncGuard(engine, replicas.safe_start.history)
+        self.received_bytes: i64 = 0
         self.asked: list[i64] = []
         self.buffer: bytes = b""  # bytes that have arrived and are not parsed yet
         self.heard_us: i64 = 0  # when the last bytes came, or the state began
@@ -113,6 +119,7 @@ class PrimaryLink:
         self.host = host
         self.port = port
         self.health.reset_pause()
+        self.guard.reset()
         self.enter(CONNECT)
         self.down_since_us = self.engine.turn.now_us
         self.has_data = False
@@ -207,6 +214,7 @@ class PrimaryLink:
     def receive(self, data: bytes) -> None:
         """Bytes from the primary."""
         self.heard_us = self.engine.turn.now_us
+        self.received_bytes += len(data)
         if self.state == CONNECTED:
             self.apply(data)
             return
@@ -242,6 +250,9 @@ class PrimaryLink:
         if not self.asked:
             self.break_off("an answer to nothing")
             return
+        if self.asked[0] == ASKED_INFO_END and not line.startswith((b"+", b"-")):
+            self.guard.read_info_line(line)
+            return
         what: i64 = self.asked.pop(0)
         text = line.decode("utf-8", "replace")
         if what == ASKED_PING:
@@ -257,6 +268,12 @@ class PrimaryLink:
                 self.break_off("AUTH was refused")
         elif what == ASKED_PSYNC:
             self.hear_psync(line, text)
+        elif what == ASKED_COPY:
+            if not self.guard.read_copy(line):
+                self.send_request(ASKED_INFO, [b"INFO"])
+                self.send_request(ASKED_INFO_END, [b"PING"])
+        elif what == ASKED_INFO or what == ASKED_INFO_END:
+            pass  # without INFO, the guard checks the snapshot
         elif line.startswith(b"-"):
             self.log.notice(f"(Non critical) Master does not understand REPLCONF: {text}")
         if self.state == HANDSHAKE and not self.asked and what != ASKED_PSYNC:
@@ -279,12 +296,18 @@ class PrimaryLink:
             ASKED_CAPABILITIES, [b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", STOPS_AT_ERRORS]
         )
         self.send_request(ASKED_VERSION, [b"REPLCONF", b"version", READS_LIKE])
+        request = self.guard.begin_handshake()
+        if request:
+            self.send_request(ASKED_COPY, request)
 
     def directive(self, what: str) -> str:
         return ("primary" if self.engine.limits.compat.primary_directives else "master") + what
 
     def ask_for_stream(self) -> None:
         stream = self.replicas.stream
+        if not self.asks_to_take_over and self.guard.refuses_primary():
+            self.break_off("safe-start-guard refuses the primary's data set")
+            return
         if not self.knows_history:
             self.log.notice("Full resync requested: no replication history to resume")
             self.send_request(ASKED_PSYNC, [b"PSYNC", b"?", b"-1"])
@@ -323,6 +346,7 @@ class PrimaryLink:
         elif kind == b"+CONTINUE" and self.knows_history and self.is_sound_continuation(words):
             self.go_on(words[1] if len(words) > 1 and len(words[1]) == ID_BYTES else b"")
         elif line.startswith((b"-NOMASTERLINK", b"-LOADING")):
+            self.guard.note_postponed(line)
             self.log.notice(f"Master is currently unable to PSYNC but should be in the future: {text}")
             self.break_off("the primary cannot give the stream now")
         else:
@@ -428,6 +452,7 @@ class PrimaryLink:
             return
         stream = self.replicas.stream
         stream.restart(self.coming_id, self.coming_offset)
+        self.guard.inherit_past()
         self.replicas.keep_stream()
         self.knows_history = True
         self.incoming.start_over(database, self.coming_offset)
@@ -452,6 +477,7 @@ class PrimaryLink:
         self.enter(CONNECTED)
         self.has_data = True
         self.health.recover()
+        self.guard.note_synchronized()
         self.set_gates()
         if rest:
             self.apply(rest)
@@ -495,6 +521,8 @@ class PrimaryLink:
             return
         engine = self.engine
         timeout_us: i64 = engine.config.settings.repl_timeout * 1_000_000
+        if self.state == CONNECTING and engine.config.settings.safe_start_guard:
+            timeout_us = min(timeout_us, CONNECT_TIMEOUT_US)
         if self.state == CONNECT and engine.turn.now_us >= self.health.retry_at_us:
             self.log.notice(f"Connecting to MASTER {self.label()}")
             self.connect()
@@ -528,6 +556,7 @@ class PrimaryLink:
 
     def add_facts(self, facts: Facts) -> None:
         """INFO replication of a replica."""
+        facts[b"total_net_repl_input_bytes"] = self.received_bytes
         if self.state == NO_PRIMARY:
             return
         now_us = self.engine.turn.now_us
@@ -557,4 +586,5 @@ class PrimaryLink:
         facts[b"slave_priority"] = config.settings.replica_priority
         facts[b"slave_read_only"] = 1 if config.settings.replica_read_only else 0
         facts[b"replica_announced"] = 1 if config.settings.replica_announced else 0
+        self.guard.add_facts(facts, up)
         self.health.add_facts(facts)

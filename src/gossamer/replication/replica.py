@@ -4,6 +4,7 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
+from gossamer.base.copies import Copy
 from gossamer.datatypes.back_lengths import LONG, UNKNOWN
 from gossamer.engine.client import Client
 
@@ -41,6 +42,7 @@ class Replica:
         self.back_lengths: i64 = UNKNOWN  # the form that it reads, by its version or its commands
         self.is_server: bool = False  # it announced a listening port, which tools do not
         self.stops_at_errors: bool = False
+        self.copy: Copy | None = None  # what it holds, if it has safe-start-guard
         self.supported: set[bytes] | None = None  # see requirements.py; None: it is sent everything
         self.is_identified: bool = False  # `supported` is its own answer, and not an assumption
         self.is_being_probed: bool = False

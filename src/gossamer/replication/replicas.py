@@ -34,7 +34,7 @@ from gossamer.replication.replica import (
     WAIT_START,
     Replica,
 )  # fmt: skip
-from gossamer.replication.safe_start import LATER, SafeStart
+from gossamer.replication.safe_start import SafeStart
 from gossamer.replication.snapshot_versions import NONE_OLDER, OLDER_NEXT, SnapshotVersions
 from gossamer.replication.stream import Stream
 
@@ -78,7 +78,7 @@ class Replicas(ReplicationDoor):
         self.versions: SnapshotVersions = SnapshotVersions()
         self.capabilities: Capabilities = Capabilities(engine)
         self.seconds: i64 = 0
-        self.safe_start: SafeStart = SafeStart(engine, self.stream)
+        self.safe_start: SafeStart = SafeStart(engine, self.stream, self.disconnect_replicas)
         self.serves: bool = True  # not a replica whose own link is down
 
     def new_id(self) -> bytes:
@@ -117,7 +117,12 @@ class Replicas(ReplicationDoor):
         if goes_on:
             stream.promote(self.new_id())
         else:
+            past = stream.as_ancestor()
             stream.restart(self.new_id(), stream.offset())
+            stream.past = past
+        self.safe_start.history.unchanged = None
+        if self.engine.config.settings.safe_start_guard:
+            self.keep_stream()
         if stream.backlog is not None and stream not in self.engine.effects.feeds:
             self.engine.effects.feeds.append(stream)
         self.disconnect_replicas()
@@ -133,6 +138,7 @@ class Replicas(ReplicationDoor):
         """The data set is about to be replaced by that of another history."""
         self.disconnect_replicas()
         self.stream.restart(self.new_id(), 0)
+        self.safe_start.history.unchanged = None
 
     def disconnect_replicas(self) -> None:
         """They come back, and learn how things stand."""
@@ -158,8 +164,9 @@ class Replicas(ReplicationDoor):
         if not self.serves:
             client.reply.error(b"NOMASTERLINK Can't SYNC while not connected with my master")
             return
-        if self.safe_start.refuses(replica.endpoint(), replication_id, offset):
-            client.reply.error(LATER)
+        refusal = self.safe_start.refusal(replica, replication_id, offset)
+        if refusal:
+            client.reply.error(refusal)
             return
         replica.acknowledges = by_psync
         replica.wanted_id = replication_id
@@ -432,7 +439,7 @@ class Replicas(ReplicationDoor):
         self.start_transfers()
         self.refuse_or_allow_writes()
         ttl_us: i64 = bounded(config.settings.repl_backlog_ttl * 1_000_000)
-        idle: bool = not attached and not self.engine.is_replica
+        idle: bool = not attached and not self.engine.is_replica and not config.settings.safe_start_guard
         if idle and self.stream.backlog is not None and ttl_us > 0:
             if self.engine.turn.now_us - self.without_replicas_since_us > ttl_us:
                 self.close_stream()

@@ -18,6 +18,7 @@ from gossamer.engine.gates import GATE_ASYNC_LOADING, GATE_LOADING
 from gossamer.persistence.facts import add_loading_facts
 from gossamer.persistence.persistence import Persistence
 from gossamer.replication.doors import Surroundings
+from gossamer.replication.file_guard import FileGuard
 from gossamer.replication.incoming_snapshot import IncomingSnapshot
 from gossamer.replication.outgoing_snapshots import PIECE_BYTES, TURN_BYTES, OutgoingSnapshots, unsent
 from gossamer.replication.position import PRIMARY_COMPAT_FIELD, position_of, primary_compat_of
@@ -45,6 +46,7 @@ class Replication:
         self.sync: IncomingSnapshot = IncomingSnapshot(engine, persistence, self.replicas, surroundings)
         self.link: PrimaryLink = self.sync.link
         self.role: Role = Role(engine, self.replicas, self.link)
+        self.file_guard: FileGuard = FileGuard(persistence, self.replicas.safe_start.history)
         self.last_second: i64 = 0
         self.find_primary: Callable[[], tuple[bytes, i64] | None] = (
             nobody  # whom a node of a cluster replicates
@@ -58,6 +60,7 @@ class Replication:
         for name in ("min-replicas-to-write", "min-replicas-max-lag"):
             engine.config.on_change(name, self.replicas.refuse_or_allow_writes)
         engine.config.on_change("repl-backlog-size", self.resize_backlog)
+        engine.config.on_change("safe-start-guard", self.follow_guard)
 
     # -- where we stand -----------------------------------------------------------------------------------
 
@@ -69,18 +72,34 @@ class Replication:
         if wanted is not None:
             self.engine.state.primary_compat = primary_compat_of(self.persistence.loaded_aux)
             self.role.begin_as_replica(wanted[0], wanted[1], stood)
-            return
-        self.link.health.recover()
-        if stood.replication_id:
-            self.replicas.go_on_from(stood.replication_id, stood.offset)
+        else:
+            self.link.health.recover()
+            if stood.replication_id:
+                self.replicas.go_on_from(stood.replication_id, stood.offset)
+        self.follow_guard()
+        if self.engine.config.settings.safe_start_guard:
+            self.replicas.safe_start.begin(self.persistence.loaded_aux)
+
+    def follow_guard(self) -> None:
+        """With `safe-start-guard` every write counts in the offset, and the AOF records the position."""
+        safe_start = self.replicas.safe_start
+        aof = self.persistence.aof
+        if self.engine.config.settings.safe_start_guard:
+            aof.annotate_history = safe_start.history.annotation
+            if not self.engine.is_replica and self.persistence.loading is None:
+                self.replicas.open_stream()
+        elif aof.annotate_history is not None:
+            aof.annotate_history = None
+            safe_start.decide()
 
     def history_aux(self) -> list[tuple[bytes, bytes]]:
         """The fields by which a snapshot made now names its history, its offset and the selected database."""
         stream = self.replicas.stream
+        fields = self.replicas.safe_start.history.aux()
         if stream.backlog is None or (self.engine.is_replica and not self.link.knows_history):
-            return []
+            return fields
         database = self.link.selected() if self.engine.is_replica else max(stream.database, 0)
-        fields = [
+        fields += [
             (b"repl-stream-db", b"%d" % database),
             (b"repl-id", stream.replication_id),
             (b"repl-offset", b"%d" % stream.offset()),
@@ -173,6 +192,7 @@ class Replication:
         """Children that have ended; once a second what both sides do by themselves."""
         self.transfers.reap()
         self.role.failover.advance()
+        self.replicas.safe_start.advance()
         if now_ms // 1000 != self.last_second:
             self.last_second = now_ms // 1000
             self.replicas.each_second()
@@ -193,6 +213,7 @@ class Replication:
         """The fields of INFO about replication."""
         self.replicas.add_facts(facts)
         facts[b"master_failover_state"] = self.role.failover.name()
+        self.replicas.safe_start.add_facts(facts)
         self.link.add_facts(facts)
         sync = self.sync
         if sync.loading is not None:

@@ -46,6 +46,7 @@ class Role(RoleDoor):
             self.become_replica()
             link.incoming.database = max(self.replicas.stream.database, 0)
         link.follow(host, port)
+        link.guard.is_reassigned = True
         link.door.role_changed()
         link.log.notice(f"Connecting to MASTER {link.label()}")
         link.connect()

@@ -1,83 +1,259 @@
-"""The safe start: a primary that comes back with less data than its replicas does not overwrite theirs.
+"""The primary's side of `safe-start-guard`: one that starts with less data than its replicas does not overwrite theirs.
 
-On with `safe-start-guard`, and for the replicas that a node of a cluster had when it ended.
+Also on, without the wait, for the replicas that a node of a cluster had when it ended.
 
-Owns when a full synchronisation would destroy what only a replica has, and how the server behaves then: it refuses
-writes and PING, so that Sentinels take it for down and promote a replica, and tells replicas to ask again later.
+    waiting   after the start: no writes and no syncs, while the replicas report what they hold
+    outdated  a replica has more, and nothing was written here: PING fails too, so that Sentinels promote it
+    conflict  a replica has more, but writes were acknowledged here: both keep their data until an operator decides
+    serving   otherwise
 
-Invariants: without such a replica nothing is refused. The guard ends with the first change of the role, with REPLICAOF
-NO ONE or CLUSTER RESET, and with the first replica that goes on from our own history.
+Invariant: a primary that has been written to since its start never becomes outdated.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final, final
 
 from mypy_extensions import i64
 
+from gossamer.base.copies import BEHIND, CONTINUES, UNRELATED, Copy, objection, relation
+from gossamer.base.errors import CommandError
 from gossamer.base.event_log import EventLog
+from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Engine
-from gossamer.engine.gates import GATE_GUARDED
+from gossamer.engine.gates import GATE_GUARDED, GATE_LOADING, GATE_OUTDATED
+from gossamer.engine.pausing import BY_SAFE_START
+from gossamer.replication.history import REASSIGNED, History, decode, encode, sync_objection
+from gossamer.replication.position import OFFSET_MAX, is_replication_id
+from gossamer.replication.replica import Replica
 from gossamer.replication.stream import Stream
 
 ASKS_WITHIN_US: Final = 10_000_000  # replicas try again once a second
-DOUBTS_FOR_US: Final = 60_000_000  # after the start of a node of a cluster
+DOUBTS_FOR_US: Final = 60_000_000  # after the start of a node of a cluster, or of one that Sentinels monitor
+REPLICAS_MAX: Final = 1024  # that are remembered
 LATER: Final = b"NOMASTERLINK Safe start: this server has less than you may have, and waits for a decision"
+OUTDATED: Final = b"NOMASTERLINK Safe start: another replica has more than this server"
+WAITING: Final = b"NOMASTERLINK Safe start: this server waits for its replicas to report what they hold"
 
 
 @final
 class SafeStart:
-    """The guard of one server, from its start until it knows that its data set is the right one."""
+    """The guard of one server as a primary."""
 
-    def __init__(self, engine: Engine, stream: Stream) -> None:
+    def __init__(self, engine: Engine, stream: Stream, disconnect_replicas: Callable[[], None]) -> None:
         self.engine: Engine = engine
         self.stream: Stream = stream
+        self.disconnect_replicas: Callable[[], None] = disconnect_replicas
         self.log: EventLog = engine.doors.log
-        self.decided: bool = False
-        self.holding: bool = False
-        self.expected: frozenset[bytes] = (
-            frozenset()
-        )  # where the replicas listen that a node of a cluster had
+        self.history: History = History(engine, stream)
+        self.decided: bool = False  # by a change of the role, or by an operator
+        self.has_resumed: bool = False  # a replica has shown that this data set is that of its group
+        self.waiting: bool = False
+        self.holding: bool = False  # outdated
+        self.reported: set[bytes] = set()  # the replicas that have reported during the wait
+        self.refused: dict[bytes, str] = {}  # the replicas that have more, and their histories
+        self.expected: frozenset[bytes] = frozenset()  # where the replicas of a node of a cluster listened
         self.asked: dict[bytes, i64] = {}  # by which of them, and where its data ends
         self.since_us: i64 = engine.turn.now_us
         self.asked_us: i64 = 0  # when a replica that had to wait last asked
 
-    def refuses(self, endpoint: bytes, replication_id: bytes, offset: i64) -> bool:
-        """Whether a replica that asks for this must wait: it has a history that is not ours, or more of it."""
-        if self.decided or self.engine.is_replica:
+    # -- the wait -----------------------------------------------------------------------------------------
+
+    def begin(self, fields: dict[bytes, bytes]) -> None:
+        """A guarded server has loaded its data set, from a file with these auxiliary fields."""
+        self.history.restore(fields)
+        if not self.engine.is_replica:
+            self.since_us = self.engine.clock.now_us()
+            self.waiting = True
+            self.engine.pausing.hold_writes(BY_SAFE_START)
+            self.advance()
+
+    def advance(self) -> None:
+        """Writes are delayed for `safe-start-delay`, and refused if the wait takes longer."""
+        if self.holding and self.engine.doors.cluster is not None:
+            self.holds_for_cluster()  # a node without slots is not asked
+        if not self.waiting:
+            return
+        settings = self.engine.config.settings
+        waited_us: i64 = max(0, self.engine.turn.now_us - self.since_us)
+        have_all: bool = 0 < settings.safe_start_replicas <= len(self.reported)
+        if not have_all and waited_us < settings.safe_start_delay * 1_000_000:
+            return
+        if have_all or not self.expects_replicas(waited_us):
+            self.log.notice(f"Safe start: accepting writes; {len(self.reported)} replicas have reported.")
+            self.enter(False, False)
+        elif not self.engine.gates.closed & GATE_GUARDED:
+            self.log.warning(
+                "Safe start: this server started empty, and refuses writes until its replicas have reported. "
+                "REPLICAOF NO ONE ends the wait."
+            )
+            self.enter(True, False)
+
+    def expects_replicas(self, waited_us: i64) -> bool:
+        """A first start and a lost disk look the same from here: only replicas can tell them apart."""
+        if self.engine.keyspace.size() > 0 or self.history.held().offset > 0:
             return False
+        if self.engine.config.settings.safe_start_replicas > 0:
+            return True
+        if self.reported or waited_us > DOUBTS_FOR_US:
+            return False
+        clients = self.engine.clients.values()
+        return len(self.expected) > 0 or any([client.name.startswith(b"sentinel-") for client in clients])
+
+    def enter(self, waiting: bool, holding: bool) -> None:
+        self.waiting = waiting
+        self.holding = holding
+        self.engine.gates.set(GATE_GUARDED, waiting or holding)
+        self.engine.gates.set(GATE_OUTDATED, holding)
+        self.engine.pausing.release_writes(BY_SAFE_START)
+
+    # -- replicas -----------------------------------------------------------------------------------------
+
+    def exchange(self, replica: Replica, text: bytes) -> bytes:
+        """REPLCONF copy: a guarded replica reports what it holds, and is told the same. Raises CommandError."""
+        copy = decode(text)
+        if copy is None:
+            raise CommandError(b"ERR REPLCONF copy: malformed replication history")
+        replica.copy = copy
+        offered = self.history.offered()
+        if not self.engine.is_replica and not self.engine.gates.closed & GATE_LOADING:
+            reason = sync_objection(offered, copy, text.endswith(REASSIGNED))
+            self.assess(replica, copy, reason or self.doubt(copy))
+        return encode(offered)
+
+    def doubt(self, copy: Copy) -> str:
+        """Before its first write, a primary also gives way to an unrelated replica that is further or larger."""
+        if self.decided or self.history.unchanged is None or copy.keys == 0:
+            return ""
+        if relation(self.history.offered(), copy) != UNRELATED or not self.is_outranked_by(copy):
+            return ""
+        return "it has another replication history, which is shorter"
+
+    def is_outranked_by(self, copy: Copy) -> bool:
+        own = self.history.held()
+        if copy.offset > own.offset or (own.offset == 0 and copy.keys > own.keys):
+            return True
+        return objection(own, copy) != ""
+
+    def refusal(self, replica: Replica, replication_id: bytes, offset: i64) -> bytes:
+        """The error for a PSYNC with these arguments; empty if it may proceed."""
+        if self.engine.is_replica:
+            return b""
         if not self.engine.config.settings.safe_start_guard:
-            is_late: bool = not self.holding and self.engine.turn.now_us - self.since_us > DOUBTS_FOR_US
-            if is_late or endpoint not in self.expected:
-                return False  # what was written here meanwhile counts more
+            return LATER if self.refuses_for_cluster(replica.endpoint(), replication_id, offset) else b""
+        if replica.copy is None and replica.is_server:
+            self.assess_unguarded(replica, replication_id, offset)
+        if replica.is_server and replica.endpoint() in self.refused:
+            return LATER
+        if self.holding:
+            return OUTDATED
+        if self.waiting and (replica.is_server or self.engine.keyspace.size() == 0):
+            return WAITING
+        self.history.is_shared = True
+        return b""
+
+    def assess_unguarded(self, replica: Replica, replication_id: bytes, offset: i64) -> None:
+        """All that is known of such a replica are the arguments of its PSYNC."""
+        has_followed: bool = is_replication_id(replication_id) and 1 < offset <= OFFSET_MAX
+        copy = Copy(0, replication_id.decode(), offset - 1) if has_followed else Copy(0)
+        reason = ""
+        if has_followed and not self.decided:
+            offered = self.history.offered()
+            reason = objection(offered, copy)
+            if relation(offered, copy) == UNRELATED and (not self.has_resumed or self.is_refused(copy)):
+                reason = "it has another replication history"
+        self.assess(replica, copy, reason)
+
+    def is_refused(self, copy: Copy) -> bool:
+        return copy.replication_id in self.refused.values()
+
+    def assess(self, replica: Replica, copy: Copy, reason: str) -> None:
+        """Act on a replica's report. `reason` is why this server's data set must not replace it, if any."""
+        endpoint = replica.endpoint()
+        if not reason:
+            self.refused.pop(endpoint, "")
+            if copy.offset > 0 and relation(self.history.offered(), copy) == CONTINUES:
+                self.has_resumed = True
+            if self.waiting and replica.is_server and len(self.reported) < REPLICAS_MAX:
+                self.reported.add(endpoint)
+                self.advance()
+            return
+        if endpoint not in self.refused:
+            if len(self.refused) >= REPLICAS_MAX:
+                del self.refused[next(iter(self.refused))]
+            self.log.warning(
+                f"Safe start: this server's data set does not replace that of replica {replica.label()}: {reason}. "
+                "REPLICAOF NO ONE on this server confirms its data set and discards the replica's."
+            )
+        self.refused[endpoint] = copy.replication_id
+        own = self.history.held()
+        is_stranger: bool = self.engine.doors.cluster is not None and endpoint not in self.expected
+        if is_stranger and own.keys > 0 and relation(own, copy) == UNRELATED:
+            return  # of another shard, whose primary had this address before
+        if own.offset > 0 and relation(own, copy) != BEHIND:
+            self.history.add_rival(copy.replication_id)  # so a failover does not discard its writes either
+        if not self.decided and self.history.unchanged is not None and self.is_outranked_by(copy):
+            self.give_way(endpoint, copy.offset + 1)
+
+    def give_way(self, endpoint: bytes, offset: i64) -> None:
+        self.asked_us = self.engine.turn.now_us
+        if endpoint in self.expected or len(self.asked) < REPLICAS_MAX:
+            self.asked[endpoint] = offset
+        if not self.holding:
+            self.enter(False, True)
+            if self.engine.config.settings.safe_start_guard:
+                self.disconnect_replicas()  # their offsets would go on growing
+            self.log.notice(
+                "Safe start: a replica has a history that this server has not, or more of it. Writes are refused until "
+                "this server is made a replica, or REPLICAOF NO ONE says that its data set is the right one."
+            )
+
+    # -- a node of a cluster ------------------------------------------------------------------------------
+
+    def refuses_for_cluster(self, endpoint: bytes, replication_id: bytes, offset: i64) -> bool:
+        """Without the directive: whether a former replica has a history that is not ours, or more of it."""
+        is_late: bool = not self.holding and self.engine.turn.now_us - self.since_us > DOUBTS_FOR_US
+        if self.decided or is_late or endpoint not in self.expected:
+            return False  # what was written here meanwhile counts more
         if replication_id == b"?" or offset <= 1:
             return False  # it has followed nobody
         stream = self.stream
         if stream.vouches_for(replication_id, offset) and offset <= stream.offset() + 1:
             self.decide()
             return False
-        self.asked_us = self.engine.turn.now_us
-        if endpoint in self.expected:
-            self.asked[endpoint] = offset
-        if not self.holding:
-            self.holding = True
-            self.engine.gates.set(GATE_GUARDED, True)
-            self.log.notice(
-                "Safe start: a replica has a history that this server has not, or more of it. Writes are refused until "
-                "this server is made a replica, or REPLICAOF NO ONE says that its data set is the right one."
-            )
+        self.give_way(endpoint, offset)
         return True
 
     def holds_for_cluster(self) -> bool:
         """Whether a replica with more data is there to take over. A replica that asks no longer does not count."""
-        if self.holding and self.expected and self.engine.turn.now_us - self.asked_us > ASKS_WITHIN_US:
-            self.holding = False
-            self.engine.gates.set(GATE_GUARDED, False)
+        if self.holding and self.engine.turn.now_us - self.asked_us > ASKS_WITHIN_US:
+            self.enter(False, False)
             self.log.notice("Safe start: the replica that may have more is gone; going on without it.")
         return self.holding
+
+    # -- the end ------------------------------------------------------------------------------------------
+
+    def confirm(self) -> None:
+        """REPLICAOF NO ONE: from now on this history counts as the continuation of those of the refused replicas."""
+        if self.refused:
+            past = self.stream.past.at(0, "", 0)
+            past.rivals = []
+            for replication_id in self.refused.values():
+                past.add_ancestor(replication_id, OFFSET_MAX, False)
+            self.stream.past = past
+            self.history.unchanged = None
+        self.decide()
 
     def decide(self) -> None:
         """End the guard: the data set of this server is the right one, or it is a replica now."""
         self.decided = True
-        self.holding = False
-        self.engine.gates.set(GATE_GUARDED, False)
+        self.refused = {}
+        self.enter(False, False)
+
+    def add_facts(self, facts: Facts) -> None:
+        if self.engine.config.settings.safe_start_guard and not self.engine.is_replica:
+            state = b"conflict" if self.refused else b"serving"
+            facts[b"safe_start_state"] = (
+                b"outdated" if self.holding else b"waiting" if self.waiting else state
+            )

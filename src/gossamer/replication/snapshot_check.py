@@ -15,10 +15,11 @@ from gossamer.rdb.reader import Reader
 
 @final
 class DiscardingTarget(LoadTarget):
-    """Keeps the function libraries and nothing else."""
+    """Keeps the function libraries, and counts the keys."""
 
     def __init__(self) -> None:
         self.functions: list[bytes] = []
+        self.keys: i64 = 0
 
     def add(
         self,
@@ -30,7 +31,7 @@ class DiscardingTarget(LoadTarget):
         frequency: i64,
         offset: i64,
     ) -> None:
-        pass
+        self.keys += 1
 
     def add_function(self, code: bytes) -> None:
         self.functions.append(code)

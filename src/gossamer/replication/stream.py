@@ -10,6 +10,7 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
+from gossamer.base.copies import Copy
 from gossamer.engine.doors import HEARS_REPLICAS, WriteFeed
 from gossamer.replication.backlog import BLOCK_BYTES, Backlog
 from gossamer.replication.requirements import may_require, of_write
@@ -33,6 +34,7 @@ class Stream(WriteFeed):
         self.replication_id: bytes = replication_id
         self.second_id: bytes = NO_ID  # of the history that this one goes on from
         self.second_offset: i64 = -1  # the first that the second id does not vouch for
+        self.past: Copy = Copy(0)  # all known earlier histories, for history.py; replaced at each change
         self.backlog: Backlog | None = None
         self.writer: ReplyWriter = ReplyWriter()
         self.database: i64 = -1
@@ -78,13 +80,21 @@ class Stream(WriteFeed):
         self.replication_id = replication_id
         self.second_id = NO_ID
         self.second_offset = -1
+        self.past = Copy(0)
 
     def promote(self, replication_id: bytes) -> None:
         """Begin a new history that continues the present one from here (PSYNC2)."""
+        self.past = self.as_ancestor()
         self.second_id = self.replication_id
         self.second_offset = self.offset() + 1
         self.replication_id = replication_id
         self.database = -1
+
+    def as_ancestor(self) -> Copy:
+        """The past of a history that begins here."""
+        past = self.past.at(0, "", 0)
+        past.add_ancestor(self.replication_id.decode(), self.offset(), False)
+        return past
 
     def vouches_for(self, replication_id: bytes, offset: i64) -> bool:
         """Whether a replica that has the named history up to this offset has the beginning of ours."""

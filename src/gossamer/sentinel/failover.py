@@ -17,7 +17,7 @@ from collections.abc import Callable
 from typing import Final
 
 from gossamer.base.event_log import LOG_NOTICE, LOG_WARNING
-from gossamer.sentinel import hello
+from gossamer.sentinel import data_sets, hello
 from gossamer.sentinel.core import SentinelCore
 from gossamer.sentinel.instances import (
     FAILOVER_IN_PROGRESS,
@@ -59,13 +59,25 @@ def start_if_needed(core: SentinelCore, primary: Instance) -> bool:
     if not primary.flags & OBJECTIVELY_DOWN or primary.flags & FAILOVER_IN_PROGRESS:
         return False
     pause_ms = primary.failover_timeout_ms * 2
-    if core.now_ms - primary.failover_start_ms < pause_ms:
+    if core.now_ms - primary.failover_start_ms < pause_ms and not may_retry_early(core, primary):
         if primary.failover_delay_logged_ms != primary.failover_start_ms:
             primary.failover_delay_logged_ms = primary.failover_start_ms
             when = core.door.time_text(primary.failover_start_ms + pause_ms)
             core.log(LOG_WARNING, b"Next failover delay: I will not start a failover before " + when)
         return False
     return start(core, primary)
+
+
+def may_retry_early(core: SentinelCore, primary: Instance) -> bool:
+    """Whether the last failover, this Sentinel's, found no replica, and one that has the lost data is there now."""
+    return (
+        primary.found_no_replica
+        and primary.leader_epoch == primary.failover_epoch
+        and any(
+            data_sets.refuses_primary(core, each) and is_eligible(core, primary, each)
+            for each in primary.replicas.values()
+        )
+    )
 
 
 def start(core: SentinelCore, primary: Instance, forced: bool = False) -> bool:
@@ -78,6 +90,7 @@ def start(core: SentinelCore, primary: Instance, forced: bool = False) -> bool:
         state.current_epoch -= 1
         return False
     primary.failover_state = FAILOVER_WAIT_START
+    primary.found_no_replica = False
     primary.flags |= FAILOVER_IN_PROGRESS | (FORCE_FAILOVER if forced else 0)
     primary.failover_epoch = state.current_epoch
     core.announce(LOG_WARNING, b"+new-epoch", b"%d" % state.current_epoch, primary)
@@ -132,8 +145,8 @@ def is_eligible(core: SentinelCore, primary: Instance, replica: Instance) -> boo
     return replica.primary_link_down_ms <= longest
 
 
-def preference(replica: Instance) -> tuple[bool, int, int, bool, bytes]:
-    """The replica with the smallest value is chosen: by priority, most data, run id (an unknown one last).
+def preference(replica: Instance) -> tuple[bool, int, int, int, bool, bytes]:
+    """The replica with the smallest value is chosen: by priority, offset, keys, run id (an unknown one last).
 
     A deposed primary comes last of all: it has writes of its own, but lacks those of the present primary.
     """
@@ -141,6 +154,7 @@ def preference(replica: Instance) -> tuple[bool, int, int, bool, bytes]:
         replica.is_deposed and replica.role_reported == ROLE_PRIMARY,
         replica.replica_priority,
         -replica.replica_offset,
+        -replica.keys if replica.replica_offset <= 1 else 0,
         not replica.run_id,
         replica.run_id.lower(),
     )
@@ -148,7 +162,9 @@ def preference(replica: Instance) -> tuple[bool, int, int, bool, bytes]:
 
 def select_replica(core: SentinelCore, primary: Instance) -> Instance | None:
     eligible = [each for each in primary.replicas.values() if is_eligible(core, primary, each)]
-    return min(eligible, key=preference) if eligible else None
+    others = [each for each in eligible if not (each.is_deposed and each.role_reported == ROLE_PRIMARY)]
+    better = [each for each in eligible if not data_sets.is_poorer(core, each, others)]
+    return min(better, key=preference) if better else None
 
 
 # -- the states ---------------------------------------------------------------------------------------------
@@ -194,6 +210,7 @@ def select_slave(core: SentinelCore, primary: Instance) -> None:
         return
     if replica is None:
         core.event(LOG_WARNING, b"-failover-abort-no-good-slave", primary)
+        primary.found_no_replica = True
         abort(core, primary)
         return
     core.event(LOG_WARNING, b"+selected-slave", replica)

@@ -211,6 +211,9 @@ class Instance:
         self.replica_primary_port: int = 0
         self.replica_primary_link_up: bool = False
         self.replica_offset: int = 0
+        self.keys: int = 0
+        self.refuses_primary: bool = False  # master_sync_refused
+        self.is_unguarded_restart: bool = False  # it started a short while ago, without safe-start-guard
         self.primary_reboot_since_ms: int = 0
         # of a primary: its directives
         self.quorum: int = 0
@@ -240,6 +243,7 @@ class Instance:
         self.failover_state_changed_ms: int = 0
         self.failover_start_ms: int = 0
         self.failover_delay_logged_ms: int = 0
+        self.found_no_replica: bool = False  # in the last failover that this Sentinel led
         self.promoted_replica: Instance | None = None
         self.switched_ms: int = 0  # when the primary's address last changed
 

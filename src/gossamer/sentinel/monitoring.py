@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from gossamer.base.event_log import LOG_WARNING
 from gossamer.resp.reply_reader import ErrorReply
-from gossamer.sentinel import hello
+from gossamer.sentinel import data_sets, hello
 from gossamer.sentinel.core import SentinelCore
 from gossamer.sentinel.doors import Reply
 from gossamer.sentinel.instances import (
@@ -43,6 +43,7 @@ def info_period_ms(core: SentinelCore, instance: Instance) -> int:
             primary.flags & (SUBJECTIVELY_DOWN | OBJECTIVELY_DOWN | FAILOVER_IN_PROGRESS)
             or instance.primary_link_down_ms != 0
             or instance.is_deposed
+            or instance.refuses_primary
         ):
             return FAST_INFO_PERIOD_MS
     return core.state.timings.info_period
@@ -138,6 +139,8 @@ def looks_down(core: SentinelCore, instance: Instance) -> bool:
     flags = instance.flags
     if not flags & PRIMARY:
         return False
+    if data_sets.has_lost_data(core, instance):
+        return True
     if (
         instance.role_reported == ROLE_REPLICA
         and now - instance.role_reported_ms > instance.down_after_ms + core.state.timings.info_period * 2

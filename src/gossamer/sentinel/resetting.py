@@ -47,6 +47,8 @@ def reset_primary(core: SentinelCore, primary: Instance, with_sentinels: bool, t
     primary.promoted_replica = None
     primary.run_id = b""
     primary.info_refreshed_ms = 0
+    primary.is_unguarded_restart = False
+    primary.found_no_replica = False
     primary.replica_primary_host = b""
     primary.link.oldest_ping_ms = now
     primary.link.last_ping_ms = 0

@@ -13,6 +13,7 @@ from typing import Final
 
 from gossamer.base.event_log import LOG_NOTICE, LOG_VERBOSE
 from gossamer.base.numbers import leading_integer
+from gossamer.sentinel import data_sets
 from gossamer.sentinel.adding import (
     InstanceError,
     add_replica,
@@ -36,7 +37,9 @@ def refresh(core: SentinelCore, instance: Instance, info: bytes) -> bytes:
     instance.info = info
     instance.primary_link_down_ms = 0
     role = b""
-    for line in info.split(b"\r\n"):
+    lines = info.split(b"\r\n")
+    data_sets.read_info(instance, lines)
+    for line in lines:
         field, _, value = line.partition(b":")
         if field == b"role":
             role = value

@@ -23,7 +23,7 @@ from gossamer.engine.observation.info_fields import (
     fields_of,
 )
 from gossamer.engine.observation.statistics import histogram_of, percentile_us
-from gossamer.engine.pausing import BY_FAILOVER, BY_SHUTDOWN
+from gossamer.engine.pausing import BY_FAILOVER, BY_SAFE_START, BY_SHUTDOWN
 
 ACTIVE_CLIENT_US: Final = 512_000
 SAFE_IN_INFO: Final = bytes.maketrans(b"#:\n\r", b"____")  # for words that scripts make up
@@ -86,6 +86,8 @@ class EngineFacts:
             reason, left_ms = b"client_pause", int(pausing.until_ms - self.engine.turn.now_us // 1000)
         elif pausing.holders & BY_SHUTDOWN:
             reason = b"shutdown_in_progress"
+        elif pausing.holders == BY_SAFE_START:
+            reason = b"safe_start"
         elif pausing.holders:
             reason = (
                 b"failover_in_progress" if pausing.holders & BY_FAILOVER else b"slot_migration_in_progress"

@@ -285,11 +285,13 @@ SECTIONS: Final = {
         master_sync_last_io_seconds_ago -
         master_link_down_since_seconds -
         master_sync_last_error -
+        master_sync_refused -
         replica_diverged -
         replica_diverged_reason -
         slave_priority -
         slave_read_only -
         replica_announced -
+        safe_start_state -
         connected_slaves 0
         min_slaves_good_slaves -
         slave* -

@@ -31,6 +31,7 @@ from gossamer.engine.doors import Doors
 from gossamer.engine.gates import (
     GATE_BUSY,
     GATE_DISK_ERROR,
+    GATE_GUARDED,
     GATE_MEMORY,
     GATE_READ_ONLY,
     GATE_REPLICAS,
@@ -63,7 +64,7 @@ from gossamer.engine.scripts.run import (
     command_flags,
     read_first_line,
 )
-from gossamer.resp.errors import OUT_OF_MEMORY, PRIMARY_DOWN, READ_ONLY_REPLICA, TOO_FEW_REPLICAS
+from gossamer.resp.errors import GUARDED, OUT_OF_MEMORY, PRIMARY_DOWN, READ_ONLY_REPLICA, TOO_FEW_REPLICAS
 
 CACHED_BY_EVAL_MAX: Final = 500  # since Valkey 8: if EVAL brought more scripts, the oldest are dropped
 
@@ -498,6 +499,8 @@ class Scripts:
             refusal = self.doors.hooks.disk_error()
             if refusal is not None:
                 return refusal
+        if against & GATE_GUARDED:
+            return GUARDED
         if against & GATE_REPLICAS and not running.wrote:
             return TOO_FEW_REPLICAS
         return None

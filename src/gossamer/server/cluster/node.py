@@ -95,8 +95,10 @@ class SystemClusterDoor(ClusterDoor):
     def primary_moved(self, ip: bytes, port: i64) -> None:
         link = self.node.replication
         had_data: bool = link.has_data
+        was_reassigned: bool = link.guard.is_reassigned
         self.follow(ip, port)
         link.has_data = had_data
+        link.guard.is_reassigned = was_reassigned
 
     def promote(self) -> None:
         self.node.engine.doors.role.promote()

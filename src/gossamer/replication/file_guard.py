@@ -1,0 +1,156 @@
+"""`safe-start-guard` for a server's own files: the snapshot and the AOF are two copies, and a save replaces one.
+
+Owns the comparison of the data set with the file that was not loaded, and with the snapshot that a save replaces.
+It reads only the header of a snapshot, and the last increment of an AOF.
+"""
+
+from __future__ import annotations
+
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.copies import BEHIND, Copy, objection, relation
+from gossamer.base.errors import CorruptError
+from gossamer.datatypes.value import Value
+from gossamer.persistence.aof_format import HISTORY_MARK, NEED_MORE, OFFSET_MARK, OTHER_ANNOTATION, AofScanner
+from gossamer.persistence.aof_loading import HISTORY_FIELD, HISTORY_OFFSET_FIELD, READ_BYTES, AofLoading
+from gossamer.persistence.manifest import decode_name
+from gossamer.persistence.persistence import LoadingFailed, Persistence
+from gossamer.rdb.input import Input
+from gossamer.rdb.reader import KeyAttributes, Reader, Visitor
+from gossamer.replication.history import History, copy_in_file, sync_objection
+
+ID_PREFIX_LENGTH: Final = 8
+
+
+@final
+class SnapshotHeader(Visitor):
+    def __init__(self) -> None:
+        self.aux: dict[bytes, bytes] = {}
+        self.keys: i64 = 0  # a lower bound: those of the first database
+
+    def on_aux(self, name: bytes, value: bytes) -> None:
+        self.aux[name] = value
+
+    def on_sizes(self, keys: i64, expires: i64) -> None:
+        self.keys = keys
+
+    def on_key(self, key: bytes, value: bytes | Value, attributes: KeyAttributes) -> None:
+        self.keys += 1
+
+
+@final
+class FileGuard:
+    def __init__(self, persistence: Persistence, history: History) -> None:
+        self.persistence: Persistence = persistence
+        self.history: History = history
+        persistence.prefers_snapshot = self.prefers_snapshot
+        persistence.check_unused_aof = self.check_unused_aof
+        persistence.snapshots.before_replacing = self.keep_better_snapshot
+
+    def is_on(self) -> bool:
+        return self.persistence.config.settings.safe_start_guard
+
+    def read_snapshot(self) -> Copy | None:
+        """None if there is no snapshot, or none that a server could load. Raises OSError."""
+        persistence = self.persistence
+        file = persistence.disk.open(persistence.snapshots.file_name())
+        if file is None:
+            return None
+        header = SnapshotHeader()
+        try:
+            source = Input(b"", file.read, int(file.size_bytes()))
+            reader = Reader(source, header, persistence.engine.limits, False)
+            reader.begin()
+            while header.keys == 0 and not reader.advance(1):
+                pass
+        except CorruptError as error:
+            persistence.log.warning(f"Safe start: cannot read {persistence.snapshots.file_name()}: {error}")
+            return None
+        finally:
+            file.close()
+        copy = copy_in_file(header.aux) or Copy(0)
+        copy.keys = max(copy.keys, header.keys)
+        return copy
+
+    def prefers_snapshot(self, loading: AofLoading | None) -> bool:
+        """With `appendonly yes`: whether to load the snapshot instead of this AOF, if there is one.
+
+        A primary does not choose, because an operator may have cut the AOF on purpose. Raises LoadingFailed, OSError.
+        """
+        snapshot = self.read_snapshot() if self.is_on() else None
+        if snapshot is None or loading is None:
+            return snapshot is not None
+        persistence = self.persistence
+        keys: i64 = persistence.engine.keyspace.size()
+        aof = copy_in_file(loading.history_aux()) or Copy(0)
+        aof.keys = keys
+        is_unused: bool = keys == 0 and loading.commands == 0 and aof.offset == 0
+        is_earlier: bool = aof.offset > 0 and (
+            relation(aof, snapshot) == BEHIND or aof.offset < snapshot.offset
+        )
+        reason = objection(aof, snapshot) if is_unused or is_earlier else ""
+        if reason and not persistence.starts_as_replica:
+            name = persistence.snapshots.file_name()
+            raise LoadingFailed(
+                f"Safe start: the append only file is a poorer copy than {name}: {reason}. Move the one that you "
+                f"do not want ({loading.directory} or {name}) out of the directory, and start again."
+            )
+        return reason != ""
+
+    def check_unused_aof(self) -> None:
+        """With `appendonly no`: refuse a snapshot that is behind the AOF. Raises LoadingFailed, OSError."""
+        aof = self.read_aof() if self.is_on() else None
+        if aof is None or aof.offset == 0:
+            return
+        snapshot = self.read_snapshot()
+        if snapshot is None or relation(snapshot, aof) == BEHIND:
+            directory = decode_name(self.persistence.config.settings.appenddirname)
+            raise LoadingFailed(
+                f"Safe start: appendonly is off, but the append only file in {directory} is further in the "
+                "replication history than the snapshot. Start with appendonly yes, or move that directory away."
+            )
+
+    def read_aof(self) -> Copy | None:
+        persistence = self.persistence
+        increments = persistence.rewrites.manifest.increments
+        directory = decode_name(persistence.config.settings.appenddirname)
+        file = persistence.disk.open(f"{directory}/{increments[-1].name}") if increments else None
+        if file is None:
+            return None
+        fields: dict[bytes, bytes] = {}
+        scanner = AofScanner(0, file.size_bytes())
+        try:
+            while True:
+                kind: i64 = scanner.next()
+                if kind == NEED_MORE:
+                    data = file.read(READ_BYTES)
+                    if not data:
+                        break
+                    scanner.feed(data)
+                elif kind == OTHER_ANNOTATION and scanner.annotation.startswith(HISTORY_MARK):
+                    fields = {HISTORY_FIELD: scanner.annotation.removeprefix(HISTORY_MARK).strip()}
+                elif kind == OTHER_ANNOTATION and scanner.annotation.startswith(OFFSET_MARK):
+                    fields[HISTORY_OFFSET_FIELD] = scanner.annotation.removeprefix(OFFSET_MARK).strip()
+        except CorruptError as error:
+            persistence.log.warning(f"Safe start: {increments[-1].name} is damaged: {error}")
+        finally:
+            file.close()
+        return copy_in_file(fields)
+
+    def keep_better_snapshot(self) -> None:
+        """Before a save replaces the snapshot: rename it if the data set is a poorer copy. Raises OSError.
+
+        Refusing the save would stop writes, and a second server in the directory would cause that again and again.
+        """
+        existing = self.read_snapshot() if self.is_on() else None
+        reason = "" if existing is None else sync_objection(self.history.offered(), existing, False)
+        if existing is None or not reason:
+            return
+        name = self.persistence.snapshots.file_name()
+        kept = f"{name}.kept-{existing.replication_id[:ID_PREFIX_LENGTH] or 'unknown'}"
+        self.persistence.disk.rename(name, kept)
+        self.persistence.log.warning(
+            f"Safe start: {name} is kept as {kept}. The data set is poorer: {reason}"
+        )

@@ -1,0 +1,160 @@
+"""The replica's side of `safe-start-guard`: it refuses a full sync from a primary that has a poorer data set.
+
+It learns what the primary holds before PSYNC, so a refusal costs the primary no fork: from `REPLCONF copy` if the
+primary is guarded too, else from INFO. If neither is allowed, the snapshot is checked before it replaces anything.
+"""
+
+from __future__ import annotations
+
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.copies import BEHIND, Copy, relation
+from gossamer.engine.doors import Facts
+from gossamer.engine.engine import Engine
+from gossamer.replication.history import COPY_OPTION, REASSIGNED, History, decode, encode, sync_objection
+from gossamer.replication.position import NO_OFFSET, is_replication_id, offset_of
+from gossamer.replication.safe_start import LATER, OUTDATED
+
+CONNECT_TIMEOUT_US: Final = 2_000_000  # a restarted primary waits only briefly, perhaps at a new address
+INFO_FIELDS_MAX: Final = 1024
+
+
+def copy_in_info(fields: dict[bytes, bytes], keys: i64) -> Copy | None:
+    """What the INFO of a server without the guard reveals about its data set."""
+    replication_id = fields.get(b"master_replid", b"")
+    offset: i64 = offset_of(fields.get(b"master_repl_offset", b""))
+    if not is_replication_id(replication_id) or offset == NO_OFFSET:
+        return None
+    copy = Copy(keys, replication_id.decode(), offset)
+    was_never_replica = fields.get(b"role") == b"master" and fields.get(b"total_net_repl_input_bytes") == b"0"
+    previous_id = fields.get(b"master_replid2", b"")
+    fork: i64 = offset_of(fields.get(b"second_repl_offset", b""))
+    if is_replication_id(previous_id) and fork > 0:
+        backlog_start: i64 = offset_of(fields.get(b"repl_backlog_first_byte_offset", b""))
+        copy.add_ancestor(previous_id.decode(), fork - 1, was_never_replica and backlog_start >= fork)
+    elif was_never_replica:
+        counters = [fields.get(name) for name in (b"rdb_last_load_keys_loaded", b"aof_enabled", b"sync_full")]
+        copy.began_empty = counters == [b"0", b"0", b"0"]
+    return copy
+
+
+@final
+class SyncGuard:
+    def __init__(self, engine: Engine, history: History) -> None:
+        self.engine: Engine = engine
+        self.history: History = history
+        self.is_reassigned: bool = False  # a command changed the primary, and no sync has followed yet
+        self.primary: Copy | None = None  # as of this handshake
+        self.info: dict[bytes, bytes] = {}
+        self.info_keys: i64 = 0
+        self.refusal: str = ""  # why the primary's data set was last refused
+        self.refused_us: i64 = 0
+        self.primary_is_outdated: bool = False  # another replica has more than it
+
+    def is_on(self) -> bool:
+        return self.engine.config.settings.safe_start_guard
+
+    def reset(self) -> None:
+        self.refusal = ""
+        self.is_reassigned = False
+        self.primary_is_outdated = False
+
+    def protected(self) -> Copy:
+        """A node that its cluster has given another primary, perhaps of another shard, protects only a conflict."""
+        own = self.history.held()
+        if self.is_reassigned and self.engine.doors.cluster is not None and not own.rivals:
+            return Copy(0, own.replication_id, 0)
+        return own
+
+    def begin_handshake(self) -> list[bytes]:
+        """The request that reports this replica's copy; empty without the guard."""
+        self.primary = None
+        self.info = {}
+        self.info_keys = 0
+        if not self.is_on():
+            return []
+        text = encode(self.protected()) + (REASSIGNED if self.is_reassigned else b"")
+        return [b"REPLCONF", COPY_OPTION, text]
+
+    def read_copy(self, line: bytes) -> bool:
+        """Whether the reply to that request is the primary's copy."""
+        self.primary = decode(line[1:]) if line.startswith(b"+") else None
+        return self.primary is not None
+
+    def read_info_line(self, line: bytes) -> None:
+        name, _, value = line.partition(b":")
+        if name.startswith(b"db") and value.startswith(b"keys="):
+            keys: i64 = offset_of(value[5:].partition(b",")[0])
+            if 0 < keys < 1 << 40 and self.info_keys < 1 << 40:
+                self.info_keys += keys
+        elif len(self.info) < INFO_FIELDS_MAX:
+            self.info[name] = value
+
+    def refuses_primary(self) -> bool:
+        """Decide before PSYNC, if the primary's copy is known."""
+        if self.primary is None:
+            self.primary = copy_in_info(self.info, self.info_keys)
+        self.info = {}
+        primary = self.primary
+        return primary is not None and self.refuses(primary)
+
+    def needs_snapshot_check(self) -> bool:
+        return self.is_on() and self.primary is None and self.engine.keyspace.size() > 0
+
+    def refuses_snapshot(self, keys: i64, replication_id: bytes, offset: i64) -> bool:
+        return self.needs_snapshot_check() and self.refuses(Copy(keys, replication_id.decode(), offset))
+
+    def refuses(self, primary: Copy) -> bool:
+        own = self.protected()
+        reason = sync_objection(primary, own, self.is_reassigned) if self.is_on() else ""
+        if not reason:
+            return False
+        if relation(primary, own) != BEHIND:
+            self.history.add_rival(primary.replication_id)  # it stays refused while it gains keys
+        self.note_refusal(reason)
+        return True
+
+    def note_postponed(self, line: bytes) -> None:
+        """The primary's error reply to PSYNC."""
+        self.primary_is_outdated = line[1:] == OUTDATED
+        if line[1:] == LATER and self.is_on():
+            self.note_refusal("it reports that it may have less than this replica")
+        else:
+            self.refusal = ""
+
+    def note_refusal(self, reason: str) -> None:
+        if not self.refusal:
+            self.engine.doors.log.warning(
+                f"Safe start: this replica keeps its data and refuses that of its primary: {reason}. To keep this "
+                "data, promote this server. To discard it, run REPLICAOF NO ONE on the primary if that has "
+                "safe-start-guard, or else CONFIG SET safe-start-guard no here until the sync is done."
+            )
+        self.refusal = reason
+        self.refused_us = self.engine.turn.now_us
+
+    def inherit_past(self) -> None:
+        """After a full sync, the primary's ancestors are this server's."""
+        primary = self.primary
+        if primary is not None:
+            primary.rivals = []
+            self.history.stream.past = primary
+
+    def note_synchronized(self) -> None:
+        self.reset()
+        self.history.unchanged = None
+
+    def add_facts(self, facts: Facts, is_up: bool) -> None:
+        if is_up or not self.is_on():
+            return
+        if self.refusal:
+            facts[b"master_sync_refused"] = self.refusal.replace(", ", "; ").replace(",", "").encode()
+            # Sentinels skip a replica whose link is down for long, because the primary would be far ahead of it.
+            facts[b"master_link_down_since_seconds"] = (
+                self.engine.turn.now_us - self.refused_us
+            ) // 1_000_000
+        elif self.primary_is_outdated or (
+            self.engine.keyspace.size() == 0 and self.history.held().offset == 0
+        ):
+            facts[b"slave_priority"] = 0  # Sentinels compare offsets, even those of different histories

@@ -1,0 +1,67 @@
+"""What INFO reveals about the data sets of a group, and what follows from it for a failover.
+
+Offsets of different histories cannot be compared, and a replica that restarted from its AOF may report none.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gossamer.base.copies import has_collapsed
+from gossamer.base.numbers import leading_integer
+from gossamer.sentinel.core import SentinelCore
+from gossamer.sentinel.instances import ROLE_PRIMARY, ROLE_REPLICA, Instance
+
+RESTARTED_WITHIN_S: Final = 300
+REFUSAL_VALID_MS: Final = 5000
+KEYS_MAX: Final = 1 << 60
+
+
+def read_info(instance: Instance, lines: list[bytes]) -> None:
+    fields = {name: value for name, _, value in (line.partition(b":") for line in lines)}
+    counts = [value[5:] for name, value in fields.items() if name[:2] == b"db" and value[:5] == b"keys="]
+    instance.keys = min(max(sum(leading_integer(count) for count in counts), 0), KEYS_MAX)
+    instance.refuses_primary = b"master_sync_refused" in fields
+    uptime_s = leading_integer(fields.get(b"uptime_in_seconds", b"%d" % RESTARTED_WITHIN_S))
+    instance.is_unguarded_restart = uptime_s < RESTARTED_WITHIN_S and b"safe_start_state" not in fields
+
+
+def refuses_primary(core: SentinelCore, replica: Instance) -> bool:
+    """Whether a replica with `safe-start-guard` has just reported that its primary has a poorer data set."""
+    primary = replica.primary
+    return (
+        replica.refuses_primary
+        and primary is not None
+        and replica.role_reported == ROLE_REPLICA
+        and abs(core.now_ms - replica.info_refreshed_ms) < REFUSAL_VALID_MS
+        and core.is_at(primary, replica.replica_primary_host, replica.replica_primary_port)
+    )
+
+
+def has_lost_data(core: SentinelCore, primary: Instance) -> bool:
+    """Whether a primary counts as down for its data set. A guarded one decides that itself, and fails PING.
+
+    One that has run for long has too many writes of its own to give way to a replica that comes late.
+    """
+    if not primary.is_unguarded_restart or primary.role_reported != ROLE_PRIMARY:
+        return False
+    return any(
+        refuses_primary(core, each) and each.replica_priority != 0 for each in primary.replicas.values()
+    )
+
+
+def is_poorer(core: SentinelCore, replica: Instance, others: list[Instance]) -> bool:
+    """Whether a replica should be passed over, whatever its priority and offset.
+
+    That is so if it followed a primary that lost its data, or has followed none and lacks most of the keys.
+    """
+    primary = replica.primary
+    if refuses_primary(core, replica) or primary is None:
+        return False
+    if has_lost_data(core, primary):
+        return any(refuses_primary(core, other) for other in others)
+    return any(
+        has_collapsed(other.keys, replica.keys)
+        and (replica.replica_offset <= 1 or refuses_primary(core, other))
+        for other in others
+    )

@@ -1,0 +1,400 @@
+"""safe-start-guard on real processes: a poorer data set never replaces a better one, and groups recover."""
+
+import shutil
+import threading
+from contextlib import ExitStack
+
+import pytest
+
+from support.clusters import ClusterOfProcesses
+from support.sentinels import NAME, QUICK_TIMINGS, SentinelProcess, read_from
+from support.servers import ServerAbsent, ServerProcess, wait_until
+
+GUARD = ("--safe-start-guard", "yes", "--safe-start-delay", "0")
+AOF = ("--appendonly", "yes")
+RDB = ("--save", "3600 1000000")
+PEERS = [pytest.param(kind, marks=pytest.mark.peers) for kind in ("redis-server", "valkey-server")]
+
+
+@pytest.fixture
+def start():
+    with ExitStack() as stack:
+
+        def start(*options, kind="gossamer", primary=None):
+            link = ["--replicaof", "127.0.0.1", str(primary.port)] if primary else []
+            try:
+                server = ServerProcess(kind, ["--repl-diskless-sync-delay", "0", *options, *link])
+            except ServerAbsent as absent:
+                pytest.skip(f"{absent} is not installed")
+            return stack.enter_context(server)
+
+        yield start
+
+
+def call(server, *words):
+    with server.client() as client:
+        reply = client.call(*words)
+    return reply.raw if reply.raw.startswith(b"-") else reply.value
+
+
+def info(server):
+    return dict(line.split(":", 1) for line in call(server, "INFO").decode().splitlines() if ":" in line)
+
+
+def fill(server, prefix, count):
+    assert call(server, "MSET", *[word for n in range(count) for word in (f"{prefix}{n}", "v")]) == b"OK"
+
+
+def await_copy(replica, keys):
+    def is_complete():
+        fields = info(replica)
+        busy = fields["aof_rewrite_in_progress"], fields["aof_rewrite_scheduled"]
+        return fields["master_link_status"] == "up" and busy == ("0", "0") and call(replica, "DBSIZE") == keys
+
+    wait_until(is_complete, 60, "the replica's copy")
+
+
+def await_state(primary, state):
+    wait_until(lambda: info(primary)["safe_start_state"] == state, 60, f"the state {state}")
+
+
+def await_refusal(replica):
+    wait_until(lambda: "master_sync_refused" in info(replica), 60, "the refusal")
+
+
+def lose_disk(server):
+    server.crash()
+    shutil.rmtree(server.directory)
+    server.directory.mkdir()
+
+
+def pair(start, *options, kind="gossamer"):
+    primary = start(*(GUARD if kind == "gossamer" else ()), *options, kind=kind)
+    replica = start(*GUARD, *options, primary=primary)
+    await_copy(replica, 0)
+    fill(primary, "old", 500)
+    await_copy(replica, 500)
+    return primary, replica
+
+
+@pytest.mark.parametrize("storage", [AOF, RDB, (*AOF, "--aof-checksum-enabled", "yes")])
+def test_an_empty_primary_gives_way_to_a_restarted_replica(start, storage):
+    primary, replica = pair(start, *storage)
+    replica.terminate()
+    lose_disk(primary)
+    primary.start()
+    replica.start()
+    await_state(primary, "outdated")
+    await_refusal(replica)
+    for words in (["PING"], ["SET", "k", "v"], ["EVAL", "return redis.call('SET', 'k', 'v')", "0"]):
+        assert call(primary, *words).startswith(b"-GUARDED")
+    fields = info(replica)
+    assert fields["slave_priority"] == "100" and int(fields["slave_repl_offset"]) > 0
+    call(replica, "REPLICAOF", "NO", "ONE")
+    call(primary, "REPLICAOF", "127.0.0.1", str(replica.port))
+    await_copy(primary, 500)
+
+
+def test_a_primary_with_a_truncated_aof_gives_way(start):
+    primary, replica = pair(start, *AOF)
+    (increment,) = primary.directory.glob("appendonlydir/*.incr.aof")
+    size = increment.stat().st_size
+    fill(primary, "last", 1)
+    await_copy(replica, 501)
+    replica.crash()
+    primary.crash()
+    increment.write_bytes(increment.read_bytes()[: size + 5])
+    primary.start()
+    replica.start()
+    await_state(primary, "outdated")
+    await_refusal(replica)
+    assert "restarted without the last" in info(replica)["master_sync_refused"]
+    assert (call(primary, "DBSIZE"), call(replica, "DBSIZE")) == (500, 501)
+
+
+def test_intact_restarts_and_commanded_deletions_need_no_operator(start):
+    primary, replica = pair(start, *AOF)
+    replica.crash()
+    for _ in range(2):
+        assert call(primary, "FLUSHALL") == b"OK"
+        primary.crash()
+        primary.start()
+    fill(primary, "new", 3)
+    replica.start()
+    await_copy(replica, 3)
+    assert info(primary)["safe_start_state"] == "serving"
+
+
+def test_an_empty_primary_acknowledges_nothing_until_its_replicas_have_reported(start):
+    primary = start("--safe-start-guard", "yes", "--safe-start-delay", "0", "--safe-start-replicas", "2")
+    first = start(*GUARD, primary=primary)
+    wait_until(lambda: "waits for its replicas" in first.log_tail(), 60, "the first report")
+    assert call(primary, "SET", "k", "v").startswith(b"-GUARDED")
+    assert call(primary, "PING") == b"PONG"
+    assert info(first)["slave_priority"] == "0"
+    start(primary=primary)
+    await_state(primary, "serving")
+    fill(primary, "k", 1)
+    await_copy(first, 1)
+
+
+def test_a_write_during_the_delay_waits_for_the_decision(start):
+    primary, replica = pair(start, *AOF)
+    replica.terminate()
+    lose_disk(primary)
+    primary.arguments += ["--safe-start-delay", "600"]
+    primary.start()
+    replies = []
+    writer = threading.Thread(target=lambda: replies.append(call(primary, "SET", "k", "v")))
+    writer.start()
+    wait_until(lambda: info(primary)["blocked_clients"] == "1", 60, "the delayed write")
+    assert call(primary, "PUBLISH", "__sentinel__:hello", "x") == 0
+    replica.start()
+    writer.join()
+    assert replies[0].startswith(b"-GUARDED")
+
+
+def test_a_lone_first_start_accepts_writes_after_the_delay(start):
+    assert call(start("--safe-start-guard", "yes", "--safe-start-delay", "1"), "SET", "k", "v") == b"OK"
+
+
+def test_a_late_replica_and_acknowledged_writes_both_stay_until_an_operator_decides(start):
+    primary, replica = pair(start, *AOF)
+    below = start(*GUARD, primary=replica)
+    await_copy(below, 500)
+    replica.terminate()
+    lose_disk(primary)
+    primary.start()
+    fill(primary, "new", 900)
+    replica.start()
+    await_refusal(replica)
+    await_state(primary, "conflict")
+    fill(primary, "more", 1)
+    assert [call(each, "DBSIZE") for each in (primary, replica, below)] == [901, 500, 500]
+    assert call(primary, "REPLICAOF", "NO", "ONE") == b"OK"
+    await_copy(replica, 901)
+    await_copy(below, 901)
+
+
+def test_a_failover_does_not_discard_the_writes_of_a_primary_in_conflict(start):
+    primary, replica = pair(start, *AOF)
+    replica.terminate()
+    lose_disk(primary)
+    primary.start()
+    fill(primary, "new", 20)
+    replica.start()
+    await_state(primary, "conflict")
+    call(replica, "REPLICAOF", "NO", "ONE")
+    primary.terminate()
+    primary.arguments += ["--replicaof", "127.0.0.1", str(replica.port)]
+    primary.start()
+    await_refusal(primary)
+    assert call(primary, "DBSIZE") == 20
+
+
+@pytest.mark.parametrize("kind", ["gossamer", *PEERS])
+def test_an_ordinary_failover_discards_the_last_writes_of_the_old_primary(start, kind):
+    primary = start(*GUARD, *AOF)
+    replica = start(*(GUARD if kind == "gossamer" else ()), kind=kind, primary=primary)
+    fill(primary, "old", 500)
+    await_copy(replica, 500)
+    call(replica, "REPLICAOF", "NO", "ONE")
+    fill(primary, "lost", 5)
+    call(primary, "REPLICAOF", "127.0.0.1", str(replica.port))
+    await_copy(primary, 500)
+
+
+@pytest.mark.parametrize("kind", PEERS)
+@pytest.mark.parametrize("info_rule", ["+info", "-info"])
+def test_a_replica_refuses_an_empty_redis_until_the_guard_is_switched_off(start, kind, info_rule):
+    primary = start("--user", "link", "on", ">secret", "+@all", info_rule, kind=kind)
+    credentials = ("--masteruser", "link", "--masterauth", "secret")
+    replica = start(*GUARD, *AOF, *credentials, "--repl-diskless-load", "swapdb", primary=primary)
+    fill(primary, "old", 500)
+    await_copy(replica, 500)
+    replica.terminate()
+    lose_disk(primary)
+    primary.start()
+    replica.start()
+    await_refusal(replica)
+    assert call(replica, "DBSIZE") == 500
+    assert info_rule == "-info" or info(primary)["sync_full"] == "0"
+    call(replica, "CONFIG", "SET", "safe-start-guard", "no")
+    await_copy(replica, 0)
+
+
+@pytest.mark.parametrize("kind", PEERS)
+def test_a_replica_refuses_a_redis_that_restarts_from_a_stale_snapshot(start, kind):
+    primary, replica = pair(start, kind=kind)
+    call(primary, "SAVE")
+    fill(primary, "last", 1)
+    await_copy(replica, 501)
+    primary.crash()
+    primary.start()
+    await_refusal(replica)
+    assert call(replica, "DBSIZE") == 501
+
+
+@pytest.mark.parametrize("kind", PEERS)
+def test_redis_loads_the_files_of_a_guarded_server(start, kind):
+    server = start(*GUARD, *AOF)
+    fill(server, "k", 10)
+    server.terminate()
+    server.kind, server.arguments = kind, list(AOF)
+    server.start()
+    assert call(server, "DBSIZE") == 10
+
+
+def test_without_the_guard_the_files_hold_no_history(start):
+    primary = start(*AOF)
+    fill(primary, "k", 1)
+    await_copy(start(primary=primary), 1)
+    call(primary, "SAVE")
+    (increment,) = primary.directory.glob("appendonlydir/*.incr.aof")
+    assert b"#" not in increment.read_bytes()
+    assert b"repl-history" not in (primary.directory / "dump.rdb").read_bytes()
+    assert call(primary, "REPLCONF", "copy", "x").startswith(b"-ERR Unrecognized REPLCONF option")
+
+
+# -- a server's own files -------------------------------------------------------------------------------------
+
+
+def restart(server, *arguments):
+    server.crash()
+    server.arguments = list(arguments)
+    server.start()
+
+
+def saved_without_aof(start):
+    server = start()
+    fill(server, "k", 500)
+    call(server, "SAVE")
+    return server
+
+
+def test_appendonly_beside_a_dump_keeps_the_data(start):
+    server = saved_without_aof(start)
+    restart(server, *GUARD, *AOF)
+    fill(server, "new", 1)
+    (server.directory / "dump.rdb").unlink()
+    restart(server, *GUARD, *AOF)
+    assert call(server, "DBSIZE") == 501
+
+
+def test_a_primary_does_not_start_from_an_unused_aof_beside_a_dump(start):
+    server = saved_without_aof(start)
+    restart(server, *AOF)
+    with pytest.raises(RuntimeError, match=r"poorer copy than dump\.rdb"):
+        restart(server, *GUARD, *AOF)
+    shutil.rmtree(server.directory / "appendonlydir")
+    server.start()
+    assert call(server, "DBSIZE") == 500
+
+
+def test_a_stale_aof_stops_a_primary_and_is_replaced_on_a_replica(start):
+    server = start(*GUARD, *AOF)
+    fill(server, "k", 500)
+    call(server, "CONFIG", "SET", "appendonly", "no")
+    fill(server, "later", 1)
+    call(server, "SAVE")
+    with pytest.raises(RuntimeError, match="earlier state"):
+        restart(server, *GUARD, *AOF)
+    empty = start()
+    as_replica = (*GUARD, *AOF, "--replicaof", "127.0.0.1", str(empty.port))
+    restart(server, *as_replica)
+    await_refusal(server)
+    wait_until(lambda: info(server)["aof_rewrite_in_progress"] == "0", 60, "the new AOF")
+    server.terminate()
+    (server.directory / "dump.rdb").unlink()
+    server.start()
+    assert call(server, "DBSIZE") == 501
+
+
+def test_a_stale_dump_is_not_loaded_beside_a_later_aof(start):
+    server = start(*GUARD, *AOF)
+    fill(server, "k", 500)
+    call(server, "SAVE")
+    fill(server, "later", 1)
+    with pytest.raises(RuntimeError, match="Start with appendonly yes"):
+        restart(server, *GUARD)
+    restart(server, *GUARD, *AOF)
+    assert call(server, "DBSIZE") == 501
+
+
+def test_a_save_keeps_the_snapshot_of_another_server_but_not_its_own(start):
+    first = start(*GUARD)
+    with ServerProcess("gossamer", GUARD, directory=first.directory) as second:
+        fill(first, "k", 5)
+        call(first, "SAVE")
+        call(first, "FLUSHALL")
+        call(first, "SAVE")
+        assert not list(first.directory.glob("*.kept-*"))
+        fill(first, "k", 500)
+        call(first, "SAVE")
+        good = (first.directory / "dump.rdb").read_bytes()
+        assert call(second, "SAVE") == b"OK"
+    assert [path.read_bytes() for path in first.directory.glob("dump.rdb.kept-*")] == [good]
+
+
+# -- groups ---------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("sentinel", "primary_kind"),
+    [
+        ("gossamer", "gossamer"),
+        pytest.param("redis-server", "gossamer", marks=pytest.mark.peers),
+        pytest.param("gossamer", "redis-server", marks=pytest.mark.peers),
+    ],
+)
+def test_sentinels_recover_a_group_whose_primary_and_one_replica_lost_their_disks(
+    start, sentinel, primary_kind
+):
+    primary = start(*(GUARD if primary_kind == "gossamer" else ()), *AOF, kind=primary_kind)
+    good, emptied = (start(*GUARD, *AOF, primary=primary) for _ in range(2))
+    fill(primary, "old", 500)
+    for replica in (good, emptied):
+        await_copy(replica, 500)
+    lines = [f"monitor {NAME} 127.0.0.1 {primary.port} 1", f"down-after-milliseconds {NAME} 500"]
+    lines.append(f"failover-timeout {NAME} {600_000 if sentinel == 'gossamer' else 2000}")
+    try:
+        monitor = SentinelProcess(sentinel, [f"sentinel {line}" for line in lines])
+        monitor.start()
+    except ServerAbsent as absent:
+        pytest.skip(f"{absent} is not installed")
+    with monitor:
+        monitor.call("SENTINEL", "DEBUG", *QUICK_TIMINGS)
+        wait_until(lambda: monitor.state("SENTINEL", "MASTER", NAME)["num-slaves"] == "2", 60, "the replicas")
+        good.terminate()
+        lose_disk(emptied)
+        lose_disk(primary)
+        wait_until(lambda: monitor.said("-failover-abort-no-good-slave"), 60, "a failover that fails")
+        if primary_kind == "gossamer":
+            primary.arguments += ["--safe-start-replicas", "2"]
+        for server in (emptied, primary, good):
+            server.start()
+        wait_until(lambda: monitor.primary_port() == good.port, 60, "the promotion")
+        servers = (good, emptied, primary)
+        wait_until(lambda: {read_from(each, "DBSIZE").value for each in servers} == {500}, 90, "three copies")
+
+
+def test_a_cluster_replica_that_restarted_from_its_aof_takes_over_from_an_empty_primary():
+    with ClusterOfProcesses(["gossamer"], shards=1, replicas=1, arguments=[*GUARD, *AOF]) as cluster:
+        primary, replica = cluster.nodes
+        fill(primary, "{a}", 500)
+        await_copy(replica, 500)
+        replica.crash()
+        primary.crash()
+        shutil.rmtree(primary.directory / "appendonlydir")
+        primary.start()
+        replica.start()
+        wait_until(lambda: info(primary)["role"] == "slave", 60, "the takeover")
+        await_copy(primary, 500)
+
+
+def test_a_cluster_replica_may_move_to_a_smaller_shard():
+    with ClusterOfProcesses(["gossamer"], shards=2, replicas=1, arguments=GUARD) as cluster:
+        fill(cluster.nodes[0], "{b}", 500)
+        await_copy(cluster.nodes[2], 500)
+        assert cluster.call(2, "CLUSTER", "REPLICATE", cluster.node_id(1)) == b"+OK\r\n"
+        await_copy(cluster.nodes[2], 0)
