@@ -4,7 +4,7 @@ groups:
   - name: gossamer-stat
     rules:
       - alert: RedisMonitorDown # without the monitor no other rule can fire
-        expr: absent(redis_up) or (up == 0 and on (job, instance) count_over_time(redis_up[1d]))
+        expr: absent(redis_monitor_up) or (up == 0 and on (job, instance) count_over_time(redis_monitor_up[1d]))
         for: 2m
         labels: {severity: critical}
         annotations:

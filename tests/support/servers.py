@@ -99,11 +99,15 @@ RELEASES = (
 )  # fmt: skip
 
 
+def peers_directory() -> Path:
+    """Where tools/install-peers puts its prefixes."""
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
+    return Path(os.environ.get("GOSSAMER_PEERS") or cache / "gossamer" / "peers")
+
+
 def packaged_program(kind: str, tool: str = "server") -> str | None:
     """The path of a program of one of RELEASES; `tool` is "server", "cli", "benchmark", "sentinel" and so on."""
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
-    root = Path(os.environ.get("GOSSAMER_PEERS") or cache / "gossamer" / "peers")
-    program = root / kind / "bin" / f"{kind.partition('-')[0]}-{tool}"
+    program = peers_directory() / kind / "bin" / f"{kind.partition('-')[0]}-{tool}"
     return str(program) if program.exists() else None
 
 

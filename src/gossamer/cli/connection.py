@@ -9,7 +9,7 @@ import argparse
 from typing import Final
 
 from gossamer.cli.options import Arguments, Option, UsageError, flag
-from gossamer.ops.common.targets import Access, Target, Tls, parse_target, read_password
+from gossamer.ops.common.targets import Access, Target, Tls, parse_target, password_from_file
 
 TARGET_HELP: Final = "HOST:PORT, redis://..., sentinel://HOST:PORT/NAME, or @NAME from the targets file"
 DEFAULT_TARGET: Final = "127.0.0.1:6379"
@@ -52,7 +52,7 @@ def access_of(arguments: Arguments) -> Access:
 
         arguments.password, arguments.askpass = getpass.getpass("Please input password: "), False
     elif arguments.password_file:  # read only once: it may be a pipe
-        arguments.password, arguments.password_file = read_password(arguments.password_file), ""
+        arguments.password, arguments.password_file = password_from_file(arguments.password_file), ""
     tls = Tls(
         arguments.cacert,
         arguments.cert,

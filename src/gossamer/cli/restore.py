@@ -74,11 +74,14 @@ def restore(arguments: Arguments) -> int:
     from gossamer.ops.backup.live_copy import LiveCopy
     from gossamer.ops.backup.restore_jobs import run_restore
     from gossamer.ops.common.progress import Progress
+    from gossamer.ops.data.sources import is_server
 
     options = options_of(arguments, arguments.backup, arguments.target)
     options.replaces, options.allows_loss = arguments.replace, arguments.allow_loss
     options.if_empty, options.if_backup_exists = arguments.if_empty, arguments.if_backup_exists
-    options.dry_run = arguments.dry_run
+    options.dry_run, options.scans = arguments.dry_run, arguments.scan
+    if options.scans and not is_server(arguments.backup):
+        raise UsageError("--scan needs a live system as the source")
     progress = Progress(sys.stderr, arguments.progress)
     target = arguments.target
     if not target.endswith(".rdb"):
@@ -125,12 +128,13 @@ OPTIONS: Final = (
     ),
     flag("--replace", help="overwrite existing keys; with --follow, restart an interrupted copy"),
     flag("--allow-loss", help="succeed even if the target evicts keys or cannot hold everything"),
+    flag("--scan", help="read a live source by SCAN and DUMP; not a point-in-time snapshot"),
     flag("--if-empty", help="do nothing if the target holds data"),
     flag("--if-backup-exists", help="do nothing if there is no backup"),
     flag(
         "--follow",
         help="copy a live system, then keep applying its writes; SIGUSR1 switches over",
-        not_with="--to --system --replay-server --if-backup-exists --key-file",
+        not_with="--to --system --replay-server --if-backup-exists --key-file --scan",
         needs="@write pfcount command publish spublish multi exec client|pause client|unpause",
     ),
     PROGRESS,

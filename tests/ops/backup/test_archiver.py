@@ -110,7 +110,6 @@ def test_the_last_write_before_a_crash_of_the_source_is_restorable(server, tmp_p
 
 @pytest.mark.peers
 def test_the_archive_continues_after_an_sftp_outage(server, tmp_path, monkeypatch):
-    monkeypatch.setattr("gossamer.ops.stores.sftp.RETRY_PAUSES_S", ())
     with ssh_server(tmp_path) as (port, program), closing(Link(port, 0)) as link:
         monkeypatch.setenv("GOSSAMER_SSH", program)
         with following(server.port, f"sftp://127.0.0.1:{link.port}{tmp_path}/store", every_s=0.3) as lines:

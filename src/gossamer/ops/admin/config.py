@@ -12,6 +12,7 @@ from fnmatch import fnmatchcase
 from typing import Final
 
 from gossamer.base.quoting import quote
+from gossamer.ops.admin.replication_login import stale_logins
 from gossamer.ops.admin.system_nodes import OpenSystem, Server, open_system
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.view import wait_for
@@ -21,6 +22,7 @@ from gossamer.ops.common.targets import Target
 SECRETS: Final = frozenset(
     ("requirepass", "masterauth", "primaryauth", "tls-key-file-pass", "tls-client-key-file-pass")
 )
+LOGINS: Final = frozenset(("requirepass", "masterauth", "primaryauth", "masteruser", "primaryuser"))
 # Directives that are meant to differ from server to server.
 OWN: Final = (
     "port", "tls-port", "bind", "bind-source-addr", "unixsocket", "dir", "dbfilename", "logfile", "pidfile", "aclfile",
@@ -141,11 +143,27 @@ def run_set(session: Session, target: Target, wanted: Settings) -> int:
             change_all(session, changed, before, wanted)
         elif session.options.dry_run:
             return 0
-        status = 0
-        for server in opened.servers:  # even without a change: an earlier run may have been killed here
-            status |= write_file(session, server, wanted)
-        session.say(f"[OK] {len(opened.servers)} servers have the new settings.")
-        return status
+        # Even without a change: an earlier run may have been killed here.
+        unsaved = sum(write_file(session, server, wanted) for server in opened.servers)
+        if not LOGINS.isdisjoint(wanted):
+            warn_of_stale_logins(session, opened, target, wanted)
+        done = f"{len(opened.servers)} servers have the new settings"
+        session.say(f"[ERR] {done}, but {unsaved} could not save them." if unsaved else f"[OK] {done}.")
+        return 1 if unsaved else 0
+
+
+def warn_of_stale_logins(session: Session, opened: OpenSystem, target: Target, wanted: Settings) -> None:
+    settings = {str(server): settings_of(server) for server in opened.servers}
+    warnings = [
+        f"{stale} Run `gossamer config set TARGET masterauth ...`."
+        for stale in stale_logins(opened.system, settings, target.access, session.connect)
+    ]
+    if "requirepass" in wanted and opened.system.sentinels:
+        name = opened.system.sentinel_name
+        warnings.append(f"Each Sentinel needs the new password too: SENTINEL SET {name} auth-pass ...")
+    session.document["warnings"] = warnings
+    for warning in warnings:
+        session.say(f"[WARNING] {warning}")
 
 
 def current(server: Server, wanted: Settings) -> Settings:

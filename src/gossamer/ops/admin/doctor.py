@@ -13,10 +13,11 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from gossamer.ops.admin.config import differences
+from gossamer.ops.admin.replication_login import StaleLogin, stale_logins
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.view import ranges_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
-from gossamer.ops.common.discovery import Connect, SeveralPrimaries, parse_nodes
+from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, parse_nodes
 from gossamer.ops.common.targets import Access, Address, Target, parse_address
 from gossamer.ops.monitor.alerts import CRITICAL, NOTICE, SEVERITIES, WARNING, size
 from gossamer.ops.monitor.monitor import Monitor, connect_leniently
@@ -30,6 +31,7 @@ SENTINELS_MIN: Final = 3
 UNHEALTHY: Final = 3
 REMEDIES: Final = {
     "down": "Start it, or check its log; `gossamer cluster forget --dead` removes dead cluster nodes.",
+    "login": "Check the user and the password; for tokens that expire, use `password-command`.",
     "two-primaries": "Demote the one with the older data with REPLICAOF, then find out why that was not automatic.",
     "slots": "Run `gossamer cluster fix`.",
     "memory": "Raise maxmemory, add servers, or analyze the memory with `gossamer rdb`.",
@@ -44,7 +46,7 @@ REMEDIES: Final = {
 KINDS: Final = (
     *REMEDIES, "failover", "no-maxmemory", "persistence-off", "no-password", "no-config", "open-slots", "short-backlog",
     "no-replica", "same-host", "no-sentinel", "slow-fork", "no-room-to-fork", "no-quorum", "few-sentinels", "versions",
-    "config-differs",
+    "config-differs", "masterauth",
 )  # fmt: skip
 
 
@@ -70,6 +72,7 @@ class Evidence:
     passwordless: list[str] = field(default_factory=list)  # servers that answer without a password
     quorums: dict[str, str] = field(default_factory=dict)  # Sentinel -> its reply about quorum and majority
     open_slots: dict[str, list[int]] = field(default_factory=dict)  # migrating or importing, by address
+    stale_logins: list[StaleLogin] = field(default_factory=list)
 
 
 def run_doctor(
@@ -129,6 +132,9 @@ def gather(targets: list[Target], connect: Connect) -> Evidence:
                 pass  # managed services refuse this; `unchecked` reports it
             if is_open(address, link.access, connect):
                 evidence.passwordless.append(str(address))
+        for system in monitor.systems:
+            members = System(system.kind, system.shards)
+            evidence.stale_logins += stale_logins(members, evidence.settings, system.access(), connect)
         return evidence
     finally:
         monitor.close()
@@ -192,6 +198,13 @@ def examine(evidence: Evidence) -> list[Finding]:
         if node.role == PRIMARY:
             findings += [*backlog(node, evidence), *replicas(node, nodes, evidence)]
     findings += [*room_to_fork(nodes, evidence), *sentinels(evidence), *unlike(nodes, evidence)]
+    findings += [
+        Finding(
+            WARNING, "masterauth", str(stale.server), "Its masterauth is missing or out of date", str(stale),
+            "`gossamer config set TARGET masterauth ...`",
+        )
+        for stale in evidence.stale_logins
+    ]  # fmt: skip
     merged: dict[tuple[str, ...], Finding] = {}
     for found in findings:
         key = (found.severity, found.kind, found.text, found.why, found.remedy)

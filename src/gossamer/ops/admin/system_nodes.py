@@ -12,7 +12,16 @@ from dataclasses import dataclass, field
 from types import TracebackType
 
 from gossamer.ops.cluster.session import Stop
-from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, info_fields, text_of
+from gossamer.ops.common.client import (
+    Connection,
+    LoginRefused,
+    Refused,
+    Reply,
+    Unreachable,
+    Word,
+    info_fields,
+    text_of,
+)
 from gossamer.ops.common.discovery import (
     OTHER_SERVER,
     Connect,
@@ -129,7 +138,7 @@ def open_system(target: Target, connect: Connect = Connection, only_primaries: b
                     raise server.connection.lost(OTHER_SERVER)
             except (Unreachable, Refused) as error:
                 opened.servers = [each for each in opened.servers if each.node is not node]
-                reason = error.reason if isinstance(error, Unreachable) else str(error)
+                reason = error.reason if isinstance(error, Unreachable | LoginRefused) else str(error)
                 opened.absent.append((node, reason))
     except BaseException:
         opened.__exit__(None, None, None)

@@ -73,6 +73,7 @@ class Receiver:
         except BaseException:
             self.feed.close()
             raise
+        store.retries.period_s = 0.0  # the archiver retries without a limit, and confirms moments meanwhile
         folder = stream_folder(backup.manifest.name, index)
         self.writer = SegmentWriter(store, folder, self.record.offset, backup.options.key)
         self.frames: deque[tuple[int, bytes]] = deque()  # not handed to the writer yet

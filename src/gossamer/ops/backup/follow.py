@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
 from gossamer.base.errors import CorruptError
@@ -27,7 +28,7 @@ from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError
-from gossamer.ops.data.replica_snapshot import SnapshotRefused
+from gossamer.ops.data.replica_snapshot import ReadTooSlowly, SnapshotRefused
 from gossamer.ops.stores.stores import Store, StoreError
 
 RETRY_S: Final = 10.0
@@ -54,6 +55,7 @@ def follow(
     settings = options.backup
     retry_s = TURN_S
     missing = "stopped before the first backup was complete"
+    open_store = partial(stoppable, open_store, stop)
     try:
         while not stop.is_set():
             try:
@@ -62,7 +64,7 @@ def follow(
                 )
                 following = begin(Archiver(backup, open_store, options.segment_s, say), stop)
             except FAILURES as error:
-                if archiver is None:
+                if archiver is None and not isinstance(error, ReadTooSlowly):
                     raise
                 say(str(error) if stop.is_set() else f"{error}; retrying")
                 stop.wait(retry_s := min(retry_s * 4, RETRY_S))
@@ -79,6 +81,12 @@ def follow(
             missing = archiver.stop()
     if missing:
         raise BackupError(missing)
+
+
+def stoppable(open_store: Callable[[], Store], stop: threading.Event) -> Store:
+    store = open_store()
+    store.retries.stop = stop
+    return store
 
 
 def begin(archiver: Archiver, stop: threading.Event) -> Archiver:

@@ -42,6 +42,7 @@ class Choice:
     to_ms: int = NEWEST_SNAPSHOT  # or LATEST, or a point in time
     system: str = ""
     replay_server: str = ""  # the command that starts the server which replays an archive; empty: Gossamer
+    scans: bool = False  # read a live system by SCAN and DUMP even if replication is allowed
 
 
 class NoBackup(DataError):
@@ -74,7 +75,7 @@ def parts_of(
             if word.startswith("sftp://"):
                 raise NothingThere(without_passwords(word))
         if is_server(word):
-            live = LiveSource(parse_target(word, access), connect, say)
+            live = LiveSource(parse_target(word, access), connect, say, choice.scans)
             live.scope = scope
             parts = live.parts()
         else:

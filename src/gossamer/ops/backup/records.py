@@ -19,6 +19,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
 from gossamer.ops.common.discovery import SLOTS
+from gossamer.ops.common.targets import shown_name
 from gossamer.ops.stores.encryption import SealedReader, mac_of
 from gossamer.ops.stores.stores import Absent, Store, StoreError, open_place
 
@@ -233,7 +234,7 @@ def backups_in(store: Store, key: bytes | None = None, system: str = "") -> list
     catalog = read_catalog(store)
     for error in catalog.unreadable.values():
         raise StoreError(f"{error}; name an intact backup as STORE/NAME")
-    names = ", ".join(catalog.systems())
+    names = ", ".join(map(shown_name, catalog.systems()))
     backups = catalog.of_system(system or catalog.backups[0].system) if catalog.backups else []
     if not system and len(backups) < len(catalog.backups):
         raise StoreError(f"{store.place} holds backups of several systems; choose one with --system: {names}")

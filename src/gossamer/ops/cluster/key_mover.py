@@ -20,6 +20,8 @@ from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.client import Connection, Refused, Word, text_of
 from gossamer.ops.common.guard import check_change
+from gossamer.ops.common.passwords import current, renewed
+from gossamer.ops.common.refusals import is_login_error
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.dataset import DataError
 from gossamer.resp.reply_reader import ErrorReply
@@ -94,10 +96,12 @@ class KeyMover:
         place = next(
             (n.address for n in source.known if n.node_id == self.target.node_id), self.target.address
         )
-        words = migrate_words(place, source.database, options.timeout_ms, options.access, replaces)
         source.connection.set_timeout(options.timeout_ms / 1000 * 2 + 5)
         deadline_s = time.monotonic() + min(options.timeout_ms / 1000, RETRY_FOR_S)
+        may_renew = True
         while True:
+            sent = current(options.access.password)
+            words = migrate_words(place, source.database, options.timeout_ms, options.access, replaces)
             try:
                 if self.forms_differ:
                     return self.migrate_unambiguous(words, keys)
@@ -106,6 +110,13 @@ class KeyMover:
             except Refused as error:
                 if any(part in refusal(error) for part in ("BUSYKEY", *NOT_LOADED)):
                     return False
+                if (
+                    may_renew
+                    and is_login_error(error.error.message)
+                    and renewed(options.access.password, sent)
+                ):
+                    may_renew = False
+                    continue
                 if time.monotonic() > deadline_s or not any(part in refusal(error) for part in TRANSIENT):
                     raise
             time.sleep(RETRY_S)
@@ -236,9 +247,9 @@ def migrate_words(
     if replaces:
         words.append("REPLACE")
     if access.user:
-        words += ["AUTH2", access.user, access.password]
+        words += ["AUTH2", access.user, current(access.password)]
     elif access.password:
-        words += ["AUTH", access.password]
+        words += ["AUTH", current(access.password)]
     return words
 
 

@@ -14,12 +14,15 @@ import select
 import shlex
 import socket
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from types import TracebackType
 from typing import TYPE_CHECKING, Final
 
 from gossamer.base.errors import ProtocolError
 from gossamer.ops.common.guard import ReadOnlyError, check_change, is_dry_run
+from gossamer.ops.common.passwords import RenewablePassword, current, note_accepted, renewed
 from gossamer.ops.common.read_commands import first_write
+from gossamer.ops.common.refusals import is_denial, is_login_error
 from gossamer.ops.common.targets import EMBEDDED_FOLDER, Access, Address, Tls
 from gossamer.resp.reply_reader import NOTHING, ErrorReply, PushReply, ReplyReader
 from gossamer.resp.requests import request_bytes
@@ -32,6 +35,7 @@ TUNNEL_TIMEOUT_S: Final = 20.0  # ssh has to log in first
 READ_BYTES: Final = 1 << 16
 SEND_BYTES: Final = 1 << 20
 REPLY_LIMIT_BYTES: Final = 1 << 30
+LOGIN_REFUSED: Final = "login refused"
 
 
 class LargeWord(tuple[bytes, ...]):
@@ -62,6 +66,23 @@ class Refused(Exception):
     def code(self) -> str:
         """The first word of the error: NOAUTH, LOADING, MOVED."""
         return self.error.code().decode("latin-1")
+
+    def is_denial(self) -> bool:
+        """Whether the command is not available to us, as opposed to failing for now."""
+        return is_denial(self.error.message)
+
+
+class LoginRefused(Refused):
+    """The server is there, but does not accept the user or the password."""
+
+    def __init__(self, address: Address, error: ErrorReply, detail: str = "") -> None:
+        super().__init__(address, error)
+        detail = f"; {detail}" if detail else ""
+        self.reason = f"{LOGIN_REFUSED}: {text_of(error.message)}{detail}"
+        self.args = (f"{self} ({LOGIN_REFUSED}{detail})",)
+
+    def is_denial(self) -> bool:
+        return False
 
 
 def encode(words: Iterable[Word]) -> bytes:
@@ -99,6 +120,10 @@ class Connection:
             set()
         )  # commands that this server flags as read-only, such as a module's
         self.tunnel: Tunnel | None = None
+        self.login = ("", "")  # the user and the password that the server accepted
+        self.sent_password = ""
+        self.in_transaction = False
+        self.timeout_s = timeout_s
         self.socket = self.connect(timeout_s)
         try:
             self.wait_for_tunnel(timeout_s)
@@ -162,35 +187,87 @@ class Connection:
         self.socket.settimeout(timeout_s)
 
     def log_in(self) -> None:
-        """Any address may turn out to be a Sentinel, which can have another password than its servers, or none."""
+        """Any address may turn out to be a Sentinel, which can have another password than its servers, or none.
+
+        Passwords are renewed only after both have failed, or each connection to a Sentinel would run a command.
+        """
         access = self.access
-        try:
-            self.authenticate(access.user, access.password)
-            if access.sentinel_password and not access.password:
-                self.call("INFO", "server")  # shows whether a login is required
-        except Refused:
-            if not self.log_in_to_sentinel():
-                raise
+        for may_renew in (True, False):
+            sent = current(access.password), current(access.sentinel_password)
+            try:
+                self.authenticate(access.user, access.password)
+                if access.sentinel_password and not access.password:
+                    self.exchange(["INFO", "server"])  # shows whether a login is required
+                return
+            except Refused as refused:
+                if self.log_in_to_sentinel():
+                    return
+                if not (
+                    may_renew
+                    and any([renewed(access.password, sent[0]), renewed(access.sentinel_password, sent[1])])
+                ):
+                    raise login_error(refused, access.password) from None
+            self.close()  # some services end the connection after a refusal
+            self.reader = ReplyReader(REPLY_LIMIT_BYTES)
+            self.socket = self.connect(self.timeout_s)
+            self.wait_for_tunnel(self.timeout_s)
 
     def authenticate(self, user: str, password: str) -> None:
         if user or password:
-            self.call("AUTH", *([user] if user else []), password)
+            self.sent_password = current(password)
+            self.exchange(["AUTH", *([user] if user else []), self.sent_password])
+            self.login = (user, password)
+            note_accepted(password)
 
     def log_in_to_sentinel(self) -> bool:
         try:
             self.authenticate(self.access.sentinel_user, self.access.sentinel_password)
-            return mode_in(info_fields(text_of(self.call("INFO", "server")))) == "sentinel"
+            return mode_in(info_fields(text_of(self.exchange(["INFO", "server"])))) == "sentinel"
         except (Refused, Unreachable):
             return False
 
+    def refresh_login(self) -> None:
+        """Send the new token before the server closes the connection for the old one. No reply may be pending."""
+        user, password = self.login
+        if isinstance(password, RenewablePassword) and not self.in_transaction:
+            if current(password) != self.sent_password:
+                with suppress(Refused):  # the old login stays valid, or the next request reports it
+                    self.authenticate(user, password)
+
+    def log_in_again(self, reply: Reply) -> bool:
+        """If a reply says that the login has expired, renew it. The refused request was not executed."""
+        user, password = self.login
+        if not (password and is_expired_login(reply)) or self.in_transaction:
+            return False
+        renewed(password, self.sent_password)
+        try:
+            self.authenticate(user, password)
+        except Refused as refused:
+            raise login_error(refused, password) from None
+        return True
+
     # -- asking -------------------------------------------------------------------------------------------
 
-    def call(self, *words: Word) -> Reply:
-        """The reply to one request. Raises Refused and Unreachable."""
+    def exchange(self, words: Sequence[Word]) -> Reply:
         self.send(words)
         reply = self.receive()
         if isinstance(reply, ErrorReply):
             raise Refused(self.address, reply)
+        return reply
+
+    def call(self, *words: Word) -> Reply:
+        """The reply to one request. Raises Refused and Unreachable."""
+        self.refresh_login()
+        if words[0] in ("EXEC", "DISCARD"):
+            self.in_transaction = False
+            return self.exchange(words)
+        try:
+            reply = self.exchange(words)
+        except Refused as refused:
+            if not self.log_in_again(refused.error):
+                raise
+            reply = self.exchange(words)
+        self.in_transaction |= words[0] == "MULTI"
         return reply
 
     def call_integer(self, *words: Word) -> int:
@@ -216,6 +293,20 @@ class Connection:
 
     def call_each(self, requests: Sequence[Sequence[Word]]) -> list[Reply]:
         """Send several requests together. Returns their replies; an error is an ErrorReply in its place."""
+        self.refresh_login()
+        replies = self.exchange_each(requests)
+        if replies and is_expired_login(replies[-1]):
+            first = next(i for i, each in enumerate(replies) if is_expired_login(each))
+            # The rest of a transaction must not run on its own.
+            self.in_transaction |= any(text_of(words[0]) == "MULTI" for words in requests[:first])
+            if self.log_in_again(replies[-1]):
+                first -= first > 0 and text_of(requests[first - 1][0]) == "ASKING"
+                replies[first:] = self.exchange_each(requests[first:])
+            elif self.in_transaction:
+                raise self.lost("the login expired during a transaction")
+        return replies
+
+    def exchange_each(self, requests: Sequence[Sequence[Word]]) -> list[Reply]:
         if requests and LargeWord in map(type, requests[-1]):
             self.send_bytes(b"".join([encode(words) for words in requests[:-1]]))
             send_large(self, requests[-1])
@@ -321,6 +412,19 @@ class Connection:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
+
+
+def is_expired_login(reply: Reply) -> bool:
+    """Only the code counts: other errors may quote a login error, as those of MIGRATE and of scripts do."""
+    return isinstance(reply, ErrorReply) and reply.code() in (b"NOAUTH", b"WRONGPASS")
+
+
+def login_error(refused: Refused, password: str) -> Refused:
+    """The reply to AUTH is also the first chance for errors of the connection, such as too many clients."""
+    if not (is_login_error(refused.error.message) or refused.is_denial()):
+        return refused
+    problem = password.problem if isinstance(password, RenewablePassword) else ""
+    return LoginRefused(refused.address, refused.error, problem)
 
 
 def send_large(connection: Connection, words: Sequence[Word]) -> None:

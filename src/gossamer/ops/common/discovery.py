@@ -102,12 +102,14 @@ def discover(target: Target, connect: Connect = Connection) -> System:
 
 def system_behind(connection: Connection, target: Target, connect: Connect) -> System:
     """The system of the server behind an open connection."""
-    mode = mode_in(info_fields(text_of(connection.call("INFO", "server"))))
+    fields = info_fields(text_of(connection.call("INFO", "server")))
+    mode = mode_in(fields)
     if mode == "cluster":
         return read_cluster(connection)
     if mode == "sentinel":
         return read_sentinel(connection, target.sentinel_name)
-    return read_replication(connection, target.access, connect)
+    cluster = managed_cluster(connection, fields)
+    return cluster or read_replication(connection, target.access, connect)
 
 
 # -- a cluster ----------------------------------------------------------------------------------------------
@@ -117,6 +119,27 @@ def read_cluster(connection: Connection) -> System:
     """The cluster, as seen by the node behind the connection."""
     nodes = parse_nodes(text_of(connection.call("CLUSTER", "NODES")), connection.address)
     return System("cluster", shards_of(nodes))
+
+
+def managed_cluster(connection: Connection, server: dict[str, str]) -> System | None:
+    """The cluster of a service that offers the cluster protocol, whatever mode its INFO reports.
+
+    Taken for a single server, it would be read in part. A server that names its executable in INFO is no proxy,
+    and is spared a command that would count as an error.
+    """
+    if server.get("executable", "").startswith("/"):
+        return None
+    try:
+        nodes = text_of(connection.call("CLUSTER", "NODES"))
+    except Refused as error:
+        if error.is_denial() or error.code() in ("LOADING", "BUSY"):
+            return None
+        raise
+    with suppress(Unreachable):  # the text is no list of nodes
+        system = System("cluster", shards_of(parse_nodes(nodes, connection.address)))
+        if sum(bool(shard.primary.slots) for shard in system.shards) > 1:
+            return system
+    return None
 
 
 def is_other_cluster(view: System, node: Node) -> bool:

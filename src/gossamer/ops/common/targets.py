@@ -23,6 +23,7 @@ from urllib.parse import unquote, urlsplit
 
 from gossamer.base.text_files import plain_text
 from gossamer.ops.common.console import complain
+from gossamer.ops.common.passwords import RenewablePassword
 
 DEFAULT_PORT: Final = 6379
 SENTINEL_PORT: Final = 26379
@@ -77,6 +78,11 @@ def without_passwords(text: str) -> str:
     text = re.sub(r"(^|\s)([^\s:@/]*):(?!//)\S+@(?=\S)", r"\1\2:***@", text)
     text = re.sub(r"(^|\s)[^\s:/][^\s:]*@(?=[\w.-]*:\d)", r"\1***@", text)
     return re.sub(r"((?:^|\s)[\w.-]*:\d+/)(?!\d{1,2}\b)\S*[^\s:]", r"\1***", text)
+
+
+def shown_name(name: str) -> str:
+    """A name that is no secret, for a message. Quotes keep `host:26379/mymaster` from being masked as a password."""
+    return name if without_passwords(name) == name else f"'{name}'"
 
 
 class PlaceError(Exception):
@@ -391,7 +397,16 @@ def secret_of(entry: dict[str, str], key: str, where: str) -> str:
     if not sources or sources[0] == key:
         return entry.get(key, "")
     value = entry[sources[0]]
-    return read_password(value) if sources[0].endswith("-file") else output_of(value, where)
+    if sources[0].endswith("-file"):
+        return password_from_file(value)
+    return RenewablePassword(lambda: output_of(value, where), TargetError)
+
+
+def password_from_file(path: str) -> str:
+    """A regular file is read again when its password is refused; a pipe can be read only once."""
+    if not os.path.isfile(os.path.expanduser(path)):
+        return read_password(path)
+    return RenewablePassword(lambda: read_password(path), TargetError)
 
 
 def read_password(path: str) -> str:

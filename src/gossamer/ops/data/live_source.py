@@ -8,26 +8,41 @@ from functools import partial
 from typing import Final, TypeVar
 
 from gossamer.base.errors import CorruptError
-from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect, Node, Shard
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, Part, Readable, Say, Scope
-from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
+from gossamer.ops.data.replica_snapshot import (
+    ClosedOnRequest,
+    ReadTooSlowly,
+    ReplicaSnapshot,
+    SnapshotRefused,
+)
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
 from gossamer.ops.data.server_facts import databases_of, info_of
 from gossamer.ops.data.shards import Layout, candidates, is_current
 
 READ_FAILURES: Final = (Unreachable, Refused, SnapshotRefused, CorruptError, DataError)
 HEAD_BYTES: Final = 1 << 16
+ATTEMPTS: Final = 3
 
 T = TypeVar("T")
 
 
 def is_forbidden(error: Exception) -> bool:
     """Whether an error says that a command is denied or absent, rather than that it failed."""
-    words = ("unknown command", "noperm", "not allowed", "not supported", "unsupported", "disabled")
-    is_passing = isinstance(error, Refused) and error.code() in ("OOM", "MISCONF")  # they use these words too
-    return not is_passing and any(word in str(error).lower() for word in words)
+    if isinstance(error, Refused | SnapshotRefused):
+        return error.is_denial()
+    words = (
+        "unknown command",
+        "noperm",
+        "not allowed",
+        "disallowed",
+        "not supported",
+        "unsupported",
+        "disabled",
+    )
+    return any(word in str(error).lower() for word in words)  # only its text has the server's reply
 
 
 class LiveSource:
@@ -50,7 +65,7 @@ class LiveSource:
         for node in [primary] if primary.migrating or primary.importing else candidates(shard):
             try:
                 if is_current(node, primary, self.access, self.connect):
-                    return self.read_node(node, take)
+                    return self.read_retrying(node, take)
             except READ_FAILURES as error:
                 problems.append(error)
         for problem in problems:
@@ -59,6 +74,32 @@ class LiveSource:
                 self.scans = True
                 return self.read_shard(shard, take)
         raise problems[-1]
+
+    def read_retrying(self, node: Node, take: Callable[[Node, Readable], T]) -> T:
+        """A server drops a reader that stands still for `repl-timeout`, as one does that waits for its store."""
+        for _ in range(ATTEMPTS - 1):
+            try:
+                return self.read_node(node, take)
+            except ReadTooSlowly as error:
+                self.say(f"{error}; reading it again")
+        return self.read_node(node, take)
+
+    def request_snapshot(self, connection: Connection) -> ReplicaSnapshot:
+        """Some proxies close the connection instead of answering a command that they do not know."""
+        try:
+            return ReplicaSnapshot(connection)
+        except ClosedOnRequest:
+            connection = self.connect(connection.address, self.access)
+        with ExitStack() as on_failure:
+            on_failure.enter_context(connection)
+            info_of(connection)  # other commands work
+            try:
+                snapshot = ReplicaSnapshot(connection)
+            except ClosedOnRequest:
+                reply = "it closes the connection on PSYNC"
+                raise SnapshotRefused(f"{connection.address}: no snapshot: {reply}", reply.encode()) from None
+            on_failure.pop_all()
+            return snapshot
 
     def read_node(self, node: Node, take: Callable[[Node, Readable], T]) -> T:
         with ExitStack() as on_failure:
@@ -69,7 +110,7 @@ class LiveSource:
                 connection.close()
                 snapshot = ScanSnapshot(node, self.access, self.connect, self.scope)
             else:
-                snapshot = ReplicaSnapshot(connection)
+                snapshot = self.request_snapshot(connection)
             on_failure.callback(snapshot.close)
             result = take(node, snapshot)
             on_failure.pop_all()

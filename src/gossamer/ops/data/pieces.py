@@ -19,7 +19,6 @@ from gossamer.ops.common.client import Refused, Reply
 from gossamer.ops.data.dataset import LOST_FIELD_EXPIRY, PARTIAL_PREFIX, DataError, key_text, now_ms
 from gossamer.ops.data.digest import visit
 from gossamer.ops.data.router import Interrupted, Request, Router
-from gossamer.ops.data.server_facts import is_unknown
 from gossamer.rdb.elements import ElementVisitor
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.measure import KIND_HASH, KIND_LIST, KIND_SET, KIND_ZSET
@@ -91,7 +90,7 @@ class PieceWriter(ElementVisitor):
                     self.add_command(command)
                 self.flush()
             except Refused as error:
-                if not is_unknown(error):
+                if not error.is_denial():
                     raise
                 self.lost.add(LOST_WITHOUT[name])
 

@@ -21,7 +21,8 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
+from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable, info_fields, text_of
+from gossamer.ops.common.console import complain
 from gossamer.ops.common.discovery import Connect, Node, divergence_in
 from gossamer.ops.common.targets import Access
 from gossamer.ops.data.replica_snapshot import KNOWN_VERSION, LINE_MAX_BYTES, ReplicaSnapshot, SnapshotRefused
@@ -72,6 +73,7 @@ class ReplicaFeed:
         self.stored_offset: int | None = None
         self.acknowledged = -1
         self.acknowledgement: list[str] = []  # the request to the current node, without the offset
+        self.is_login_refused = False  # and it was reported
         self.is_silent = False  # neither acknowledge nor reconnect: both count for min-replicas-to-write
 
     def begin(self) -> ReplicaSnapshot:
@@ -103,6 +105,9 @@ class ReplicaFeed:
             self.replication_id, self.offset = snapshot.replication_id, snapshot.offset
             self.acknowledgement = acknowledgement_for(self.info)
             return snapshot
+        if isinstance(problem, SnapshotRefused) and problem.is_denial():
+            hint = "following writes needs replication; a plain backup or restore reads by SCAN instead"
+            raise SnapshotRefused(f"{problem}; {hint}", problem.reply)
         raise problem or SnapshotRefused("no node is left that could give a snapshot")
 
     def read(self, timeout_s: float) -> bytes:
@@ -187,8 +192,12 @@ class ReplicaFeed:
         for node in self.nodes():
             try:
                 connection = self.connect(node.address, self.access)
-            except (Unreachable, Refused):
+            except (Unreachable, Refused) as error:
+                if isinstance(error, LoginRefused) and not self.is_login_refused:
+                    self.is_login_refused = True
+                    complain(f"warning: {error}; retrying")
                 continue
+            self.is_login_refused = False
             try:
                 info = info_of(connection)
                 self.acknowledgement = acknowledgement_for(info)

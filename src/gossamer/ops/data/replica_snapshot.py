@@ -14,19 +14,38 @@ With `continues`, the connection stays open after the snapshot, and delivers the
 
 from __future__ import annotations
 
+import re
+import time
 from typing import Final
 
-from gossamer.ops.common.client import Connection
+from gossamer.ops.common.client import Connection, Unreachable
+from gossamer.ops.common.refusals import is_denial
 
 MARK_BYTES: Final = 40
 LINE_MAX_BYTES: Final = 1024
 PREPARING_TIMEOUT_S: Final = 120.0  # a server sends an empty line each second while it prepares
+PAUSE_S: Final = 1.0  # the smallest repl-timeout
 READ_BYTES: Final = 1 << 18
 KNOWN_VERSION: Final = "9.1.0"  # Valkey sends no features that are newer than this version
 
 
 class SnapshotRefused(Exception):
-    """The server refuses to give a snapshot; the text contains its reason."""
+    """The server refuses to give a snapshot; the text contains its reason. `reply` is its error, if it sent one."""
+
+    def __init__(self, text: str, reply: bytes = b"") -> None:
+        super().__init__(text)
+        self.reply = reply
+
+    def is_denial(self) -> bool:
+        return bool(self.reply) and is_denial(self.reply)
+
+
+class ClosedOnRequest(Unreachable):
+    """The server closed the connection instead of answering the request for a snapshot."""
+
+
+class ReadTooSlowly(Unreachable):
+    """The server ended the transfer after we had paused, for example while a store was unavailable."""
 
 
 class ReplicaSnapshot:
@@ -44,10 +63,19 @@ class ReplicaSnapshot:
         requests = [["REPLCONF", "capa", "eof", "capa", "psync2"], ["REPLCONF", "version", KNOWN_VERSION]]
         if not continues:
             requests.append(["REPLCONF", "rdb-only", "1"])
-        connection.call_each(requests)  # a server may refuse options that it does not know; this does no harm
-        connection.send(["PSYNC", "?", "-1"])
-        self.replication_id, self.offset = self.read_answer()
+        try:
+            connection.call_each(
+                requests
+            )  # it does no harm if a server refuses options that it does not know
+            connection.send(["PSYNC", "?", "-1"])
+            self.replication_id, self.offset = self.read_answer()
+        except Unreachable as lost:
+            if re.search("closed by the server|reset by peer|Broken pipe", lost.reason):
+                raise ClosedOnRequest(lost.address, lost.reason) from None
+            raise
         self.size_bytes = self.read_size()
+        self.read_s = time.monotonic()
+        self.has_paused = False
 
     def read_line(self) -> bytes:
         """Read the next line that is not empty."""
@@ -67,7 +95,8 @@ class ReplicaSnapshot:
         if len(words) == 3 and words[0] == "+FULLRESYNC" and words[2].isdigit():
             return words[1], int(words[2])
         self.connection.close()
-        raise SnapshotRefused(f"{self.connection.address}: no snapshot: {' '.join(words).lstrip('-')}")
+        reply = " ".join(words).lstrip("-")
+        raise SnapshotRefused(f"{self.connection.address}: no snapshot: {reply}", reply.encode("latin-1"))
 
     def read_size(self) -> int:
         """Read the size of the snapshot; -1 if the server does not know it yet."""
@@ -83,7 +112,17 @@ class ReplicaSnapshot:
     def read(self, size: int) -> bytes:
         if self.is_complete or size <= 0:
             return b""
-        return self.read_marked(size) if self.mark else self.read_counted(size)
+        self.has_paused |= time.monotonic() - self.read_s > PAUSE_S
+        try:
+            return self.read_marked(size) if self.mark else self.read_counted(size)
+        except Unreachable as lost:
+            if self.has_paused:
+                raise ReadTooSlowly(
+                    lost.address, f"{lost.reason} after a pause in reading its snapshot"
+                ) from None
+            raise
+        finally:
+            self.read_s = time.monotonic()
 
     def read_counted(self, size: int) -> bytes:
         if not self.buffer and self.remaining > 0:

@@ -28,7 +28,17 @@ class Server(Protocol):
 
 
 def info_of(server: Server, *section: str) -> dict[str, str]:
-    return info_fields(text_of(server.call("INFO", *section)))
+    return info_fields(info_text(server, *section))
+
+
+def info_text(server: Server, *section: str) -> str:
+    """Redis answers a section that it does not have with nothing; some proxies answer with an error."""
+    try:
+        return text_of(server.call("INFO", *section))
+    except Refused as error:
+        if not section or not error.is_denial():
+            raise
+        return text_of(server.call("INFO"))
 
 
 def number_in(fields: dict[str, str], name: str, default: int = 0) -> int:
@@ -98,7 +108,9 @@ def libraries_of(server: Server) -> list[bytes]:
         listed = [pairs(each) for each in as_list(server.call("FUNCTION", "LIST", "WITHCODE"))]
         return [code for each in listed if isinstance(code := each.get("library_code"), bytes)]
     except Refused as error:
-        if not number_in(info_of(server, "memory"), "number_of_libraries", int(not is_unknown(error))):
+        major = info_of(server, "server").get("redis_version", "").partition(".")[0]
+        may_have = not is_unknown(error) and major not in ("2", "3", "4", "5", "6")
+        if not number_in(info_of(server, "memory"), "number_of_libraries", int(may_have)):
             return []
         payload = server.call("FUNCTION", "DUMP")
         if not isinstance(payload, bytes):
@@ -115,7 +127,7 @@ def search_indexes_of(server: Server) -> list[bytes]:
     try:
         return [name for name in as_list(server.call("FT._LIST")) if isinstance(name, bytes)]
     except Refused as error:
-        if is_unknown(error) or "name=search" not in text_of(server.call("INFO", "modules")):
+        if is_unknown(error) or "name=search" not in info_text(server, "modules"):
             return []
         raise
 

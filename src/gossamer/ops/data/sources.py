@@ -26,6 +26,7 @@ import stat
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from gossamer.ops.common.client import Connection, Refused, Unreachable
@@ -42,7 +43,16 @@ from gossamer.ops.data.dataset import DataError, Readable
 from gossamer.ops.data.extras import AOF_SEQUEL, REPLAY_SEQUEL
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
-from gossamer.ops.stores.object_store import ExtraMissing, ObjectReader, is_object_url, is_signed, open_store
+from gossamer.ops.stores.object_store import (
+    ExtraMissing,
+    ObjectReader,
+    is_object_url,
+    is_signed,
+    list_objects,
+    open_store,
+    request,
+)
+from gossamer.ops.stores.retries import Retries
 
 ADDRESS: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[\w.-]*):\d{1,5}")
 FOLDER_PATTERNS: Final = ("*.rdb", "*.rdb.gz", "*.rdb.zst")
@@ -266,15 +276,16 @@ def file_source(path: str) -> Source:
 def objects(url: str) -> Iterator[Source]:
     """The object at an address, or all objects that match its last part."""
     store, path = open_store(url)
+    retries = Retries(url)
     if is_signed(url):  # valid for one GET request, so there is no asking for its size
-        yield Source(url.partition("?")[0], -1, lambda: ObjectReader(store, path))
+        yield Source(url.partition("?")[0], -1, lambda: ObjectReader(store, path, retries))
         return
     root = url[: len(url) - len(path)] if path else url.rstrip("/") + "/"
     folder, _, pattern = path.rpartition("/")
     paths = {path: -1}
     if glob.has_magic(pattern) or not pattern:
         wanted = [pattern] if pattern else list(FOLDER_PATTERNS)
-        listed = [entry for batch in store.list(folder or None) for entry in batch]
+        listed = list_objects(store, folder, retries)
         paths = {
             entry["path"]: entry["size"]
             for entry in sorted(listed, key=lambda entry: entry["path"])
@@ -285,12 +296,12 @@ def objects(url: str) -> Iterator[Source]:
     for each, size in paths.items():
         if size < 0:
             try:
-                size = store.head(each)["size"]
+                size = request(retries, partial(store.head, each))["size"]
             except FileNotFoundError:
                 raise NothingThere(f"{url}: no such object") from None
 
         def opener(path: str = each) -> Readable:
-            return ObjectReader(store, path)
+            return ObjectReader(store, path, retries)
 
         yield Source(root + each, size, opener)
 

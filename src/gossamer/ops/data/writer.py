@@ -16,6 +16,7 @@ from gossamer.base.errors import CorruptError
 from gossamer.base.limits import Limits
 from gossamer.datatypes.back_lengths import UNKNOWN
 from gossamer.ops.common.client import LargeWord, Refused, Word, text_of
+from gossamer.ops.common.refusals import is_denial
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.conflicts import already_held
 from gossamer.ops.data.dataset import DataError, Ledger, key_text, label, now_ms
@@ -259,8 +260,8 @@ class KeyWriter:
         elif b"payload version" in error.message:
             self.unknown[self.router.owner_of(entry.key)].add(int(oldest_version(entry.value_type)))
             return False
-        elif b"Bad data format" in error.message or b"unknown command" in error.message:
-            self.write_pieces(encoded.original)
+        elif is_denial(error.message):  # RESTORE is not offered, or not for this format
+            self.write_pieces(encoded.original, error.code() == b"NOPERM")
         else:
             node = self.router.owner_of(entry.key)
             raise DataError(f"{node} refuses key {key_text(entry.key)}: {text_of(error.message)}")
@@ -275,7 +276,8 @@ class KeyWriter:
         self.ledger.rejected += 1
         self.ledger.losses.add(what, label(entry.db_index, entry.key))
 
-    def write_pieces(self, entry: Entry) -> None:
+    def write_pieces(self, entry: Entry, lacks_permission: bool = False) -> None:
+        """`lacks_permission`: for RESTORE. If it is lacking here too, the other keys would fare no better."""
         if entry.value_type == TYPE_MODULE_2:
             module = module_type_name(Input(entry.value).unsigned()).decode()
             self.reject(entry, f"module values ({module}) that the target does not accept")
@@ -288,6 +290,9 @@ class KeyWriter:
             except Interrupted:
                 continue
             except Refused as error:
+                if (lacks_permission and error.code() == "NOPERM") or not error.is_denial():
+                    refusal = text_of(error.error.message)
+                    raise DataError(f"{error.address} refuses key {key_text(entry.key)}: {refusal}") from None
                 reason = text_of(error.error.message).partition(", with args")[0]
                 break
             if is_written:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Final
 
+from gossamer.ops.common.client import LOGIN_REFUSED
 from gossamer.ops.common.discovery import divergence_in
 from gossamer.ops.monitor.rows import Row
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, NodeSample, Sample
@@ -79,6 +80,11 @@ class Watchman:
         return sorted(alerts + self.told, key=lambda alert: SEVERITIES.index(alert.severity))
 
     def down(self, node: NodeSample, kind: str) -> Alert:
+        if node.problem.startswith(LOGIN_REFUSED):
+            return Alert(
+                CRITICAL, "login", node.address, "The server refuses the monitor's login",
+                f"{node.problem.partition(': ')[2].rstrip('.')}. The server is running; its state is unknown.",
+            )  # fmt: skip
         if kind == "cluster" and node.role == PRIMARY and not node.slots:
             return Alert(
                 WARNING, "down", node.address, "This server does not answer", f"{node.problem}. It serves no slots."

@@ -1,6 +1,6 @@
 """Writes a reading for Prometheus, with the metric names of redis_exporter, which dashboards use.
 
-Owns the names. Every metric has the labels `instance` and `node` (the server's address), `system`, `shard`
+Owns the names. Every server metric has the labels `instance` and `node` (the server's address), `system`, `shard`
 and `role`. Prometheus replaces our `instance` with its own, unless the job has `honor_labels: true`. Must not
 know HTTP.
 """
@@ -119,6 +119,7 @@ def exposition(reading: Reading) -> str:
     """The complete answer to a scrape."""
     metrics = Exposition()
     assert reading.sample is not None
+    metrics.add("monitor_up", {}, 1)  # it gets the monitor's own `instance`, like Prometheus's `up`
     for node, row in zip(reading.sample.nodes, reading.rows, strict=True):
         labels = {
             "instance": node.address, "node": node.address, "system": node.system, "shard": str(node.shard),
@@ -203,6 +204,8 @@ def add_server(metrics: Exposition, node: NodeSample, row: Row, labels: Labels) 
     mode = fields.get("redis_mode", fields.get("server_mode", ""))
     info["role"] = fields.get("role", node.role)  # redis_exporter has the label only here, as master or slave
     metrics.add("instance_info", {**labels, **info, "redis_mode": mode}, 1)
+    if "latest_fork_usec" in fields:
+        metrics.add("latest_fork_seconds", labels, node.number("latest_fork_usec") / 1e6)
     for setting in ("maxclients", "maxmemory"):
         if setting in fields:
             metrics.add(f"config_{setting}", labels, number_of(fields[setting]))

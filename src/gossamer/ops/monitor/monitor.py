@@ -18,8 +18,21 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 from dataclasses import dataclass
 from typing import Final
 
-from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, info_fields, text_of
+from gossamer.ops.common.client import (
+    LOGIN_REFUSED,
+    Connection,
+    LoginRefused,
+    Refused,
+    Reply,
+    Unreachable,
+    Word,
+    info_fields,
+    is_expired_login,
+    text_of,
+)
 from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, discover
+from gossamer.ops.common.passwords import RenewablePassword
+from gossamer.ops.common.refusals import is_denial
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.monitor.followed import Answer, FollowedSystem
 from gossamer.ops.monitor.samples import OWN, Sample
@@ -61,14 +74,27 @@ class Link:
             return
         attempt, self.attempt = self.attempt, None
         try:
-            self.connection = attempt.result()
+            connection = attempt.result()
+            self.close()
+            self.connection = connection
             self.problem = ""
         except Unreachable as lost:
             self.fail(lost.reason, now)
+        except LoginRefused as refused:
+            self.fail(refused.reason, now)
         except Refused as refused:
             self.fail(refused.error.message.decode("utf-8", "replace"), now)
         except OSError as error:  # for example, a certificate that cannot be read
             self.fail(str(error), now)
+
+    def needs_connection(self) -> bool:
+        """A connection with an old token is replaced before the server closes it."""
+        if self.connection is None:
+            return True
+        password = self.connection.login[1]
+        if not isinstance(password, RenewablePassword):
+            return False
+        return password.is_expiring() or password.latest != self.connection.sent_password
 
     def fail(self, problem: str, now: float) -> None:
         self.problem = problem
@@ -182,7 +208,7 @@ class Monitor:
             if link is None:
                 link = self.links[address] = Link(access)
             link.settle(now)
-            if link.connection is None and link.attempt is None and now >= link.retry_at:
+            if link.needs_connection() and link.attempt is None and now >= link.retry_at:
                 link.attempt = self.pool.submit(self.connect, address, access)
                 if not link.problem:
                     fresh.append(link.attempt)
@@ -247,7 +273,10 @@ def receive(pending: Pending) -> Answer | None:
     answer = Answer(at=time.time(), answer_ms=(time.monotonic() - pending.began) * 1000)
     for words, reply in zip(pending.requests, pending.replies, strict=True):
         if isinstance(reply, ErrorReply):
-            if words == SLOWLOG_LEN and reply.code() in (b"ERR", b"NOPERM"):
+            if is_expired_login(reply):
+                pending.link.fail(f"{LOGIN_REFUSED}: {text_of(reply.message)}", 0.0)
+                return Answer(problem=pending.link.problem)
+            if words == SLOWLOG_LEN and is_denial(reply.message):
                 pending.link.has_slow_log = False
             answer.problem = answer.problem or reply.message.decode("utf-8", "replace")
             continue

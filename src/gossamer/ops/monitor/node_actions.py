@@ -20,6 +20,7 @@ from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.discovery import SeveralPrimaries
 from gossamer.ops.common.guard import is_dry_run
+from gossamer.ops.common.passwords import current
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.targets import PASSWORD_VARIABLE, Address, PlaceError
 from gossamer.ops.monitor.monitor import Monitor
@@ -118,6 +119,7 @@ def backups(place: str) -> Table:
 
     try:
         store = open_place(place)
+        store.retries.period_s, store.retries.report = 0.0, lambda _: None  # the next refresh asks again
         newest = {backup.system: backup for backup in read_catalog(store).backups}
         entries = [inspect(store, backup) for backup in newest.values()]
     except PlaceError as error:
@@ -159,7 +161,10 @@ def shell_arguments(monitor: Monitor, address: str) -> tuple[list[str], dict[str
             "--tls-ciphersuites": tls.cipher_suites,
         }
     arguments = [word for pair in values.items() if pair[1] for word in pair]
-    return arguments + [name for name in flags if flags[name]], {**os.environ, PASSWORD_VARIABLE: password}
+    return arguments + [name for name in flags if flags[name]], {
+        **os.environ,
+        PASSWORD_VARIABLE: current(password),
+    }
 
 
 def node_of(sample: Sample, address: str) -> NodeSample:

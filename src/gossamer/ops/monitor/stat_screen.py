@@ -69,7 +69,7 @@ def memory(row: Row) -> str:
     return size(row.memory_bytes) + (f"/{size(row.max_memory_bytes)}" if row.max_memory_bytes else "")
 
 
-# title, text of a cell, and sort key
+# title, text of a cell, and sort key; everything up to the keys fits into 80 columns
 COLUMNS: Final[tuple[tuple[str, Callable[[Row], str], Callable[[Row], Any]], ...]] = (
     (
         "shard",
@@ -80,10 +80,10 @@ COLUMNS: Final[tuple[tuple[str, Callable[[Row], str], Callable[[Row], Any]], ...
     ("role", lambda row: row.role, lambda row: row.role),
     ("state", lambda row: row.state, lambda row: row.state),
     ("cmd/s", lambda row: number(row.commands), lambda row: -(row.commands or 0)),
-    ("hit%", lambda row: share(row.hit_percent), lambda row: row.hit_percent or 0),
     ("memory", memory, lambda row: -row.memory_bytes),
-    ("clients", lambda row: number(row.clients), lambda row: -row.clients),
     ("keys", lambda row: number(row.keys), lambda row: -row.keys),
+    ("clients", lambda row: number(row.clients), lambda row: -row.clients),
+    ("hit%", lambda row: share(row.hit_percent), lambda row: row.hit_percent or 0),
     (
         "lag",
         lambda row: size(row.lag_bytes) if row.role == "replica" else "",

@@ -13,6 +13,7 @@ from typing import Final
 from gossamer.base.quoting import quote
 from gossamer.ops.common.client import Connection, Refused, Reply, text_of
 from gossamer.ops.common.console import printable
+from gossamer.ops.common.refusals import is_denial
 from gossamer.rdb.registry import TYPES
 from gossamer.resp.reply_reader import ErrorReply
 
@@ -96,7 +97,7 @@ def biggest_keys(
         part = 100 * sampled / whole
         types = [printable(text_of(each)) for each in connection.call_each([["TYPE", key] for key in keys])]
         for key, kind, size in zip(keys, types, sizes_of(connection, keys, types, samples), strict=True):
-            if isinstance(size, ErrorReply) and size.code() == b"NOPERM":
+            if isinstance(size, ErrorReply) and size.code() != b"WRONGTYPE" and is_denial(size.message):
                 raise Refused(connection.address, size)
             if kind == "none" or isinstance(size, ErrorReply):
                 continue  # the key is gone, or has another type now

@@ -21,6 +21,7 @@ from gossamer.base.text_files import UTF8_MARK
 from gossamer.ops.common.client import REPLY_LIMIT_BYTES, Connection, Refused, Unreachable, reason_of
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.guard import DryRunStop, ReadOnlyError
+from gossamer.ops.common.passwords import RenewablePassword, current, note_accepted
 from gossamer.ops.common.read_commands import READING_SUBCOMMANDS, is_read
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.shell.reply_text import ERROR, NULL, PUSH, RAW, STANDARD, formatted
@@ -119,15 +120,21 @@ class Shell:
 
     def prepare(self, connection: Connection) -> None:
         """Set login, database and protocol. A refusal is printed, and the session goes on."""
-        if self.access.password:
-            user = [self.access.user] if self.access.user else []
-            self.prepare_by("AUTH failed", "AUTH", *user, self.access.password)
+        if password := self.access.password:
+            user, sent = [self.access.user] if self.access.user else [], current(password)
+            if not isinstance(password, RenewablePassword):
+                self.prepare_by("AUTH failed", "AUTH", *user, sent)
+            elif self.prepare_by("", "AUTH", *user, sent):
+                note_accepted(password)
+            else:
+                password.renew(sent)
+                self.prepare_by("AUTH failed", "AUTH", *user, password.latest)
         if self.database:
             self.prepare_by(f"SELECT {self.database} failed", "SELECT", str(self.database))
         if self.options.protocol == 3:
             self.prepare_by("HELLO 3 failed" if self.options.insists_on_protocol else "", "HELLO", "3")
 
-    def prepare_by(self, complaint: str, *words: str) -> None:
+    def prepare_by(self, complaint: str, *words: str) -> bool:
         assert self.connection is not None
         try:
             self.connection.send(words)
@@ -136,6 +143,7 @@ class Shell:
             raise self.lost(error) from None
         if reply.kind == ERROR and complaint:
             complain(f"{complaint}: {reply.text.decode('utf-8', 'surrogateescape')}")
+        return reply.kind != ERROR
 
     def lost(self, error: Unreachable) -> Failed:
         self.close()

@@ -13,20 +13,25 @@ from __future__ import annotations
 import importlib.util
 import os
 import queue
-import re
 import threading
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from datetime import timedelta
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 from urllib.parse import urlsplit
+
+from gossamer.ops.stores.object_errors import translated
+from gossamer.ops.stores.retries import PAUSE_MAX_S, Retries, TemporaryFailure
 
 SCHEMES: Final = frozenset(("s3", "s3a", "gs", "az", "azure", "abfs", "abfss", "http", "https"))
 AZURE_SCHEMES: Final = frozenset(("az", "azure", "abfs", "abfss"))
 PART_BYTES: Final = 32 << 20  # one part of an upload: object stores accept at most 10,000 parts
 PARTS_AT_ONCE: Final = 2
 CHUNK_BYTES: Final = 1 << 18
-RESUMES: Final = 3  # in a row, without a byte in between
+ABORT_WAIT_S: Final = 10.0
+# The library retries in silence, so it only gets to bridge a moment; `Retries` does the waiting.
+QUICK_RETRIES: Final = {"max_retries": 2, "retry_timeout": timedelta(seconds=2)}
 # The library's read timeout includes the time for sending a request, so large uploads cannot have one.
 TIMEOUTS: Final = {"timeout": "30d", "read_timeout": "60s"}
 UPLOAD_TIMEOUTS: Final = {"timeout": "1h"}
@@ -34,6 +39,8 @@ CLIENT_OPTIONS: Final = (
     "allow_http", "timeout", "read_timeout", "connect_timeout", "proxy_url", "proxy_excludes",
     "proxy_ca_certificate",
 )  # fmt: skip
+
+T = TypeVar("T")
 
 
 class ExtraMissing(Exception):
@@ -52,8 +59,11 @@ def is_signed(url: str) -> bool:
     return url.startswith("http") and bool(urlsplit(url).query)
 
 
-def open_store(url: str, uploads: bool = False) -> tuple[Any, str]:
-    """The store of an address, and the path inside it. Raises ExtraMissing, ValueError."""
+def open_store(url: str, uploads: bool = False, retry_s: float = 0.0) -> tuple[Any, str]:
+    """The store of an address, and the path inside it. Raises ExtraMissing, ValueError.
+
+    `retry_s`: for how long the library itself retries a request.
+    """
     try:
         import obstore.store
     except ImportError:
@@ -64,24 +74,36 @@ def open_store(url: str, uploads: bool = False) -> tuple[Any, str]:
         raise ValueError(f"{url}: no bucket")
     path = parts.path.strip("/")
     root = f"{parts.scheme}://{parts.netloc}"
+
+    def settings(prefix: str, endpoint: str) -> dict[str, Any]:
+        return {
+            "client_options": client_options(prefix, endpoint, uploads),
+            "retry_config": retry_config(retry_s),
+        }
+
     if parts.scheme in ("s3", "s3a"):
-        settings = s3_settings()
-        options = client_options("AWS", settings["config"].get("endpoint", ""), uploads)
-        return library.S3Store.from_url(root, client_options=options, **settings), path
+        s3 = s3_settings()
+        return library.S3Store.from_url(root, **settings("AWS", s3["config"].get("endpoint", "")), **s3), path
     if parts.scheme == "gs":
-        return library.from_url(root, client_options=client_options("GOOGLE", "", uploads)), path
+        return library.from_url(root, **settings("GOOGLE", "")), path
     if parts.scheme in AZURE_SCHEMES:
-        options = client_options("AZURE", variable("AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"), uploads)
+        azure = settings("AZURE", variable("AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"))
         if "@" in parts.netloc or variable("AZURE_STORAGE_ACCOUNT_NAME") not in ("", parts.netloc):
-            return library.from_url(root, client_options=options), path  # it begins with the container
+            return library.from_url(root, **azure), path  # it begins with the container
         container, _, path = path.partition("/")
         if not container:
             raise ValueError("expected az://ACCOUNT/CONTAINER/PATH")
-        return library.AzureStore(container, account_name=parts.netloc, client_options=options), path
-    options = client_options("HTTP", url, uploads)
+        return library.AzureStore(container, account_name=parts.netloc, **azure), path
     if is_signed(url):
-        return library.HTTPStore.from_url(url, client_options=options), ""
-    return library.from_url(root, client_options=options), path
+        return library.HTTPStore.from_url(url, **settings("HTTP", url)), ""
+    return library.from_url(root, **settings("HTTP", url)), path
+
+
+def retry_config(retry_s: float) -> dict[str, Any]:
+    if not retry_s:
+        return QUICK_RETRIES
+    backoff = {"max_backoff": timedelta(seconds=PAUSE_MAX_S)}
+    return {"max_retries": 1 << 30, "retry_timeout": timedelta(seconds=retry_s), "backoff": backoff}
 
 
 def variable(*names: str) -> str:
@@ -103,6 +125,7 @@ def s3_settings() -> dict[str, Any]:
     config = {
         "endpoint": variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"),
         "region": variable("AWS_REGION", "AWS_DEFAULT_REGION"),
+        "disable_bulk_delete": "true",  # Alibaba OSS and Google's S3 interface lack that request
     }
     settings: dict[str, Any] = {}
     if (session := aws_session()) is not None:
@@ -130,37 +153,49 @@ def aws_session() -> Any:
     return importlib.import_module("botocore.session").get_session()
 
 
+def request(retries: Retries, step: Callable[[], T]) -> T:
+    """Run a repeatable call of the library; waits while the store is unavailable."""
+    return retries.run(translated()(step))
+
+
+def list_objects(store: Any, prefix: str, retries: Retries) -> list[Any]:
+    return request(retries, lambda: [entry for batch in store.list(prefix or None) for entry in batch])
+
+
 class ObjectReader:
     """Reads an object. A broken download continues where it was, provided that the object is the same."""
 
-    def __init__(self, store: Any, path: str) -> None:
+    def __init__(self, store: Any, path: str, retries: Retries) -> None:
         self.store = store
         self.path = path
+        self.retries = retries
         self.received = 0
         self.buffer = memoryview(b"")
         self.meta: dict[str, Any] = {}
-        self.chunks = self.request({})
+        self.chunks: Iterator[Any] | None = request(retries, self.download)
 
-    def request(self, options: dict[str, object]) -> Iterator[Any]:
-        try:
-            result = self.store.get(self.path, options=options)
-        except Exception as error:  # its text may hold the signature of a signed URL
-            raise type(error)(re.sub(r"\?\S+", "", str(error))) from None
-        self.meta = self.meta or result.meta
+    def download(self) -> Iterator[Any]:
+        options: dict[str, object] = {}
+        if self.received:
+            if not self.meta["e_tag"]:
+                raise OSError("the download was interrupted, and cannot be resumed without an ETag")
+            options = {"range": {"offset": self.received}, "if_match": self.meta["e_tag"]}
+        result = self.store.get(self.path, options=options)
+        self.meta = self.meta if self.received else result.meta
         return iter(result.stream(min_chunk_size=CHUNK_BYTES))
 
     def next_chunk(self) -> Any:
-        from obstore.exceptions import BaseError
-
-        for _ in range(RESUMES if self.meta["e_tag"] else 0):
-            with suppress(BaseError):
-                return next(self.chunks, b"")
-            self.chunks = self.request({"range": {"offset": self.received}, "if_match": self.meta["e_tag"]})
-        return next(self.chunks, b"")
+        chunks, self.chunks = (
+            self.chunks or self.download(),
+            None,
+        )  # a stream that has failed is not used again
+        chunk = next(chunks, b"")
+        self.chunks = chunks
+        return chunk
 
     def read(self, size: int, /) -> bytes:
         if not self.buffer and self.received < self.meta["size"]:
-            self.buffer = memoryview(self.next_chunk())
+            self.buffer = memoryview(request(self.retries, self.next_chunk))
             self.received += len(self.buffer)
         data = bytes(self.buffer[:size])
         self.buffer = self.buffer[size:]
@@ -172,32 +207,56 @@ class ObjectReader:
 
 
 class MultipartUpload:
-    """Feeds the library's `put` in a thread: unlike its writer, `put` aborts an upload that fails."""
+    """Feeds the library's `put` in a thread: unlike its writer, `put` aborts an upload that fails.
 
-    def __init__(self, store: Any, path: str) -> None:
-        self.parts: queue.Queue[bytes | None] = queue.Queue(1)  # b"" completes the upload, None aborts it
+    Only the library can repeat a single part, so here it is the one that retries.
+    """
+
+    def __init__(self, url: str, path: str, retries: Retries) -> None:
+        store = open_store(url, uploads=True, retry_s=retries.period_s)[0]
+        self.retries = retries
+        self.is_abandoned = False
+        self.parts: queue.Queue[bytes] = queue.Queue(1)  # b"" completes the upload
         self.problem: BaseException | None = None
         self.thread = threading.Thread(target=self.run, args=(store, path), daemon=True)
         self.thread.start()
 
     def run(self, store: Any, path: str) -> None:
         try:
-            store.put(path, self.content(), chunk_size=PART_BYTES, max_concurrency=PARTS_AT_ONCE)
+            with translated():
+                store.put(path, self.content(), chunk_size=PART_BYTES, max_concurrency=PARTS_AT_ONCE)
+        except TemporaryFailure as error:
+            self.problem = TemporaryFailure(f"the upload failed, and its parts may remain: {error}")
         except BaseException as error:  # raised again in the writing thread
             self.problem = error
 
     def content(self) -> Iterator[bytes]:
-        while part := self.parts.get():
+        while (part := self.parts.get()) and not self.is_abandoned:
             yield part
-        if part is None:
+        if self.is_abandoned:
             raise InterruptedError("the upload was abandoned")
 
-    def send(self, part: bytes | None) -> None:
-        while self.thread.is_alive():
-            with suppress(queue.Full):
-                self.parts.put(part, timeout=0.2)
-                break
-        if not part:
-            self.thread.join()
-        if self.problem is not None and part is not None:
+    def send(self, part: bytes) -> None:
+        """Wait until the library takes the part; for an empty one, until the object is complete."""
+        deadline_s = time.monotonic() + ABORT_WAIT_S
+        is_queued = False
+        with self.retries.watching():
+            while self.thread.is_alive() and not (is_queued and part):
+                if self.retries.stop.is_set() and time.monotonic() > deadline_s:
+                    raise InterruptedError("stopped while waiting for the store")
+                if is_queued:
+                    self.thread.join(0.2)
+                    continue
+                with suppress(queue.Full):
+                    self.parts.put(part, timeout=0.2)
+                    is_queued = True
+        if self.problem is not None:
             raise self.problem
+
+    def abort(self) -> None:
+        self.is_abandoned = True
+        with suppress(queue.Full):
+            self.parts.put_nowait(b"")
+        self.thread.join(ABORT_WAIT_S)
+        if self.thread.is_alive():
+            self.retries.warn("an unfinished upload could not be aborted in time; its parts may remain", True)

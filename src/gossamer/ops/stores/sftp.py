@@ -8,42 +8,56 @@ where they were.
 from __future__ import annotations
 
 import os
+import re
 import select
 import shlex
 import stat
 import subprocess
-import time
+import tempfile
 import weakref
-from collections.abc import Callable
-from contextlib import suppress
-from typing import Final, TypeVar
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import IO, Final, TypeVar
+
+from gossamer.ops.common.console import complain
+from gossamer.ops.common.progress import size_text
+from gossamer.ops.stores.retries import Retries, TemporaryFailure
 
 INIT, VERSION = 1, 2
 OPEN, CLOSE, READ, WRITE, OPENDIR, READDIR, REMOVE, MKDIR, RMDIR, STAT = 3, 4, 5, 6, 11, 12, 13, 14, 15, 17
 RENAME, EXTENDED = 18, 200
 STATUS, HANDLE, DATA, NAME, ATTRS = 101, 102, 103, 104, 105
-OK, END, ABSENT, UNSUPPORTED = 0, 1, 2, 8
+OK, END, ABSENT, FAILURE, UNSUPPORTED = 0, 1, 2, 4, 8
 READS, WRITES, WRITES_NEW = 1, 2, 2 | 8 | 16
 BLOCK_BYTES: Final = 32768
 AHEAD: Final = 64
 HAS_SIZE, HAS_OWNER, HAS_MODE, HAS_TIMES, HAS_MORE = 1, 2, 4, 8, 0x80000000
 PACKET_MAX_BYTES: Final = 1 << 24
 SILENCE_S: Final = 300.0  # ssh notices a dead network sooner; this is for a server that hangs
-RETRY_PAUSES_S: Final = (0.0, 1.0, 5.0)
-SSH_OPTIONS: Final = ("BatchMode=yes", "ServerAliveInterval=15", "ConnectTimeout=30")
+SSH_OPTIONS: Final = (
+    "BatchMode=yes", "ServerAliveInterval=15", "ConnectTimeout=30",
+    # As OpenSSH's own sftp does: the backup host gets no access to the user's agent, display or ports.
+    "ForwardAgent=no", "ForwardX11=no", "PermitLocalCommand=no", "ClearAllForwardings=yes",
+)  # fmt: skip
+# What ssh prints when trying again cannot help, and when something accepted the connection and dropped it.
+PERMANENT: Final = re.compile(
+    "Permission denied|Host key verification failed|Too many authentication|subsystem request failed|"
+    "Unable to negotiate|[Bb]ad configuration|Bad owner"
+)
+DROPPED: Final = re.compile("kex_exchange_identification|banner exchange|Connection (closed|reset)")
 
 T = TypeVar("T")
 
 
 class SftpFailure(Exception):
-    """The server refused a request, or the connection ended."""
+    """The server refused a request or the login."""
 
     def __init__(self, reason: str, code: int = -1) -> None:
         super().__init__(reason)
         self.code = code
 
 
-class ConnectionLost(SftpFailure):
+class ConnectionLost(TemporaryFailure):
     """The connection ended; the last requests may or may not have been carried out."""
 
 
@@ -95,8 +109,8 @@ class Answer:
         return self
 
 
-def end_process(process: subprocess.Popen[bytes]) -> None:
-    with process:
+def end_process(process: subprocess.Popen[bytes], errors: IO[bytes]) -> None:
+    with process, errors:
         process.kill()
 
 
@@ -105,17 +119,45 @@ class Channel:
 
     def __init__(self, command: list[str], host: str) -> None:
         self.host = host
+        self.errors = tempfile.TemporaryFile()
         try:
-            process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+            process = subprocess.Popen(
+                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.errors, bufsize=0
+            )
         except OSError as error:
+            self.errors.close()
             raise SftpFailure(f"cannot run {command[0]}: {error.strerror}") from None
-        self.close = weakref.finalize(self, end_process, process)
+        self.close = weakref.finalize(self, end_process, process, self.errors)
         assert process.stdin is not None and process.stdout is not None
         self.output, self.input = process.stdin.fileno(), process.stdout.fileno()
         os.set_blocking(self.output, False)
-        self.send(INIT, (3).to_bytes(4, "big"))
-        if self.receive().kind != VERSION:
-            raise SftpFailure(f"{host} does not speak SFTP")
+        try:
+            self.start()
+        except BaseException:
+            self.close()
+            raise
+
+    def start(self) -> None:
+        """Begin the protocol. What ssh prints is shown once, not for each failed attempt."""
+        try:
+            self.send(INIT, (3).to_bytes(4, "big"))
+            kind = self.receive().kind
+        except ConnectionLost as lost:
+            lines = self.messages()
+            reason, printed = f"{lost}: {lines[-1]}" if lines else str(lost), "\n".join(lines)
+            if not PERMANENT.search(printed):
+                raise ConnectionLost(reason, bool(DROPPED.search(printed))) from None
+            for line in lines[:-1]:
+                complain(line)
+            raise SftpFailure(reason) from None
+        for line in self.messages():
+            complain(line)
+        if kind != VERSION:
+            raise SftpFailure(f"{self.host} does not speak SFTP")
+
+    def messages(self) -> list[str]:
+        printed = os.pread(self.errors.fileno(), 1 << 16, 0).decode("utf-8", "replace")
+        return [line for line in printed.splitlines() if line.strip()]
 
     def wait(self, descriptor: int, event: int) -> None:
         poller = select.poll()
@@ -165,31 +207,59 @@ class Channel:
 class SftpClient:
     """The files of one server, for one thread at a time."""
 
-    def __init__(self, user: str, host: str, port: int | None) -> None:
+    def __init__(self, user: str, host: str, port: int | None, retries: Retries) -> None:
         command = shlex.split(os.environ.get("GOSSAMER_SSH") or "ssh")
         command += [word for option in SSH_OPTIONS for word in ("-o", option)]
         command += [*(["-p", str(port)] if port else []), *(["-l", user] if user else [])]
         self.command = [*command, "-s", "--", host, "sftp"]
-        self.channel = Channel(self.command, host)
+        self.host = host
+        self.retries = retries
+        self.channel: Channel | None = None
 
     def connected(self) -> Channel:
-        if not self.channel.close.alive:
-            self.channel = Channel(self.command, self.channel.host)
+        if self.channel is None or not self.channel.close.alive:
+            self.channel = Channel(self.command, self.host)
         return self.channel
 
     def retrying(self, step: Callable[[Channel], T]) -> T:
         """Run a step that may safely be repeated, on a new connection if the old one is lost."""
-        for pause_s in RETRY_PAUSES_S:
-            with suppress(ConnectionLost):
-                return step(self.connected())
-            time.sleep(pause_s)
-        return step(self.connected())
+
+        def attempt() -> T:
+            if self.channel is not None and self.channel.close.alive:
+                with suppress(ConnectionLost):  # an idle connection may have ended long ago
+                    return step(self.channel)
+            return step(self.connected())
+
+        return self.retries.run(attempt)
+
+    @contextmanager
+    def writing(self, path: str) -> Iterator[None]:
+        """SFTP 3 has no status for a full disk: OpenSSH answers "Failure". So the free space is looked up."""
+        try:
+            yield
+        except SftpFailure as error:
+            if error.code != FAILURE:
+                raise
+            raise SftpFailure(f"{self.space_problem(path)} (the server says: {error})", FAILURE) from None
+
+    def space_problem(self, path: str) -> str:
+        question = "is the disk full or read-only, or a quota exceeded?"
+        try:
+            answer = self.ask(EXTENDED, text("statvfs@openssh.com") + text(path.rpartition("/")[0] or "."))
+        except SftpFailure:
+            return f"cannot write: {question}"
+        _, block_bytes, _, _, free_blocks = (answer.number(8) for _ in range(5))
+        free_bytes = block_bytes * free_blocks
+        if free_bytes < BLOCK_BYTES:
+            return f"No space left on device: {size_text(free_bytes)} of disk space are free"
+        return f"cannot write with {size_text(free_bytes)} of disk space free: {question}"
 
     def ask(self, kind: int, body: bytes) -> Answer:
         return self.retrying(lambda channel: channel.ask(kind, body))
 
     def create(self, path: str) -> SftpFile:
-        return SftpFile(self, path, WRITES_NEW)
+        with self.writing(path):
+            return SftpFile(self, path, WRITES_NEW)
 
     def open(self, path: str) -> SftpFile:
         return SftpFile(self, path, READS)
@@ -235,7 +305,8 @@ class SftpClient:
             try:
                 self.ask(STAT, text(path))
             except SftpFailure:
-                raise error from None
+                with self.writing(path):
+                    raise error from None
             return False
         return True
 
@@ -273,6 +344,7 @@ class SftpFile:
 
     def __init__(self, client: SftpClient, path: str, flags: int) -> None:
         self.client = client
+        self.name = path
         self.path = text(path)
         self.flags = flags
         self.place = 0  # the bytes before it were received, or confirmed by the server
@@ -309,8 +381,9 @@ class SftpFile:
     def write_batch(self) -> None:
         batch = bytes(self.buffer[: AHEAD * BLOCK_BYTES])
         blocks = [text(batch[start : start + BLOCK_BYTES]) for start in range(0, len(batch), BLOCK_BYTES)]
-        for answer in self.transfer(WRITE, blocks):
-            answer.checked()
+        with self.client.writing(self.name):
+            for answer in self.transfer(WRITE, blocks):
+                answer.checked()
         self.place += len(batch)
         del self.buffer[: len(batch)]
 
@@ -339,7 +412,10 @@ class SftpFile:
         """Write the rest, and force the file to the remote disk if the server supports that."""
         self.write_batch()
         try:
-            self.client.retrying(lambda on: on.ask(EXTENDED, text("fsync@openssh.com") + self.handle_on(on)))
+            with self.client.writing(self.name):
+                self.client.retrying(
+                    lambda on: on.ask(EXTENDED, text("fsync@openssh.com") + self.handle_on(on))
+                )
         except SftpFailure as error:
             if error.code != UNSUPPORTED:
                 raise

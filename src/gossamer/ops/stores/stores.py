@@ -13,9 +13,8 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Protocol
@@ -32,9 +31,13 @@ from gossamer.ops.stores.object_store import (
     MultipartUpload,
     ObjectReader,
     is_object_url,
+    list_objects,
     open_store,
+    request,
 )
-from gossamer.ops.stores.sftp import ABSENT, RMDIR, SftpClient, SftpFailure
+from gossamer.ops.stores.retries import Retries, TemporaryFailure
+from gossamer.ops.stores.sftp import ABSENT, REMOVE, RMDIR, SftpClient, SftpFailure
+from gossamer.ops.stores.sftp import text as sftp_text
 
 SMALL_BYTES: Final = 1 << 18  # an upload that even a slow link completes within the read timeout
 # Places as scp and restic write them, a URL that lost a slash, and a ~ that no shell has expanded.
@@ -142,9 +145,10 @@ class GuardedReader:
 class Store:
     """A store for backups. Every failure is a StoreError with the name of the store."""
 
-    def __init__(self, place: str, backend: Backend) -> None:
+    def __init__(self, place: str, backend: Backend, retries: Retries | None = None) -> None:
         self.place = place
         self.backend = backend
+        self.retries = retries or Retries(place)  # a remote backend has the same object
 
     def where(self, name: str) -> str:
         return f"{self.place}/{name}"
@@ -289,14 +293,15 @@ class ObjectUpload:
     def write(self, data: bytes) -> None:
         self.pending += data
         if len(self.pending) >= PART_BYTES:
-            self.parts = self.parts or MultipartUpload(self.objects.uploader, self.path)
+            self.parts = self.parts or MultipartUpload(self.objects.url, self.path, self.objects.retries)
             self.parts.send(bytes(self.pending))
             self.pending.clear()
 
     def finish(self) -> None:
         if self.parts is None:
             store = self.objects.store if len(self.pending) <= SMALL_BYTES else self.objects.uploader
-            store.put(self.path, bytes(self.pending), use_multipart=False)
+            data = bytes(self.pending)
+            request(self.objects.retries, lambda: store.put(self.path, data, use_multipart=False))
             return
         if self.pending:
             self.parts.send(bytes(self.pending))
@@ -305,12 +310,13 @@ class ObjectUpload:
     def abandon(self) -> None:
         self.pending.clear()
         if self.parts is not None:
-            self.parts.send(None)
+            self.parts.abort()
 
 
 class Objects:
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, retries: Retries) -> None:
         self.url = url
+        self.retries = retries
         self.store, root = open_store(url)
         self.root = root + "/" if root else ""
 
@@ -322,7 +328,7 @@ class Objects:
         return ObjectUpload(self, self.root + name)
 
     def open(self, name: str) -> Readable:
-        return ObjectReader(self.store, self.root + name)
+        return ObjectReader(self.store, self.root + name, self.retries)
 
     def claim(self, folder: str) -> bool:
         """Create an object that stands for the folder.
@@ -333,7 +339,7 @@ class Objects:
 
         path = f"{self.root}{folder}/{CLAIMED}"
         try:
-            self.store.put(path, b"", mode="create")
+            request(self.retries, lambda: self.store.put(path, b"", mode="create"))
         except AlreadyExistsError:
             return False
         except (BaseError, NotImplementedError) as error:
@@ -341,21 +347,21 @@ class Objects:
                 raise
             if self.files(folder):
                 return False
-            self.store.put(path, b"")
+            request(self.retries, lambda: self.store.put(path, b""))
         return True
 
     def folders(self) -> list[str]:
-        listed = self.store.list_with_delimiter(self.root or None)
+        listed = request(self.retries, lambda: self.store.list_with_delimiter(self.root or None))
         return [prefix.rstrip("/").rpartition("/")[2] for prefix in listed["common_prefixes"]]
 
     def files(self, folder: str) -> dict[str, int]:
-        batches: Iterator[Any] = self.store.list((self.root + folder) or None)
-        return {entry["path"][len(self.root) :]: entry["size"] for batch in batches for entry in batch}
+        entries = list_objects(self.store, self.root + folder, self.retries)
+        return {entry["path"][len(self.root) :]: entry["size"] for entry in entries}
 
     def delete(self, names: list[str]) -> None:
         for name in names:
             try:
-                self.store.delete(self.root + name)
+                request(self.retries, partial(self.store.delete, self.root + name))
             except FileNotFoundError:
                 pass
 
@@ -378,21 +384,20 @@ class SftpUpload:
         self.client.rename(self.path + INCOMPLETE, self.path)
 
     def abandon(self) -> None:
-        try:
+        # If the connection is lost, the file stays; its name shows that it is incomplete.
+        with suppress(SftpFailure, TemporaryFailure, OSError):
             self.file.close()
-            self.client.remove(self.path + INCOMPLETE)
-        except (SftpFailure, OSError):
-            pass  # the connection is lost, but the file's name shows that it is incomplete
+            self.client.connected().ask(REMOVE, sftp_text(self.path + INCOMPLETE))
 
 
 class Sftp:
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, retries: Retries) -> None:
         parts = urlsplit(url)
         if not parts.hostname:
             raise ValueError("no host")
         path = unquote(parts.path)
         self.root = path[3:] if path.startswith("/~/") else path or "."
-        self.client = SftpClient(unquote(parts.username or ""), parts.hostname, parts.port)
+        self.client = SftpClient(unquote(parts.username or ""), parts.hostname, parts.port, retries)
 
     def begin(self, name: str) -> Upload:
         path = f"{self.root}/{name}"
@@ -436,12 +441,13 @@ def open_place(text: str) -> Store:
     if not text:
         raise StoreError("the name of the store is empty")
     with Failures(text):
+        retries = Retries(text.rstrip("/"))
         if text.startswith("sftp://"):
-            return Store(text.rstrip("/"), Sftp(text))
+            return Store(text.rstrip("/"), Sftp(text, retries), retries)
         if is_object_url(text):
             if "?" in text:
                 raise StoreError(f"{text.partition('?')[0]}: the address of a store cannot have a query")
-            return Store(text.rstrip("/"), Objects(text))
+            return Store(text.rstrip("/"), Objects(text, retries), retries)
         if "://" in text and not text.startswith("file://"):
             raise ValueError(f"no store is known by {text.partition('://')[0]}://")
         if NOT_LOCAL.match(text) and not os.path.isabs(text):

@@ -1,0 +1,59 @@
+"""Finds servers that could not log in to their primary.
+
+A replication link outlives a change of password, so a stale `masterauth` shows only at the next disconnection.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+
+from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.discovery import Connect, System
+from gossamer.ops.common.refusals import is_login_error
+from gossamer.ops.common.targets import Access, Address
+
+
+@dataclass(frozen=True)
+class StaleLogin:
+    server: Address
+    refused_by: Address
+    is_primary: bool  # it needs the login only after a failover
+
+    def __str__(self) -> str:
+        when = "after a failover" if self.is_primary else "after its next disconnection"
+        return f"{self.refused_by} does not accept the masterauth of {self.server}, which cannot replicate {when}."
+
+
+def stale_logins(
+    system: System, settings: Mapping[str, Mapping[str, str]], access: Access, connect: Connect
+) -> Iterator[StaleLogin]:
+    """`settings`: CONFIG GET by address. A login that differs from `requirepass` is tried: ACLs may accept it."""
+    for shard in system.shards:
+        primary = shard.primary.address
+        pairs = [(replica.address, primary) for replica in shard.replicas]
+        for server, other in pairs + [(primary, replica.address) for replica in shard.replicas[:1]]:
+            own = settings.get(str(server), {})
+            user = own.get("masteruser", own.get("primaryuser", ""))
+            password = own.get("masterauth", own.get("primaryauth"))
+            if password is None or (not user and password == settings.get(str(other), {}).get("requirepass")):
+                continue
+            if server == primary and not password and system.kind == "replication":
+                continue  # nothing turns it into a replica by itself
+            if is_refused(
+                other,
+                replace(access.without_login(), user=user if password else "", password=password),
+                connect,
+            ):
+                yield StaleLogin(server, other, server == primary)
+
+
+def is_refused(address: Address, access: Access, connect: Connect) -> bool:
+    try:
+        with connect(address, access) as connection:
+            connection.call("PING")
+    except Refused as error:
+        return is_login_error(error.error.message)
+    except Unreachable:
+        pass  # reported by the caller, which has asked the same server
+    return False

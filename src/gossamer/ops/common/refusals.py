@@ -1,0 +1,33 @@
+"""Classifies the error replies of servers.
+
+Managed services and proxies each have their own words for a command that they do not offer. So the errors that
+pass are listed here, and every other error counts as a denial, after which a tool may try another method.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+TEMPORARY: Final = re.compile(
+    rb"(LOADING|BUSY|TRYAGAIN|CLUSTERDOWN|MASTERDOWN|NOMASTERLINK|READONLY|OOM|MISCONF|NOREPLICAS|MOVED|ASK|REDIRECT)\b"
+    rb"|(?i:.*(bgsave failed|unable to perform background save|max number of clients|try again|temporar))"
+)
+LOGIN: Final = re.compile(
+    rb"(WRONGPASS|NOAUTH)\b|(?i:.*(invalid (username-)?password|without any password configured|no password is set"
+    rb"|(token|credentials?|authentication)\b.{0,20}\b(expired|failed|required)|(invalid|expired)( \w+)? token))"
+)
+
+
+def own_words(message: bytes) -> bytes:
+    """An error without the arguments that it quotes, which may be the user's data."""
+    return message.partition(b", with args")[0]
+
+
+def is_login_error(message: bytes) -> bool:
+    return LOGIN.match(own_words(message)) is not None
+
+
+def is_denial(message: bytes) -> bool:
+    """Whether an error says that the command is not available, as opposed to not now, or not without a login."""
+    return TEMPORARY.match(own_words(message)) is None and not is_login_error(message)
