@@ -39,7 +39,7 @@ CACHE = ROOT / "build" / "compiled" / f"{sys.implementation.cache_tag}-{platform
 INTRINSICS = "gossamer.base.intrinsics"
 LIBRARY = "gossamer__mypyc"
 # The one module in C: the quick way between scripts and the engine.
-DOOR = "gossamer.engine.scripts.lua_door"
+BRIDGE = "gossamer.engine.scripts.lua_bridge"
 
 CORES = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
 QUICK = os.environ.get("GOSSAMER_COMPILE") == "quick"
@@ -302,7 +302,7 @@ class CompiledModules:
             jobs = [pool.submit(self.compile_unit, unit, flags, headers) for unit in units]
             packages = sorted({extension.name.rpartition(".")[0] for extension in loaders})
             loading = [pool.submit(self.build_loaders, package, loaders) for package in packages]
-            loading.append(pool.submit(self.build_door))
+            loading.append(pool.submit(self.build_bridge))
             tell_progress(jobs)
             self.link([job.result() for job in jobs], LIBRARY, self.link_time_flags)
             for job in loading:
@@ -360,10 +360,10 @@ class CompiledModules:
         for extension in members[1:]:
             shutil.copyfile(first, self.output_path(extension.name))
 
-    def build_door(self) -> Path:
-        target = self.c_dir / "lua_door.o"
+    def build_bridge(self) -> Path:
+        target = self.c_dir / "lua_bridge.o"
         flags = ["-O0"] if QUICK else ["-O2"]
-        source = source_of(DOOR).with_suffix(".c")
+        source = source_of(BRIDGE).with_suffix(".c")
         run(
             [
                 *compiler_command(),
@@ -378,7 +378,7 @@ class CompiledModules:
         )
         # Where the C library is old, its timers stand in a library of their own.
         timers = ["-Wl,--no-as-needed", "-lrt"] if sys.platform == "linux" else []
-        return self.link([target], DOOR, timers)
+        return self.link([target], BRIDGE, timers)
 
     def output_path(self, module: str) -> Path:
         target = self.output_dir.joinpath(*module.split("."))

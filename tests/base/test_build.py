@@ -42,7 +42,7 @@ def test_what_is_optimised_in_full_is_compiled() -> None:
 
 def test_the_sources_hold_no_compiled_module() -> None:
     found = [path for path in SOURCES.rglob("*") if path.suffix in (".so", ".c", ".pyd")]
-    assert [path for path in found if path.name != "lua_door.c"] == []  # the one that is written by hand
+    assert [path for path in found if path.name != "lua_bridge.c"] == []  # the one that is written by hand
 
 
 def classes_of_the_package() -> dict[str, tuple[ast.ClassDef, list[str]]]:

@@ -106,7 +106,7 @@ def test_link_sendbuf_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     node, other = world.processes[:2]
     link = node.state.nodes[other.state.myself.node_id].link
     monkeypatch.setattr(
-        type(node.machine.core.door), "unsent_bytes", lambda self, asked: 5000 if asked is link else 0
+        type(node.machine.core.backend), "unsent_bytes", lambda self, asked: 5000 if asked is link else 0
     )
     for limit, closed in ((0, 0), (5000, 0), (4999, 1)):
         node.state.settings.link_limit_bytes = limit

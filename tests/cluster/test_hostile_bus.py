@@ -53,7 +53,7 @@ def test_a_name_in_place_of_an_address_is_never_looked_up(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = world.processes[0]
-    monkeypatch.setattr(type(node.machine.core.door), "normal_address", lambda self, text: b"")
+    monkeypatch.setattr(type(node.machine.core.backend), "normal_address", lambda self, text: b"")
     message = Message(MEET, b"a" * 40)
     message.ip, message.port, message.bus_port = b"slow.example", 7000, 17000
     node.machine.on_message(stranger(world), message, world.now)

@@ -38,7 +38,7 @@ def test_a_tick_looks_at_few_slots_and_all_have_their_turn(monkeypatch: pytest.M
     world = World(1, Observer(), shards=3, replicas=1)
     world.start_whole()
     core = world.processes[3].machine.core
-    monkeypatch.setattr(core.door, "holds_keys", lambda slot: slot % 2 == 0)
+    monkeypatch.setattr(core.backend, "holds_keys", lambda slot: slot % 2 == 0)
     core.left_slots = set(range(200))
     left_keys.forget_emptied(core, 0)
     assert len(core.left_slots) >= 200 - left_keys.SLOTS_A_TICK

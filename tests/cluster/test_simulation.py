@@ -16,7 +16,7 @@ from sim.cluster.moves import Moves
 from sim.cluster.rules import Rules
 from sim.cluster.run import Run
 from sim.cluster.scenes import SCENES, Scene, Stage
-from sim.cluster.world import Observer, World, WorldDoor
+from sim.cluster.world import Observer, World, WorldBackend
 
 SEEDS = 25
 QUICKLY_CONVICTED = ("needs one vote", "does not save", "does not learn addresses")
@@ -69,7 +69,7 @@ def test_the_sound_node_passes_a_scene(scene: Scene) -> None:
 
 
 def test_an_exception_convicts_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(VARIANTS, "falls over", [(WorldDoor, "connect", lambda original: None)])
+    monkeypatch.setitem(VARIANTS, "falls over", [(WorldBackend, "connect", lambda original: None)])
     assert convict("falls over", range(1)).seed < 0
 
 

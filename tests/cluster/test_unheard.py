@@ -191,7 +191,7 @@ def test_the_doubt_lasts_while_the_data_set_loads(monkeypatch: pytest.MonkeyPatc
     move = Move((), has_replica=False)
     move.wait(LONG_MS)
     move.target.start()
-    monkeypatch.setattr(move.target.machine.core.door, "is_loading", lambda: True)
+    monkeypatch.setattr(move.target.machine.core.backend, "is_loading", lambda: True)
     move.wait(5000)
     assert move.target.state.is_in_doubt()
     monkeypatch.undo()

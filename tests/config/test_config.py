@@ -5,7 +5,7 @@ import pytest
 from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80
 from gossamer.base.errors import ConfigError
 from gossamer.base.limits import Limits
-from gossamer.config.config import Config, ConfigDoor, SetError
+from gossamer.config.config import Config, ConfigBackend, SetError
 from gossamer.config.directives import DIRECTIVES, directives_of
 from gossamer.config.kinds import MULTIPLE, format_memory, parse_memory
 from gossamer.config.settings import Settings
@@ -13,7 +13,7 @@ from gossamer.config.settings import Settings
 VERSIONS = (REDIS_70, REDIS_72, VALKEY_80)
 
 
-class Directories(ConfigDoor):
+class Directories(ConfigBackend):
     """A file system with two directories."""
 
     def __init__(self) -> None:
@@ -113,13 +113,13 @@ def test_a_certificate_set_to_the_same_path_is_a_change():
 
 
 def test_dir_moves_the_process_and_moves_back_when_a_later_pair_fails():
-    door = Directories()
-    config = Config(REDIS_72, door)
+    backend = Directories()
+    config = Config(REDIS_72, backend)
     config.set([(b"dir", b"/b")])
-    assert config.settings.dir == door.here == b"/b"
+    assert config.settings.dir == backend.here == b"/b"
     with pytest.raises(SetError):
         config.set([(b"dir", b"/a"), (b"timeout", b"x")])
-    assert config.settings.dir == door.here == b"/b"
+    assert config.settings.dir == backend.here == b"/b"
     with pytest.raises(SetError, match="No such file or directory"):
         config.set([(b"dir", b"/c")])
 

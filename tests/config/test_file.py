@@ -3,7 +3,7 @@
 import pytest
 
 from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80
-from gossamer.config.config import Config, ConfigDoor
+from gossamer.config.config import Config, ConfigBackend
 from gossamer.config.file import (
     FileError,
     Loader,
@@ -16,7 +16,7 @@ from gossamer.config.file import (
 )
 
 
-class Files(ConfigDoor):
+class Files(ConfigBackend):
     """Files by path."""
 
     def __init__(self, files):

@@ -31,7 +31,7 @@ def started(content, included=b""):
 
 def users_of(content):
     engine = new_engine()
-    engine.config.door = Files({b"users.acl": content})
+    engine.config.backend = Files({b"users.acl": content})
     return engine.acl, load_file(engine, b"users.acl")
 
 

@@ -11,7 +11,7 @@ import socket
 import tempfile
 
 from gossamer.config.file import start
-from gossamer.server.config_door import FileSystemDoor
+from gossamer.server.config_backend import FileSystemBackend
 from gossamer.server.log import Log
 from gossamer.server.network.connection import adopt
 from gossamer.server.server import Server
@@ -54,7 +54,7 @@ class InProcessTarget:
             "--compat",
             compat,
         ]
-        config = start([word.encode() for word in words], FileSystemDoor())
+        config = start([word.encode() for word in words], FileSystemBackend())
         self.server = Server(config, Log())
         self._control: InProcessClient | None = None
 

@@ -26,7 +26,7 @@ from conformance.differential import (
 )
 from conformance.in_process import InProcessTarget
 from conformance.releases import PROGRAMS
-from gossamer.engine.doors import WriteFeed
+from gossamer.engine.interfaces import WriteFeed
 from support.servers import ServerProcess
 
 SMALLEST_TIME_MS = 1_000_000_000_000  # what is above it counts as a Unix time in ms

@@ -14,7 +14,7 @@ import pytest
 
 from gossamer.base.compat import COMPATS, REDIS_70, REDIS_72, VALKEY_80, Compat
 from gossamer.base.errors import ConfigError
-from gossamer.config.config import Config, ConfigDoor, SetError, pairs_of
+from gossamer.config.config import Config, ConfigBackend, SetError, pairs_of
 from gossamer.config.directives import directives_of
 from gossamer.config.file import FileError, Loader, UnreadableFile, rewritten, start
 from gossamer.config.kinds import BufferLimits, Choice, Directive, Number, YesNo
@@ -322,9 +322,9 @@ SETS = [
 
 @pytest.mark.parametrize("words", SETS, ids=" ".join)
 def test_several_pairs_are_set_all_or_none(client: WireClient, config: Config, words: list[str]) -> None:
-    from support.files import RealDoor
+    from support.files import RealBackend
 
-    config.door = RealDoor()
+    config.backend = RealBackend()
     reply = client.call("CONFIG", "SET", *words).raw
     if len(words) > 1:
         assert our_set(config, *[word.encode() for word in words]) == reply
@@ -422,12 +422,12 @@ def peer_complaint(program: str, arguments: list[str], directory: Path, stdin: b
 
 
 def our_complaint(arguments: list[str], directory: Path, compat: Compat, stdin: bytes = b"") -> str:
-    from support.files import RealDoor
+    from support.files import RealBackend
 
     here = os.getcwd()
     os.chdir(directory)
     try:
-        config = start([os.fsencode(argument) for argument in arguments], RealDoor(stdin), compat)
+        config = start([os.fsencode(argument) for argument in arguments], RealBackend(stdin), compat)
         assert config.compat == compat
     except FileError as error:
         return without_patch_level(error.report())
@@ -533,7 +533,7 @@ CHANGES = [
 ]  # fmt: skip
 
 
-class OneFile(ConfigDoor):
+class OneFile(ConfigBackend):
     """The included file and no other."""
 
     def __init__(self, directory: bytes) -> None:

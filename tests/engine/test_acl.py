@@ -8,11 +8,11 @@ from gossamer.base.clock import ManualClock
 from gossamer.base.compat import REDIS_70, REDIS_72, VALKEY_80, Compat
 from gossamer.base.limits import Limits
 from gossamer.base.rng import Random64
-from gossamer.config.config import Config, ConfigDoor
+from gossamer.config.config import Config, ConfigBackend
 from gossamer.config.file import rewritten
 from gossamer.engine.access.managing import UsersRefused, start_users
 from gossamer.engine.access.users import Acl, OpenParenthesis, WordRefused, merged_selectors
-from gossamer.engine.client import GATE_ACL, Client, ClientDoor
+from gossamer.engine.client import GATE_ACL, Client, ClientTransport
 from gossamer.engine.config_commands import EngineSettings
 from gossamer.engine.engine import Engine
 from gossamer.server.command_table import all_commands
@@ -22,7 +22,7 @@ VERSIONS = (REDIS_70, REDIS_72, VALKEY_80)
 PW = hashlib.sha256(b"pw").hexdigest().encode()
 
 
-class Files(ConfigDoor):
+class Files(ConfigBackend):
     """Files in memory; `full` refuses to write."""
 
     def __init__(self) -> None:
@@ -40,7 +40,7 @@ class Files(ConfigDoor):
         self.content[path] = content
 
 
-class Door(ClientDoor):
+class Bridge(ClientTransport):
     def __init__(self, engine: Engine, client: Client) -> None:
         self.engine = engine
         self.client = client
@@ -71,7 +71,7 @@ class World:
 
     def client(self, user: bytes = b"", password: bytes = b"x") -> Client:
         client = self.engine.new_client()
-        client.door = Door(self.engine, client)
+        client.transport = Bridge(self.engine, client)
         if user:
             assert self.ask(client, b"AUTH", user, password) == b"+OK\r\n"
         return client

@@ -26,12 +26,12 @@ from gossamer.config.file import start
 from gossamer.engine.client import Client
 from gossamer.engine.config_commands import EngineSettings
 from gossamer.engine.debug.digest import value_digest
-from gossamer.engine.doors import EngineHooks
 from gossamer.engine.engine import Engine
+from gossamer.engine.interfaces import EngineHooks
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.persistence.aof_loading import AofClient
 from gossamer.server.command_table import all_commands
-from gossamer.server.config_door import FileSystemDoor
+from gossamer.server.config_backend import FileSystemBackend
 from support.fakes import Tape
 
 EXAMPLES = int(os.environ.get("GOSSAMER_EXAMPLES", "8"))
@@ -69,11 +69,11 @@ class Silent(EventLog):
 
 def new_engine(compat: str, group: Group, clock: ManualClock) -> Engine:
     words = ["--enable-debug-command", "yes", "--databases", "16", "--compat", compat]
-    config = start([word.encode() for word in words], FileSystemDoor())
+    config = start([word.encode() for word in words], FileSystemBackend())
     engine = Engine(clock, Limits(), Random64(7), 16)
     EngineSettings(engine, config).connect()
-    engine.doors.hooks = Sleeper(clock)
-    engine.doors.log = Silent()
+    engine.backends.hooks = Sleeper(clock)
+    engine.backends.log = Silent()
     engine.add_commands(all_commands())
     for name, setting in (group.config or {}).items():
         if config.find(name.encode()) is not None:

@@ -69,7 +69,7 @@ class Scene:
         for name in ("a", "b", "c"):
             self.client.call("SET", name, "value of " + name)
         self.targets = ScriptedTargets(*targets)
-        self.engine.doors.migration_targets = self.targets
+        self.engine.backends.migration_targets = self.targets
         self.tape = Tape()
         self.engine.effects.feeds.append(self.tape)
 

@@ -9,7 +9,7 @@ from support.engines import EngineClient, new_client
 
 def client_as(compat: Compat) -> EngineClient:
     client = new_client(compat)
-    client.engine.doors.fact_sources.append(EngineFacts(client.engine).add_facts)
+    client.engine.backends.fact_sources.append(EngineFacts(client.engine).add_facts)
     return client
 
 

@@ -3,13 +3,13 @@
 import pytest
 
 from gossamer.engine.client import Client
-from gossamer.engine.scripts.debugger_door import DebuggerDoor
+from gossamer.engine.scripts.debugger_backend import DebuggerBackend
 from support.engines import EngineClient, new_client
 
 SCRIPT = "local a = 1\nredis.call('SET', 'k', 'v')\nlocal b = a + 1\nreturn b"
 
 
-class Listed(DebuggerDoor):
+class Listed(DebuggerBackend):
     """Gives the requests of a list, then is gone."""
 
     def __init__(self, requests: list[str]) -> None:
@@ -35,40 +35,43 @@ class Listed(DebuggerDoor):
 
 def session(requests: str, script: str = SCRIPT) -> tuple[Listed, EngineClient]:
     client = new_client()
-    door = Listed(requests.split("|"))
-    client.engine.doors.debugger = door
+    backend = Listed(requests.split("|"))
+    client.engine.backends.debugger = backend
     assert client.answer("SCRIPT", "DEBUG", "SYNC") == b"OK"
     client.engine.execute(client.client, [b"EVAL", script.encode(), b"0"])
     client.client.debug_mode = 0
-    return door, client
+    return backend, client
 
 
 def test_a_session_steps_line_by_line_and_ends_with_the_reply() -> None:
-    door, client = session("s|s|p a|s|p|c")
-    stops = [line for line in door.said.split(b"\r\n") if b"Stopped" in line]
+    backend, client = session("s|s|p a|s|p|c")
+    stops = [line for line in backend.said.split(b"\r\n") if b"Stopped" in line]
     assert stops == [b"+* Stopped at %d, stop reason = step over" % line for line in (1, 2, 3, 4)]
-    assert b"+<value> 1\r\n" in door.said and b"+<value> b = 2\r\n" in door.said
-    assert door.said.endswith(b"+<endsession>\r\n") and door.reply == b":2\r\n"
+    assert b"+<value> 1\r\n" in backend.said and b"+<value> b = 2\r\n" in backend.said
+    assert backend.said.endswith(b"+<endsession>\r\n") and backend.reply == b":2\r\n"
     assert client.answer("GET", "k") == b"v"
 
 
 def test_a_script_runs_to_its_end_when_its_client_is_gone() -> None:
-    door, client = session("b 3")
-    assert door.reply == b":2\r\n"
+    backend, client = session("b 3")
+    assert backend.reply == b":2\r\n"
     assert client.answer("EVAL", "return 'as before'", "0") == b"as before"
 
 
 def test_a_script_that_is_aborted_says_where() -> None:
-    door, _ = session("s|s|abort")
-    assert door.reply.startswith(b"-ERR script aborted for user request") and b"@user_script:3." in door.reply
+    backend, _ = session("s|s|abort")
+    assert (
+        backend.reply.startswith(b"-ERR script aborted for user request")
+        and b"@user_script:3." in backend.reply
+    )
 
 
 @pytest.mark.parametrize(
     ("text", "shown"), [("{1,{2}}", b"{1; {2}}"), ("{a=1,[5]='x'}", b'{[5]="x"; ["a"]=1}')]
 )
 def test_values_are_shown_as_lua_writes_them(text: str, shown: bytes) -> None:
-    door, _ = session("e " + text)
-    assert b"+<retval> " + shown + b"\r\n" in door.said
+    backend, _ = session("e " + text)
+    assert b"+<retval> " + shown + b"\r\n" in backend.said
 
 
 def test_nobody_debugs_without_a_socket() -> None:

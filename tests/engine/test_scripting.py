@@ -5,8 +5,8 @@ import pytest
 from gossamer.base.clock import Clock
 from gossamer.base.compat import REDIS_70, VALKEY_80, Compat
 from gossamer.engine.client import Client
-from gossamer.engine.doors import HEARS_REPLICAS, EngineHooks
 from gossamer.engine.engine import Engine
+from gossamer.engine.interfaces import HEARS_REPLICAS, EngineHooks
 from gossamer.engine.memory import MemoryAccount
 from support import engines
 from support.engines import Ticking
@@ -48,7 +48,7 @@ def slow_engine() -> tuple[Engine, Killing]:
     engine = new_engine(Ticking())
     hooks = Killing()
     hooks.engine = engine
-    engine.doors.hooks = hooks
+    engine.backends.hooks = hooks
     return engine, hooks
 
 

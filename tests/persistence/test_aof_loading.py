@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from gossamer.engine.snapshot_door import SnapshotDoor
+from gossamer.engine.snapshot_door import SnapshotBackend
 from gossamer.persistence.aof_format import ChecksumState
 from gossamer.persistence.aof_loading import AofLoadError, prepare
 from gossamer.rdb.writer import Writer
@@ -138,7 +138,7 @@ def test_nothing_is_fed_counted_or_left_behind() -> None:
     assert (engine.clients, engine.turn.running, engine.waiting.rooms.clients) == ({}, None, {})
 
 
-class SavingDoor(SnapshotDoor):
+class SavingBackend(SnapshotBackend):
     saved = False
 
     def on_flushed_all(self) -> None:
@@ -147,11 +147,11 @@ class SavingDoor(SnapshotDoor):
 
 def test_a_flushall_from_the_past_saves_no_snapshot() -> None:
     loader = files(first=SET_A + command(b"FLUSHALL") + SET_B)
-    door = SavingDoor()
-    loader.engine.doors.snapshots = door
+    backend = SavingBackend()
+    loader.engine.backends.snapshots = backend
     loader.load()
     assert loader.engine.keyspace.size() == 1
-    assert not door.saved and loader.engine.doors.snapshots is door
+    assert not backend.saved and loader.engine.backends.snapshots is backend
 
 
 def test_function_libraries_of_a_base_are_there_before_the_commands_behind_it() -> None:

@@ -11,8 +11,8 @@ from gossamer.config.config import Config, SetError
 from gossamer.engine.client import Client
 from gossamer.engine.config_commands import EngineSettings
 from gossamer.engine.debug.digest import keyspace_digest
-from gossamer.engine.doors import EngineHooks
 from gossamer.engine.engine import Engine
+from gossamer.engine.interfaces import EngineHooks
 from gossamer.persistence.aof_rewrite import ON
 from gossamer.persistence.facts import PersistenceFacts
 from gossamer.persistence.persistence import Persistence
@@ -60,8 +60,8 @@ class Host:
         self.persistence = Persistence(
             self.engine, config, log, self.disk, self.processes, self.background, give_up
         )
-        self.engine.doors.hooks = Hooks(self)
-        self.engine.doors.fact_sources.append(PersistenceFacts(self.persistence).add_facts)
+        self.engine.backends.hooks = Hooks(self)
+        self.engine.backends.fact_sources.append(PersistenceFacts(self.persistence).add_facts)
         self.config = config
         self.persistence.begin_loading()
         if loads_at_once:

@@ -1,4 +1,4 @@
-"""Snapshots through doors: the order of what is made durable, failures at every step, children, save points."""
+"""Snapshots through backends: the order of what is made durable, failures at every step, children, save points."""
 
 import pytest
 

@@ -7,8 +7,7 @@ import time
 import pytest
 
 from gossamer.base.clock import ManualClock
-from gossamer.engine.client import ClientDoor
-from gossamer.engine.doors import EngineHooks
+from gossamer.engine.client import ClientTransport
 from gossamer.engine.engine import Engine
 from gossamer.engine.gates import (
     GATE_ASYNC_LOADING,
@@ -22,6 +21,7 @@ from gossamer.engine.gates import (
     GATE_REPLICAS,
     GATE_STALE,
 )
+from gossamer.engine.interfaces import EngineHooks
 from gossamer.replication.incoming_stream import IncomingStream
 from gossamer.replication.stream import Stream
 from sim.replication.world import Node, World
@@ -61,7 +61,7 @@ def streaming(hooks: EngineHooks) -> tuple[Engine, IncomingStream]:
     stream = Stream(b"a" * 40)
     stream.open(100_000)
     arriving = IncomingStream(engine, stream)
-    arriving.begin(b"10.0.0.1:6379", ClientDoor())
+    arriving.begin(b"10.0.0.1:6379", ClientTransport())
     return engine, arriving
 
 

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from gossamer.engine.client import ClientDoor
-from gossamer.engine.doors import DurabilityDoor
+from gossamer.engine.client import ClientTransport
+from gossamer.engine.interfaces import DurabilityBackend
 from gossamer.replication.incoming_stream import IncomingStream
 from gossamer.replication.stream import Stream
 from support.engines import new_engine
 from support.wire import encode
 
 
-class Disk(DurabilityDoor):
+class Disk(DurabilityBackend):
     """An append only file that is as far as the test says."""
 
     def __init__(self) -> None:
@@ -29,13 +29,13 @@ class Disk(DurabilityDoor):
 
 def incoming(disk: Disk) -> IncomingStream:
     engine = new_engine()
-    engine.doors.durability = disk
+    engine.backends.durability = disk
     stream = Stream(b"a" * 40)
     stream.restart(b"a" * 40, 1000)
     stream.open(10_000)
     arriving = IncomingStream(engine, stream)
     arriving.start_over(0, 1000)
-    arriving.begin(b"10.0.0.1:6379", ClientDoor())
+    arriving.begin(b"10.0.0.1:6379", ClientTransport())
     return arriving
 
 
@@ -71,5 +71,5 @@ def test_durable_is_what_the_disk_has_of_this_history() -> None:
     assert arriving.find_durable_offset() == written > 1000
     arriving.end()
     arriving.start_over(0, 400)  # a snapshot of another history, which is younger
-    arriving.begin(b"10.0.0.2:6379", ClientDoor())
+    arriving.begin(b"10.0.0.2:6379", ClientTransport())
     assert arriving.find_durable_offset() == 400

@@ -6,8 +6,15 @@ import pytest
 
 from gossamer.base.clock import ManualClock
 from gossamer.replication.position import Position
-from gossamer.replication.primary_link import CONNECT, CONNECTED, HANDSHAKE, TRANSFER, LinkDoor, PrimaryLink
-from gossamer.replication.replicas import Replicas, TransferDoor
+from gossamer.replication.primary_link import (
+    CONNECT,
+    CONNECTED,
+    HANDSHAKE,
+    TRANSFER,
+    LinkBackend,
+    PrimaryLink,
+)
+from gossamer.replication.replicas import Replicas, TransferBackend
 from gossamer.replication.role import Role
 from support.engines import new_engine
 
@@ -16,7 +23,7 @@ OTHER = b"b" * 40
 UNPRINTABLE = b"\xff" * 40
 
 
-class Door(LinkDoor):
+class Bridge(LinkBackend):
     """A connection that stands when it is asked for, and a snapshot that goes nowhere."""
 
     def __init__(self) -> None:
@@ -51,9 +58,9 @@ class Scene:
     def __init__(self) -> None:
         self.clock = ManualClock()
         self.engine = new_engine(self.clock)
-        self.replicas = Replicas(self.engine, TransferDoor(), b"c" * 40)
-        self.door = Door()
-        self.link = PrimaryLink(self.engine, self.replicas, self.door)
+        self.replicas = Replicas(self.engine, TransferBackend(), b"c" * 40)
+        self.backend = Bridge()
+        self.link = PrimaryLink(self.engine, self.replicas, self.backend)
         role = Role(self.engine, self.replicas, self.link)
         role.begin_as_replica(b"primary", 6379, Position(KNOWN, 1000, 2))
         self.ask()
@@ -62,7 +69,7 @@ class Scene:
         self.link.connect()
         self.link.connected()
         self.link.receive(b"+PONG\r\n")
-        while b"PSYNC" not in self.door.sent:
+        while b"PSYNC" not in self.backend.sent:
             self.link.receive(b"+OK\r\n")
 
     def pass_second(self) -> None:
@@ -109,7 +116,7 @@ def test_an_answer_that_cannot_be_true_changes_nothing_but_the_connection(answer
     assert scene.link.state == CONNECT
     assert scene.replicas.stream.replication_id == KNOWN
     scene.ask()
-    assert KNOWN in scene.door.sent and b"1001" in scene.door.sent
+    assert KNOWN in scene.backend.sent and b"1001" in scene.backend.sent
 
 
 def test_nothing_goes_on_where_nothing_was() -> None:
@@ -117,7 +124,7 @@ def test_nothing_goes_on_where_nothing_was() -> None:
     scene.link.knows_history = False
     scene.link.break_off("to ask anew")
     scene.ask()
-    assert b"$1\r\n?\r\n" in scene.door.sent
+    assert b"$1\r\n?\r\n" in scene.backend.sent
     scene.link.receive(b"+CONTINUE " + OTHER + b"\r\n")
     assert scene.link.state == CONNECT
 
@@ -127,7 +134,7 @@ def test_a_snapshot_of_no_sensible_size_is_not_begun(header: bytes) -> None:
     scene = Scene()
     scene.link.receive(b"+FULLRESYNC " + OTHER + b" 0\r\n" + header + b"\r\nREDIS")
     assert scene.link.state == CONNECT
-    assert not [word for word in scene.door.told if word.startswith("begin")]
+    assert not [word for word in scene.backend.told if word.startswith("begin")]
 
 
 def test_a_snapshot_that_fails_before_it_is_whole_ends_the_connection() -> None:
@@ -137,7 +144,7 @@ def test_a_snapshot_that_fails_before_it_is_whole_ends_the_connection() -> None:
     assert scene.link.state == TRANSFER
     scene.link.snapshot_loaded(False, 0)
     assert scene.link.state == CONNECT
-    assert scene.door.told == ["begin 100", "take 5", "disconnect"]
+    assert scene.backend.told == ["begin 100", "take 5", "disconnect"]
 
 
 def test_a_snapshot_that_the_door_refuses_at_once_is_never_complete() -> None:
@@ -146,7 +153,7 @@ def test_a_snapshot_that_the_door_refuses_at_once_is_never_complete() -> None:
     def refuse(size: int) -> None:
         scene.link.break_off("no room")
 
-    scene.door.begin_snapshot = refuse  # type: ignore[method-assign]
+    scene.backend.begin_snapshot = refuse  # type: ignore[method-assign]
     scene.link.receive(b"+FULLRESYNC " + OTHER + b" 0\r\n$0\r\n")
     assert scene.link.state == CONNECT
-    assert "complete" not in scene.door.told
+    assert "complete" not in scene.backend.told

@@ -5,17 +5,17 @@ from __future__ import annotations
 import pytest
 
 from gossamer.engine.client import Client
-from gossamer.engine.doors import EngineHooks
 from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_REPLICAS
+from gossamer.engine.interfaces import EngineHooks
 from gossamer.replication.replica import BULK, ONLINE, WAIT_END, WAIT_START, Replica
-from gossamer.replication.replicas import Replicas, TransferDoor
+from gossamer.replication.replicas import Replicas, TransferBackend
 from support.engines import new_engine
 
 SECOND_US = 1_000_000
 
 
-class Transfers(TransferDoor):
+class Transfers(TransferBackend):
     """Snapshots that take until the test says so."""
 
     def __init__(self) -> None:
@@ -57,7 +57,7 @@ class House:
         self.transfers = Transfers()
         self.engine: Engine = new_engine(hooks=Chance())
         self.replicas = Replicas(self.engine, self.transfers, b"0f" * 20)
-        self.engine.doors.replication = self.replicas
+        self.engine.backends.replication = self.replicas
         self.engine.config.put("repl-diskless-sync", False)
 
     def client(self, eof: bool = True, psync2: bool = True) -> Client:

@@ -16,8 +16,8 @@ if "gossamer" not in sys.modules:
     work.install()
 
 from gossamer.engine.client import Client
-from gossamer.engine.doors import EngineHooks
 from gossamer.engine.gates import GATE_MEMORY
+from gossamer.engine.interfaces import EngineHooks
 from scaling.scenes import Scene, Stage, Word, all_scenes
 from support.engines import new_engine
 
@@ -48,7 +48,7 @@ class EngineStage(Stage):
         )
 
     def fill_memory(self) -> None:
-        self.engine.doors.hooks = FullMemory()
+        self.engine.backends.hooks = FullMemory()
         self.engine.gates.set(GATE_MEMORY, True)
 
     def begin(self) -> None:

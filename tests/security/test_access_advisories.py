@@ -186,9 +186,9 @@ def test_cve_2025_48367() -> None:
     with socket.create_server(("127.0.0.1", 0)) as real:
         real.setblocking(False)
         flaky: Any = Flaky(real)
-        door = listener.Listener(flaky, False, welcome)
+        backend = listener.Listener(flaky, False, welcome)
         clients = [socket.create_connection(real.getsockname()) for _ in range(4)]
-        door.on_readable()
+        backend.on_readable()
         assert len(welcomed) == 2
         for client in clients:
             client.close()

@@ -7,16 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from gossamer.config.config import Config, ConfigDoor
+from gossamer.config.config import Config, ConfigBackend
 from gossamer.config.file import FileError, rewritten, start
 from gossamer.sentinel.config import SentinelConfig
-from gossamer.sentinel.doors import SentinelDoor
 from gossamer.sentinel.instances import (
     FAILOVER_IN_PROGRESS,
     FAILOVER_RECONF_SLAVES,
     Address,
     SentinelState,
 )
+from gossamer.sentinel.interfaces import SentinelBackend
 from support.servers import ServerAbsent, free_port, program_of, wait_until
 from support.wire import WireClient
 
@@ -80,7 +80,7 @@ REFUSALS = [
 ]  # fmt: skip
 
 
-class Resolver(SentinelDoor):
+class Resolver(SentinelBackend):
     """Addresses are their own; one name is known."""
 
     def resolve(self, host: bytes, names: bool) -> bytes | None:
@@ -93,7 +93,7 @@ def read(text: bytes) -> tuple[Config, SentinelState]:
     state = SentinelState()
     lines = SentinelConfig(state)
 
-    class OneFile(ConfigDoor):
+    class OneFile(ConfigBackend):
         def read_file(self, path: bytes) -> bytes:
             return text
 

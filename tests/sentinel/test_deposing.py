@@ -33,7 +33,7 @@ def tell_last_votes(bench: Bench, *epochs: int) -> list[list[bytes]]:
 
 
 def orders(bench: Bench) -> list[bytes]:
-    return [b" ".join(argv) for _, argv, _ in bench.door.sent if argv[0] == b"SLAVEOF"]
+    return [b" ".join(argv) for _, argv, _ in bench.backend.sent if argv[0] == b"SLAVEOF"]
 
 
 def test_it_is_told_as_soon_as_a_majority_has_voted_for_no_later_leader() -> None:

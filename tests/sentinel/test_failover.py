@@ -55,7 +55,7 @@ def test_a_failover_by_hand_from_the_first_event_to_the_last(bench: Bench) -> No
     bench.primary.client_reconfig_script = b"/bin/reconfig"
     bench.primary.notification_script = b"/bin/notify"
     bench.tell_info(third, bench.replica_info(b"10.0.0.1", offset=500))
-    bench.door.events.clear()
+    bench.backend.events.clear()
     assert bench.ask(b"failover", b"main") == b"+OK\r\n"
     bench.take(REQUEST_IGNORED)
     bench.pass_ms(400)
@@ -98,8 +98,8 @@ def test_a_failover_by_hand_from_the_first_event_to_the_last(bench: Bench) -> No
     assert bench.primary.config_epoch == 1
     assert [
         b"/bin/reconfig", b"main", b"leader", b"start", b"10.0.0.1", b"6379", b"10.0.0.3", b"6379"
-    ] in bench.door.scripts  # fmt: skip
-    notified = [argv[1] for argv in bench.door.scripts if argv[0] == b"/bin/notify"]
+    ] in bench.backend.scripts  # fmt: skip
+    notified = [argv[1] for argv in bench.backend.scripts if argv[0] == b"/bin/notify"]
     assert b"+switch-master" in notified and b"+slave-reconf-sent" not in notified
 
 
@@ -107,9 +107,9 @@ def test_the_promoted_replica_is_asked_at_once_whether_it_is_one(bench: Bench) -
     replica = bench.add_replicas(2)[0]
     bench.ask(b"failover", b"main")
     bench.pass_ms(400)
-    last = bench.door.sent[-1]
+    last = bench.backend.sent[-1]
     assert (last[1], last[2].instance) == ([b"INFO"], replica)
-    assert [argv for _, argv, request in bench.door.sent if request.instance is replica][-2] == [b"EXEC"]
+    assert [argv for _, argv, request in bench.backend.sent if request.instance is replica][-2] == [b"EXEC"]
 
 
 def test_one_failover_at_a_time(bench: Bench) -> None:
@@ -124,7 +124,7 @@ def test_no_failover_without_a_replica_to_promote(bench: Bench) -> None:
 
 def test_no_failover_without_a_disk(bench: Bench) -> None:
     bench.add_replicas(2)
-    bench.door.fails = True
+    bench.backend.fails = True
     assert bench.ask(b"failover", b"main").startswith(b"-ERR Failed to save config file")
     assert bench.state.current_epoch == 0
     assert bench.primary.failover_state == FAILOVER_NONE
@@ -178,10 +178,10 @@ def test_a_promotion_counts_only_when_it_is_saved(bench: Bench) -> None:
     replica = bench.add_replicas(2)[0]
     bench.ask(b"failover", b"main")
     bench.pass_ms(400)
-    bench.door.fails = True
+    bench.backend.fails = True
     bench.tell_info(replica, b"role:master\r\n")
     assert bench.primary.config_epoch == 0 and bench.events(b"+promoted-slave") == []
-    bench.door.fails = False
+    bench.backend.fails = False
     bench.pass_ms(1100)
     bench.tell_info(replica, b"role:master\r\n")
     assert bench.primary.config_epoch == 1 and len(bench.events(b"+promoted-slave")) == 1
@@ -222,8 +222,8 @@ def test_a_simulated_failure_ends_the_process(bench: Bench, when: bytes) -> None
     assert bench.ask(b"simulate-failure", when) == b"+OK\r\n"
     bench.ask(b"failover", b"main")
     bench.pass_ms(100)
-    assert bench.door.exited == (when == b"crash-after-election")
+    assert bench.backend.exited == (when == b"crash-after-election")
     bench.pass_ms(300)
     if when == b"crash-after-promotion":
         bench.tell_info(replica, b"role:master\r\n")
-    assert bench.door.exited
+    assert bench.backend.exited

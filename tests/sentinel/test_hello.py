@@ -42,7 +42,7 @@ def test_a_hello_message_says_where_one_is_and_what_one_holds_for_true(bench: Be
     ],
 )
 def test_what_is_no_message_of_another_sentinel_changes_nothing(bench: Bench, message: bytes) -> None:
-    bench.door.events.clear()
+    bench.backend.events.clear()
     bench.hello(message)
     assert bench.events() == []
     assert bench.primary.sentinels == {}
@@ -56,7 +56,7 @@ def test_a_new_sentinel_is_met_once(bench: Bench) -> None:
         b"+sentinel sentinel %s 10.0.1.2 26379 @ main 10.0.0.1 6379" % OTHER
     ]
     bench.pass_ms(1100)
-    assert bench.door.saves == 1
+    assert bench.backend.saves == 1
 
 
 def test_a_sentinel_at_a_new_address_is_the_same_one(bench: Bench) -> None:
@@ -90,12 +90,12 @@ def test_sentinels_of_two_primaries_share_one_link_and_move_together(bench: Benc
 def test_a_greater_current_epoch_is_taken_over_and_kept(bench: Bench) -> None:
     bench.meet(2)
     bench.pass_ms(1100)
-    saves = bench.door.saves
+    saves = bench.backend.saves
     bench.hello(b"10.0.1.2,26379,%s,4,main,10.0.0.1,6379,0" % OTHER)
     assert bench.state.current_epoch == 4
     assert bench.events(b"+new-epoch") == [b"+new-epoch 4"]
     bench.pass_ms(1100)
-    assert bench.door.saves == saves + 1
+    assert bench.backend.saves == saves + 1
 
 
 def test_a_newer_configuration_moves_the_primary(bench: Bench) -> None:
@@ -107,7 +107,7 @@ def test_a_newer_configuration_moves_the_primary(bench: Bench) -> None:
         b"+switch-master main 10.0.0.1 6379 10.0.0.2 6379",
         b"+slave slave 10.0.0.1:6379 10.0.0.1 6379 @ main 10.0.0.2 6379",
     ]
-    assert bench.door.scripts == [
+    assert bench.backend.scripts == [
         [b"/bin/reconfig", b"main", b"observer", b"start", b"10.0.0.1", b"6379", b"10.0.0.2", b"6379"]
     ]
     assert list(bench.primary.sentinels) == [OTHER]

@@ -14,21 +14,21 @@ from gossamer.sentinel.instances import (
     SentinelState,
 )
 from gossamer.sentinel.machine import Sentinel
-from support.sentinel_bench import Bench, BenchDoor
+from support.sentinel_bench import Bench, BenchBackend
 
 
 def test_a_sentinel_without_an_id_makes_one_and_keeps_it() -> None:
-    door, state = BenchDoor(), SentinelState()
-    Sentinel(state, door, EventLog()).start(1000)
+    backend, state = BenchBackend(), SentinelState()
+    Sentinel(state, backend, EventLog()).start(1000)
     assert len(state.my_id) == 40 and set(state.my_id) <= set(b"0123456789abcdef")
-    assert door.saves == 1
+    assert backend.saves == 1
 
 
 def test_what_is_said_first_on_each_connection() -> None:
     bench = Bench()
     bench.primary.auth_user, bench.primary.auth_password = b"user", b"secret"
     bench.pass_ms(100, answers=False)
-    said = [(connection.purpose, argv) for connection, argv, _ in bench.door.sent]
+    said = [(connection.purpose, argv) for connection, argv, _ in bench.backend.sent]
     assert said[:6] == [
         (COMMANDS, [b"AUTH", b"user", b"secret"]),
         (COMMANDS, [b"CLIENT", b"SETNAME", b"sentinel-aaaaaaaa-cmd"]),
@@ -46,7 +46,7 @@ def test_ping_every_second_and_info_every_ten() -> None:
     pings = infos = 0
     for _ in range(300):
         bench.pass_ms(100, answers=False)
-        pings += len([each for each in bench.door.sent if each[2].kind == REQUEST_PING])
+        pings += len([each for each in bench.backend.sent if each[2].kind == REQUEST_PING])
         bench.answer_pings()
         for connection, _, request in bench.take(REQUEST_INFO):
             infos += 1
@@ -114,7 +114,7 @@ def test_a_subscription_that_hears_nothing_is_made_anew() -> None:
     bench.pass_ms(1200)
     messages = bench.primary.link.messages
     bench.pass_ms(15_500)
-    assert messages in bench.door.closed
+    assert messages in bench.backend.closed
     assert bench.primary.link.messages is not None
 
 
@@ -126,7 +126,7 @@ def test_a_subscription_that_is_refused_is_tried_again_and_an_older_error_is_not
     bench.machine.on_message(messages, ErrorReply(b"NOPERM no SETNAME for you"), bench.now)
     assert not bench.primary.link.disconnected
     bench.machine.on_message(messages, ErrorReply(b"NOAUTH Authentication required."), bench.now)
-    assert bench.primary.link.disconnected and messages in bench.door.closed
+    assert bench.primary.link.disconnected and messages in bench.backend.closed
     bench.pass_ms(1100)
     assert not bench.primary.link.disconnected and bench.primary.link.messages is not messages
 
@@ -149,13 +149,13 @@ def test_a_jump_of_the_clock_is_tilt_and_nothing_is_decided_in_it() -> None:
 def test_a_save_that_failed_is_repeated() -> None:
     bench = Bench()
     bench.pass_ms(1200)
-    bench.door.fails = True
+    bench.backend.fails = True
     bench.meet(2)
     bench.pass_ms(1100)
     assert any("not able to save" in line for line in bench.log.lines)
-    bench.door.fails = False
+    bench.backend.fails = False
     bench.pass_ms(1200)
-    assert bench.door.saves == 1 and not bench.machine.unsaved
+    assert bench.backend.saves == 1 and not bench.machine.unsaved
 
 
 def test_a_primary_that_is_watched_anew_gets_no_vote_in_an_epoch_that_has_begun() -> None:

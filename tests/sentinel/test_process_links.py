@@ -28,7 +28,7 @@ from gossamer.server.clock import SystemClock
 from gossamer.server.host import Host
 from gossamer.server.log import Log
 from gossamer.server.loop import Loop, LoopHooks
-from gossamer.server.sentinel.door import SystemSentinelDoor
+from gossamer.server.sentinel.backend import SystemSentinelBackend
 from gossamer.server.sentinel.links import UNSENT_MAX_BYTES, SentinelLinks
 from gossamer.server.sentinel.scripts import SentinelScripts
 
@@ -36,8 +36,8 @@ from gossamer.server.sentinel.scripts import SentinelScripts
 class Recorder(Sentinel):
     """A machine that only listens."""
 
-    def __init__(self, state: SentinelState, door: SystemSentinelDoor) -> None:
-        super().__init__(state, door, EventLog())
+    def __init__(self, state: SentinelState, backend: SystemSentinelBackend) -> None:
+        super().__init__(state, backend, EventLog())
         self.heard: list[tuple[object, ...]] = []
         self.when_heard: Callable[[], None] = lambda: None
 
@@ -63,7 +63,7 @@ class Stage:
         self.links = SentinelLinks(self.loop, Config(), log, lambda: 5)
         state = SentinelState()
         scripts = SentinelScripts(state.timings, lambda *event: None, lambda: 5)
-        self.machine = Recorder(state, SystemSentinelDoor(self.engine, self.links, scripts, log))
+        self.machine = Recorder(state, SystemSentinelBackend(self.engine, self.links, scripts, log))
         self.links.machine = self.machine
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port: int = self.listener.getsockname()[1]

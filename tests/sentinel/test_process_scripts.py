@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from gossamer.base.event_log import LOG_DEBUG, LOG_WARNING
-from gossamer.sentinel.doors import ScriptJob
 from gossamer.sentinel.instances import Timings
+from gossamer.sentinel.interfaces import ScriptJob
 from gossamer.server.sentinel.scripts import QUEUE_MAX, RUNNING_MAX, SentinelScripts
 
 

@@ -56,8 +56,8 @@ def test_a_network_that_swallows_connections_is_tried_again_soon_after_it_heals(
     bench.pass_ms(20_000, answers=False)
     assert bench.events(b"+sdown")
     healed = bench.now
-    known = len(bench.door.opened)
-    while not any(each.instance is bench.primary for each in bench.door.opened[known:]):
+    known = len(bench.backend.opened)
+    while not any(each.instance is bench.primary for each in bench.backend.opened[known:]):
         bench.pass_ms(50, answers=False)
     assert bench.now - healed <= 2100
 

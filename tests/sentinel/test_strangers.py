@@ -28,14 +28,14 @@ def test_a_flood_of_strangers_is_bounded_and_costs_no_writing() -> None:
     bench.pass_ms(1200)
     met = bench.meet(2)
     bench.pass_ms(1500)
-    saves = bench.door.saves
+    saves = bench.backend.saves
     for number in range(3000):
         forge(bench, number)
     absent_strangers(bench, met)
     assert len(bench.primary.sentinels) == MAX_SENTINELS
     assert bench.primary.sentinels[met.run_id] is met  # who has answered stays
     bench.pass_ms(3000)
-    assert bench.door.saves == saves
+    assert bench.backend.saves == saves
     assert known_in_file(bench) == 1
 
 
@@ -71,13 +71,13 @@ def test_epochs_and_configurations_of_strangers_write_the_file_once_a_second() -
     bench.pass_ms(1200)
     bench.meet(2)
     bench.pass_ms(2000)
-    saves = bench.door.saves
+    saves = bench.backend.saves
     for number in range(1000):
         forge(bench, number, epoch=number + 1, primary=b"10.77.%d.%d" % (number // 250, number % 250 + 1))
         if number % 100 == 0:
             bench.absent |= set(bench.primary.sentinels.values())
             bench.pass_ms(100)
     bench.pass_ms(1000)
-    assert bench.door.saves - saves <= 3
+    assert bench.backend.saves - saves <= 3
     assert bench.primary.config_epoch == 1000
     assert len(bench.primary.replicas) <= MAX_REPLICAS

@@ -45,14 +45,14 @@ def test_a_vote_is_given_once_per_epoch(bench: Bench) -> None:
 
 
 def test_a_vote_that_cannot_be_saved_is_not_given(bench: Bench) -> None:
-    bench.door.fails = True
+    bench.backend.fails = True
     assert (
         bench.ask(b"is-master-down-by-addr", b"10.0.0.1", b"6379", b"3", B)
         == b"*3\r\n:0\r\n$1\r\n*\r\n:0\r\n"
     )
     assert bench.state.current_epoch == 0
     assert bench.events(b"+vote-for-leader") == []
-    bench.door.fails = False
+    bench.backend.fails = False
     bench.now += 2000
     assert bench.ask(b"is-master-down-by-addr", b"10.0.0.1", b"6379", b"3", C).endswith(C + b"\r\n:3\r\n")
 

@@ -46,7 +46,7 @@ class World:
         self.clock = ManualClock()
         self.engine = Engine(self.clock, Limits(), Random64(1), 1)
         self.log = BugsKept()
-        self.engine.doors.log = self.log
+        self.engine.backends.log = self.log
         self.engine.add_commands(all_commands())
         self.loop = Loop(self.engine, LoopHooks(), Host())
 

@@ -1,4 +1,4 @@
-"""Real files and real children behind the doors of persistence."""
+"""Real files and real children behind the backends of persistence."""
 
 import os
 import socket

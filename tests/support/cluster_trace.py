@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from gossamer.base.event_log import EventLog
-from gossamer.cluster.doors import ClusterDoor
+from gossamer.cluster.interfaces import ClusterBackend
 from gossamer.cluster.machine import Cluster
 from gossamer.cluster.nodes import Link, Node, State
 from gossamer.cluster.nodes_file import read_file
@@ -109,7 +109,7 @@ def record(kinds: list[str]) -> Trace:
 # -- one node's place ---------------------------------------------------------------------------------------
 
 
-class Stand(ClusterDoor):
+class Stand(ClusterBackend):
     """Our machine where a real node was: it hears what that one heard, and nobody hears it."""
 
     def __init__(self, trace: Trace, index: int) -> None:
@@ -196,7 +196,7 @@ class Stand(ClusterDoor):
         elif link is not None and link.is_open:
             self.machine.on_message(link, decode(event.packet), self.now_ms)
 
-    # -- the door -----------------------------------------------------------------------------------------
+    # -- the backend -----------------------------------------------------------------------------------------
 
     def connect(self, link: Link) -> bool:
         return True  # it stands as soon as the real node speaks on its own

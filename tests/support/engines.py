@@ -10,8 +10,8 @@ from gossamer.base.compat import REDIS_72, Compat
 from gossamer.base.event_log import EventLog
 from gossamer.base.limits import Limits
 from gossamer.base.rng import Random64
-from gossamer.engine.doors import EngineHooks
 from gossamer.engine.engine import Engine
+from gossamer.engine.interfaces import EngineHooks
 from gossamer.server.assembly import add_all_commands
 from support.wire import Reply, parse_one
 
@@ -65,7 +65,7 @@ class EngineClient:
         out.truncate(0)
         self.engine.begin_iteration()
         self.engine.execute(self.client, argv)
-        log = self.engine.doors.log
+        log = self.engine.backends.log
         if isinstance(log, BugsKept) and log.bugs:
             place, bug = log.bugs[0]
             raise AssertionError(f"{place}: {argv!r}") from bug
@@ -88,8 +88,8 @@ def new_engine(
     limits.compat = compat
     engine = Engine(clock or ManualClock(), limits, Random64(1), databases)
     add_all_commands(engine)
-    engine.doors.hooks = hooks or EngineHooks()
-    engine.doors.log = BugsKept()
+    engine.backends.hooks = hooks or EngineHooks()
+    engine.backends.log = BugsKept()
     return engine
 
 

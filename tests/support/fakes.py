@@ -15,7 +15,7 @@ from gossamer.base.processes import (
 )
 from gossamer.base.rng import Random64
 from gossamer.config.config import Config
-from gossamer.engine.doors import WriteFeed
+from gossamer.engine.interfaces import WriteFeed
 from gossamer.keyspace.events import KeyspaceListener
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.state import KeyspaceState

@@ -1,14 +1,14 @@
-"""The configuration's door to real files, for tests that read and write them."""
+"""The configuration's backend to real files, for tests that read and write them."""
 
 from __future__ import annotations
 
 import glob
 import os
 
-from gossamer.config.config import ConfigDoor
+from gossamer.config.config import ConfigBackend
 
 
-class RealDoor(ConfigDoor):
+class RealBackend(ConfigBackend):
     """The file system and a given standard input."""
 
     def __init__(self, standard_input: bytes = b"") -> None:

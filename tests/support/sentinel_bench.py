@@ -1,6 +1,6 @@
 """One Sentinel on a bench: everything that it does is noted, everything that it hears is said by the test.
 
-Owns a door that remembers, and the few words in which a test speaks. Must not know what is expected.
+Owns a backend that remembers, and the few words in which a test speaks. Must not know what is expected.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ from gossamer.sentinel import commands
 from gossamer.sentinel.adding import (
     add_primary,
 )
-from gossamer.sentinel.doors import ScriptJob, SentinelDoor
 from gossamer.sentinel.instances import (
     REQUEST_INFO,
     REQUEST_IS_DOWN,
@@ -20,6 +19,7 @@ from gossamer.sentinel.instances import (
     Request,
     SentinelState,
 )
+from gossamer.sentinel.interfaces import ScriptJob, SentinelBackend
 from gossamer.sentinel.machine import Sentinel
 from support.fakes import Lines
 
@@ -27,7 +27,7 @@ START_MS = 1_000_000_000
 MY_ID = b"a" * 40
 
 
-class BenchDoor(SentinelDoor):
+class BenchBackend(SentinelBackend):
     """Remembers; its disk can be made to fail, addresses to be unknown."""
 
     def __init__(self) -> None:
@@ -91,18 +91,18 @@ class Bench:
     """A Sentinel that watches `main` at 10.0.0.1:6379."""
 
     def __init__(self, quorum: int = 2) -> None:
-        self.door = BenchDoor()
+        self.backend = BenchBackend()
         self.log = Lines()
         self.state = SentinelState()
         self.state.my_id = MY_ID
         self.now = START_MS
         self.absent: set[Instance] = set()  # they take no connection
-        self.primary = add_primary(self.state, self.door, b"main", b"10.0.0.1", 6379, quorum, self.now)
+        self.primary = add_primary(self.state, self.backend, b"main", b"10.0.0.1", 6379, quorum, self.now)
         self.primary.down_after_ms = 3000
         self.primary.failover_timeout_ms = 10_000
-        self.machine = Sentinel(self.state, self.door, self.log)
+        self.machine = Sentinel(self.state, self.backend, self.log)
         self.machine.start(self.now)
-        self.door.events.clear()
+        self.backend.events.clear()
 
     # -- time and what arrives ----------------------------------------------------------------------------
 
@@ -118,7 +118,7 @@ class Bench:
 
     def take_connections(self) -> None:
         """Every connection that was begun is made, unless nobody is there."""
-        for connection in self.door.opened:
+        for connection in self.backend.opened:
             if not connection.made and connection.instance not in self.absent:
                 self.machine.on_connected(connection, self.now)
 
@@ -129,8 +129,8 @@ class Bench:
 
     def take(self, kind: int) -> list[tuple[Connection, list[bytes], Request]]:
         """What was sent of a kind and is not answered; it is then."""
-        found = [each for each in self.door.sent if each[2].kind == kind]
-        self.door.sent = [each for each in self.door.sent if each[2].kind != kind]
+        found = [each for each in self.backend.sent if each[2].kind == kind]
+        self.backend.sent = [each for each in self.backend.sent if each[2].kind != kind]
         return found
 
     def tell_info(self, instance: Instance, text: bytes) -> None:
@@ -164,7 +164,7 @@ class Bench:
 
     def events(self, *kinds: bytes) -> list[bytes]:
         """The texts of the events of these kinds so far, or of all."""
-        return [kind + b" " + text for kind, text in self.door.events if not kinds or kind in kinds]
+        return [kind + b" " + text for kind, text in self.backend.events if not kinds or kind in kinds]
 
     def meet(self, number: int) -> Instance:
         """Another Sentinel says hello; its id is the digit forty times."""

@@ -139,7 +139,7 @@ def meet(client: Caller, argv: list[bytes]) -> None:
     check_length(argv, 5)
     port: i64 = port_argument(client, argv[3], b"base")
     bus_port: i64 = port_argument(client, argv[4], b"bus") if len(argv) == 5 else port + BUS_PORT_DISTANCE
-    ip = core.door.normal_address(argv[2])
+    ip = core.backend.normal_address(argv[2])
     if not ip or not 0 < port <= PORT_MAX or not 0 < bus_port <= PORT_MAX:
         raise CommandError(b"ERR Invalid node address specified: " + argv[2] + b":" + argv[3])
     membership.meet(core, ip, port, bus_port)
@@ -243,7 +243,7 @@ def failover(client: Caller, argv: list[bytes]) -> None:
         raise CommandError(b"ERR You should send CLUSTER FAILOVER to a replica")
     if primary is None:
         raise CommandError(b"ERR I'm a replica but my master is unknown to me")
-    if how != b"takeover" and core.door.has_diverged():
+    if how != b"takeover" and core.backend.has_diverged():
         raise CommandError(b"ERR This replica has diverged from its primary, see INFO replication")
     if not how and (primary.is_failed() or primary.link is None):
         raise CommandError(b"ERR Master is down or failed, please use CLUSTER FAILOVER FORCE")
@@ -257,7 +257,7 @@ def failover(client: Caller, argv: list[bytes]) -> None:
 def saveconfig(client: Caller, argv: list[bytes]) -> None:
     core = core_of(client)
     try:
-        core.door.save()
+        core.backend.save()
     except OSError as error:
         reason = (error.strerror or str(error)).encode()
         raise CommandError(b"ERR error saving the cluster node config: " + reason) from None

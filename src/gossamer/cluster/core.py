@@ -1,4 +1,4 @@
-"""What all parts of the machine share: the state, the door, the time, and what settle() has to do.
+"""What all parts of the machine share: the state, the backend, the time, and what settle() has to do.
 
 Owns links (made, greeted, closed), saving, and the head of every message. Decides nothing.
 
@@ -15,7 +15,7 @@ from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_WARNING, EventLog
 from gossamer.base.rng import Random64
-from gossamer.cluster.doors import ClusterDoor
+from gossamer.cluster.interfaces import ClusterBackend
 from gossamer.cluster.nodes import Link, Node, State
 from gossamer.cluster.wire import (
     HANDSHAKE,
@@ -77,9 +77,9 @@ class Core:
     It is large because the other modules are functions, and keep here what they must remember.
     """
 
-    def __init__(self, state: State, door: ClusterDoor, event_log: EventLog) -> None:
+    def __init__(self, state: State, backend: ClusterBackend, event_log: EventLog) -> None:
         self.state: State = state
-        self.door: ClusterDoor = door
+        self.backend: ClusterBackend = backend
         self.event_log: EventLog = event_log
         self.now_ms: i64 = 0
         self.started_ms: i64 = 0
@@ -137,7 +137,7 @@ class Core:
         return False
 
     def holds_any(self, slots: list[int]) -> bool:
-        return any(self.door.holds_keys(slot) for slot in slots)
+        return any(self.backend.holds_keys(slot) for slot in slots)
 
     def log(self, level: i64, text: bytes) -> None:
         if level >= self.state.settings.log_level:
@@ -164,10 +164,10 @@ class Core:
         state = self.state
         try:
             if durable:
-                self.door.save()
+                self.backend.save()
                 self.durable_epochs = (state.last_vote_epoch, state.myself.config_epoch)
             else:
-                self.door.save_soon()
+                self.backend.save_soon()
         except OSError as error:
             if not self.save_failed:
                 reason = error.strerror or str(error)
@@ -192,7 +192,7 @@ class Core:
         link = Link(node, False, self.now_ms)
         node.link = link
         node.connected_ms = self.now_ms
-        if not self.door.connect(link):
+        if not self.backend.connect(link):
             node.link = None
             if node.ping_sent_ms == 0:
                 node.ping_sent_ms = self.now_ms  # from here on the node is silent
@@ -200,7 +200,7 @@ class Core:
     def close_link(self, link: Link) -> None:
         """Close a link from this side."""
         self.forget_link(link)
-        self.door.close(link)
+        self.backend.close(link)
 
     def forget_link(self, link: Link) -> None:
         """Note that a link is gone."""
@@ -234,7 +234,7 @@ class Core:
         message.state = 0 if state.is_ok else 1
         message.current_epoch = state.current_epoch
         message.config_epoch = state.epoch_of(primary)
-        message.offset = self.door.offset()
+        message.offset = self.backend.offset()
         message.slots = state.without_doubted(myself.slots) if primary is myself else primary.slots
         if myself.primary is not None:
             message.primary = myself.primary.node_id
@@ -260,7 +260,7 @@ class Core:
             link.pinged_ms = self.now_ms
         link.sent += 1
         self.sent[message.kind] += 1
-        self.door.send(link, message)
+        self.backend.send(link, message)
 
     def broadcast(self, message: Message) -> None:
         """Send to every node that is reachable and known."""

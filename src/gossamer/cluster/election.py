@@ -52,7 +52,7 @@ def may_stand(core: Core) -> bool:
     """Whether this node is a replica that may replace its primary now."""
     myself = core.state.myself
     primary = myself.primary
-    if myself.is_primary() or primary is None or primary.slot_count == 0 or core.door.has_diverged():
+    if myself.is_primary() or primary is None or primary.slot_count == 0 or core.backend.has_diverged():
         return False
     return core.manual.can_start or (primary.is_failed() and not core.state.settings.replica_no_failover)
 
@@ -63,7 +63,7 @@ def has_recent_data(core: Core) -> bool:
     factor: i64 = settings.replica_validity_factor
     if factor == 0:
         return True
-    age_ms: i64 = core.door.data_age_ms()
+    age_ms: i64 = core.backend.data_age_ms()
     if age_ms > settings.node_timeout_ms:
         age_ms -= settings.node_timeout_ms  # this was needed to notice the failure
     return age_ms <= validity_ms(core)
@@ -88,7 +88,7 @@ def replicas_before_me(core: Core) -> list[Node]:
     myself = core.state.myself
     primary = myself.primary
     assert primary is not None
-    offset: i64 = core.door.offset()
+    offset: i64 = core.backend.offset()
     found: list[Node] = []
     for replica in primary.replicas:
         if replica is myself or replica.flags & NO_FAILOVER or replica.is_failed():
@@ -103,7 +103,7 @@ def head_start_ms(core: Core) -> i64:
 
     One with more data may be of another make, which waits longer before it asks. To overtake it would lose writes.
     """
-    offset: i64 = core.door.offset()
+    offset: i64 = core.backend.offset()
     wait_ms: i64 = 0
     for replica in replicas_before_me(core):
         wait_ms += SLOWEST_MAKE_MS if replica.offset > offset else delay_ms(core) * 2
@@ -188,11 +188,11 @@ def begin(core: Core, tries: i64) -> None:
         unit_ms: i64 = delay_ms(core)
         rank = len(replicas_before_me(core))
         election.head_start_ms = head_start_ms(core)
-        election.start_ms += core.door.random_below(unit_ms) + election.head_start_ms
+        election.start_ms += core.backend.random_below(unit_ms) + election.head_start_ms
         if tries == 0:
             election.start_ms += unit_ms + rank_of_shard(core) * min(unit_ms, core.pace.shard_delay_ms)
     text = b"Start of election delayed for %d milliseconds (rank #%d, offset %d)."
-    core.log(LOG_WARNING, text % (election.start_ms - core.now_ms, rank, core.door.offset()))
+    core.log(LOG_WARNING, text % (election.start_ms - core.now_ms, rank, core.backend.offset()))
     core.look_at_failover = True
     tell_shard(core)
 
@@ -269,7 +269,7 @@ def inherit_claims(core: Core, old: Node) -> None:
     It did so only after this replica had the keys. It may also have finished and taken writes since, which
     replication delivered while the bus did not; to abort would lose them.
     """
-    if core.door.offset() and has_recent_data(core):
+    if core.backend.offset() and has_recent_data(core):
         for record in core.state.handovers.values():
             if (
                 record.stage == ABORTED

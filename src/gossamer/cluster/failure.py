@@ -188,7 +188,7 @@ def update_state(core: Core) -> None:
         return
     core.log(LOG_WARNING, b"Cluster state changed: " + (b"ok" if is_ok else b"fail"))
     state.is_ok = is_ok
-    core.door.state_changed(is_ok)
+    core.backend.state_changed(is_ok)
 
 
 def must_wait(core: Core) -> bool:

@@ -13,8 +13,8 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import key_slot
 from gossamer.cluster.core import Core
-from gossamer.engine.doors import WriteFeed
 from gossamer.engine.effects import Effects
+from gossamer.engine.interfaces import WriteFeed
 
 SLOTS_A_TICK: Final = 16  # to look at one can mean to walk thousands of keys
 MOVING: Final = frozenset((b"del", b"unlink", b"restore", b"restore-asking"))
@@ -53,7 +53,7 @@ def forget_emptied(core: Core, ticks: i64) -> None:
         turns: i64 = (i64(len(slots)) + SLOTS_A_TICK - 1) // SLOTS_A_TICK
         first: i64 = ticks % turns * SLOTS_A_TICK
         for slot in slots[first : first + SLOTS_A_TICK]:
-            if not core.door.holds_keys(slot):
+            if not core.backend.holds_keys(slot):
                 core.left_slots.discard(slot)
 
 
@@ -69,4 +69,4 @@ def delete(core: Core) -> None:
             slots.append(slot)
     core.left_slots.clear()
     if slots:
-        core.door.delete_keys(slots)
+        core.backend.delete_keys(slots)

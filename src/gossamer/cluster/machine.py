@@ -1,9 +1,9 @@
 """One node of a cluster as a state machine: events come in, and every tick takes the steps that are due.
 
-Owns the order of the steps: in a tick, for a packet, and before the loop waits. doors.py lists the calls that
+Owns the order of the steps: in a tick, for a packet, and before the loop waits. interfaces.py lists the calls that
 come in. The other modules decide.
 
-Invariant: a door never calls the machine.
+Invariant: a backend never calls the machine.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from gossamer.cluster import (
     voting,
 )
 from gossamer.cluster.core import Core
-from gossamer.cluster.doors import ClusterDoor
+from gossamer.cluster.interfaces import ClusterBackend
 from gossamer.cluster.migration import handover, unheard
 from gossamer.cluster.nodes import Link, Node, State
 from gossamer.cluster.wire import (
@@ -65,10 +65,10 @@ CONNECTS_SHARE: Final = 10  # a tick connects again to a tenth of the nodes at m
 class Cluster:
     """The machine of one node."""
 
-    def __init__(self, state: State, door: ClusterDoor, event_log: EventLog) -> None:
-        self.core: Core = Core(state, door, event_log)
+    def __init__(self, state: State, backend: ClusterBackend, event_log: EventLog) -> None:
+        self.core: Core = Core(state, backend, event_log)
         self.state: State = state
-        self.door: ClusterDoor = door
+        self.backend: ClusterBackend = backend
         self.ticks: i64 = 0
         self.connects_next: i64 = 0  # where in the order of nodes the next turn begins
 
@@ -79,7 +79,7 @@ class Cluster:
         self.core.now_ms = now_ms
         self.core.started_ms = now_ms
         self.core.look_at_state = True
-        self.core.random.seed(self.door.random_below(SEEDS))
+        self.core.random.seed(self.backend.random_below(SEEDS))
 
     def tick(self, now_ms: i64) -> None:
         """Move everything forward."""
@@ -98,8 +98,8 @@ class Cluster:
         myself = self.state.myself
         primary = myself.primary
         if myself.is_replica() and primary is not None and primary.has_address() and primary.port:
-            if not core.door.follows_somebody():
-                core.door.follow(primary.ip, primary.port)
+            if not core.backend.follows_somebody():
+                core.backend.follow(primary.ip, primary.port)
         roles.leave_replica(core)
         manual_failover.advance(core)
         if myself.is_replica():
@@ -242,7 +242,7 @@ class Cluster:
         """Close links whose other side does not read what is sent."""
         limit: i64 = self.state.settings.link_limit_bytes
         for link in (node.link, node.inbound):
-            if link is not None and (link.is_full or self.door.unsent_bytes(link) > limit):
+            if link is not None and (link.is_full or self.backend.unsent_bytes(link) > limit):
                 self.core.links_over_limit += 1
                 text = b"Freeing cluster link(%b node %b) due to exceeding send buffer memory limit."
                 self.core.log(LOG_WARNING, text % (b"from" if link.is_inbound else b"to", node.node_id))
@@ -297,7 +297,7 @@ class Cluster:
         elif kind == FAIL:
             failure.on_fail(core, sender, message.about)
         elif kind == PUBLISH or kind == PUBLISHSHARD:
-            core.door.publish(message.channel, message.payload, kind == PUBLISHSHARD)
+            core.backend.publish(message.channel, message.payload, kind == PUBLISHSHARD)
         elif kind == AUTH_REQUEST:
             voting.on_request(core, message, sender)
         elif kind == AUTH_ACK:

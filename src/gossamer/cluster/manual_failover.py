@@ -53,7 +53,7 @@ def on_start(core: Core, link: Link, sender: Node) -> None:
     roles.end_manual_failover(core)
     core.manual.end_ms = core.now_ms + core.state.settings.manual_failover_ms
     core.manual.replica = sender
-    core.door.pause_writes(core.now_ms + core.state.settings.manual_failover_ms * PAUSE_TIMES)
+    core.backend.pause_writes(core.now_ms + core.state.settings.manual_failover_ms * PAUSE_TIMES)
     core.log(LOG_WARNING, b"Manual failover requested by replica %b." % sender.node_id)
     gossip.send_heartbeat(core, link, PING)
 
@@ -82,7 +82,7 @@ def advance(core: Core) -> None:
         return
     if manual.end_ms == 0 or manual.can_start or manual.offset < 0 or not core.state.myself.is_replica():
         return
-    offset: i64 = core.door.offset()
+    offset: i64 = core.backend.offset()
     if offset >= manual.offset:
         manual.can_start = True
         core.look_at_failover = True

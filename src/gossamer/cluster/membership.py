@@ -62,7 +62,7 @@ def meet(core: Core, ip: bytes, port: i64, bus_port: i64) -> bool:
                 return False
             drop(core, node)
             break
-    node = Node(core.door.random_id(), HANDSHAKE | MEETING, core.now_ms)
+    node = Node(core.backend.random_id(), HANDSHAKE | MEETING, core.now_ms)
     node.ip = ip
     node.port = port
     node.bus_port = bus_port
@@ -76,7 +76,7 @@ def on_meet(core: Core, link: Link, message: Message) -> None:
     for other in core.state.order:  # a repeated MEET must not cost more than a single one
         if other.is_in_handshake() and other.ip == ip and other.bus_port == message.bus_port:
             return
-    node = Node(core.door.random_id(), HANDSHAKE, core.now_ms)
+    node = Node(core.backend.random_id(), HANDSHAKE, core.now_ms)
     node.ip = ip
     node.port = message.port
     node.bus_port = message.bus_port
@@ -110,7 +110,7 @@ def finish_handshake(core: Core, link: Link, message: Message, sender: Node | No
 
 def add_by_hearsay(core: Core, entry: GossipEntry) -> None:
     """Add a node that is not known here, because a member tells of it."""
-    if not core.door.normal_address(entry.ip) or not is_node_id(entry.node_id):
+    if not core.backend.normal_address(entry.ip) or not is_node_id(entry.node_id):
         return
     node = Node(entry.node_id, entry.flags & HEARSAY_FLAGS, core.now_ms)
     node.ip = entry.ip
@@ -135,7 +135,7 @@ def read_address(core: Core, link: Link, message: Message, sender: Node) -> None
 
 def named_address(core: Core, link: Link, message: Message) -> bytes:
     """The IP address that a node names, else that of its link. To look up a name would block this server."""
-    if message.ip and core.door.normal_address(message.ip):
+    if message.ip and core.backend.normal_address(message.ip):
         return message.ip
     return link.peer_ip
 
@@ -148,7 +148,7 @@ def read_new_address(core: Core, node: Node, entry: GossipEntry) -> None:
         entry.bus_port,
     ):
         return
-    if core.door.normal_address(entry.ip):
+    if core.backend.normal_address(entry.ip):
         move_to(core, node, entry.ip, entry.port, entry.bus_port, entry.plain_port)
 
 
@@ -165,7 +165,7 @@ def move_to(core: Core, node: Node, ip: bytes, port: i64, bus_port: i64, plain_p
         core.close_link(node.link)
     core.log(LOG_NOTICE, b"Address updated for node %b, now %b:%d" % (node.node_id, ip, port))
     if core.state.myself.primary is node:
-        core.door.primary_moved(ip, port)
+        core.backend.primary_moved(ip, port)
     core.changed()
 
 

@@ -83,7 +83,7 @@ def adopt_released(core: Core, message: Message, source: Node) -> None:
 def has_only_copy(core: Core, claimant: Node, slot: i64) -> bool:
     """Whether a node wins a slot of this shard in the middle of a key-by-key move, without the keys that are here."""
     is_moving = imported.is_from(core, claimant, slot) or core.state.migrating.get(slot) is claimant
-    return is_moving and core.door.holds_keys(slot)
+    return is_moving and core.backend.holds_keys(slot)
 
 
 def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> None:
@@ -123,7 +123,7 @@ def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> Non
                     LOG_WARNING, b"Slot %d is open again: its new owner lacks keys that are here." % slot
                 )
         elif owner is my_primary:
-            if (owner is myself or slot not in state.not_claimed) and core.door.holds_keys(slot):
+            if (owner is myself or slot not in state.not_claimed) and core.backend.holds_keys(slot):
                 lost.append(slot)
         elif node is my_primary and owner is not None and owner.shard_id != myself.shard_id:
             imported.note(core, owner, slot)  # this replica may have to defend the keys after a failover
@@ -131,7 +131,7 @@ def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> Non
     if from_us and node.term > myself.term:
         core.refused_until_ms = 0  # the successor has its slots; any that are left can be served
     core.changed()
-    core.door.slots_changed(taken)
+    core.backend.slots_changed(taken)
     follow_the_slots(core, node, my_primary, i64(0) if reopened else from_us, lost)
 
 
@@ -212,7 +212,7 @@ def follow_the_slots(core: Core, node: Node, my_primary: Node, from_us: i64, los
         # The replicas hear it first. Else one could be elected for these slots, and have no keys of them.
         for replica in my_primary.replicas:
             send_update(core, replica, node)
-        core.door.delete_keys(lost)
+        core.backend.delete_keys(lost)
 
 
 def answer_old_claim(core: Core, message: Message, sender: Node) -> None:

@@ -37,7 +37,7 @@ def owned_ranges(state: State) -> list[tuple[int, int, Node]]:
 
 
 def offset_of(core: Core, node: Node) -> i64:
-    return core.door.offset() if node is core.state.myself else node.offset
+    return core.backend.offset() if node is core.state.myself else node.offset
 
 
 def is_available(core: Core, replica: Node) -> bool:
@@ -171,7 +171,7 @@ def put_links(core: Core, reply: ReplyWriter) -> None:
                 links.append((node, link))
     reply.array(len(links))
     for node, link in links:
-        unsent: i64 = core.door.unsent_bytes(link)
+        unsent: i64 = core.backend.unsent_bytes(link)
         reply.map(6)
         for name, value in (
             (b"direction", b"from" if link.is_inbound else b"to"),

@@ -21,13 +21,13 @@ def drop_role(core: Core) -> None:
     state = core.state
     if state.myself.is_replica():
         roles.promote(core)
-        core.door.empty_data()
-        state.myself.shard_id = core.door.random_id()
-    core.door.forget_replicas()
+        core.backend.empty_data()
+        state.myself.shard_id = core.backend.random_id()
+    core.backend.forget_replicas()
     state.close_slots()
     state.imported = {}
     state.handovers = {}
-    core.door.handovers_changed()
+    core.backend.handovers_changed()
     roles.end_manual_failover(core)
     core.election = Election()
 
@@ -48,9 +48,9 @@ def reset(core: Core, hard: bool) -> None:
         state.last_vote_epoch = 0
         myself.config_epoch = 0
         core.log(LOG_WARNING, b"configEpoch set to 0 via CLUSTER RESET HARD")
-        state.rename(myself, core.door.random_id())
+        state.rename(myself, core.backend.random_id())
         core.log(LOG_NOTICE, b"Node hard reset, now I'm %b" % myself.node_id)
     myself.term = state.current_epoch
     core.changed()
     if lost:
-        core.door.slots_changed(lost)
+        core.backend.slots_changed(lost)

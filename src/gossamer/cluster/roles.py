@@ -69,7 +69,7 @@ def follow(core: Core, primary: Node) -> None:
             state.close_slots()
     if state.handovers and primary.shard_id and not is_same_shard:
         state.handovers = {}
-        core.door.handovers_changed()
+        core.backend.handovers_changed()
     for record in state.handovers.values():
         record.abort()  # until the new primary sends its records
     myself.term = state.current_epoch
@@ -77,7 +77,7 @@ def follow(core: Core, primary: Node) -> None:
     state.attach(myself, primary)
     if primary.shard_id:
         myself.shard_id = primary.shard_id
-    core.door.follow(primary.ip, primary.port)
+    core.backend.follow(primary.ip, primary.port)
     core.left_slots.clear()
     if not is_same_shard:
         state.imported.clear()
@@ -100,11 +100,11 @@ def leave_replica(core: Core) -> None:
 def promote(core: Core) -> None:
     """Become a primary, with the data that this node has."""
     note_primary(core, core.state.myself)
-    core.door.promote()
+    core.backend.promote()
 
 
 def end_manual_failover(core: Core) -> None:
     """End a manual failover. If clients' writes were paused for it, they go on."""
     if core.manual.replica is not None:
-        core.door.resume_writes()
+        core.backend.resume_writes()
     core.manual = ManualFailover()

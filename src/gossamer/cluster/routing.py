@@ -32,7 +32,7 @@ from gossamer.cluster.wire import NO_ID, PUBLISH, PUBLISHSHARD, TAKES_LIGHT, Mes
 from gossamer.commands.key_positions import find_keys
 from gossamer.commands.table import WRITE, Command
 from gossamer.engine.client import GATE_ASKING, Client
-from gossamer.engine.cluster_door import ClusterDoor
+from gossamer.engine.cluster_door import ClusterRouting
 from gossamer.engine.observation.command_log import wire_bytes
 from gossamer.engine.request_flags import request_flags
 from gossamer.engine.scripts.run import RUNNING_SCRIPTS, SLOT_UNKNOWN
@@ -89,7 +89,7 @@ class KeysOfRequest:
 
 
 @final
-class Router(ClusterDoor):
+class Router(ClusterRouting):
     """Decides for one node which requests it runs, and where others are sent."""
 
     def __init__(self, core: Core, engine: Engine) -> None:
@@ -97,7 +97,7 @@ class Router(ClusterDoor):
         self.engine: Engine = engine
         self.keyspace: KeyspaceState = engine.state
         self.slot_jobs: SlotJobs = SlotJobs(core, engine)
-        self.fingerprint: bytes = core.door.random_id()[:8]  # stands for the order of keys in this process
+        self.fingerprint: bytes = core.backend.random_id()[:8]  # stands for the order of keys in this process
         self.usage: SlotUsage = SlotUsage(engine)
         self.request_slot: i64 = -1  # of the request that was checked last
         self.script_crosses: bool = False  # that request ran a script that may use several slots
@@ -135,7 +135,7 @@ class Router(ClusterDoor):
         if self.script_crosses and command.name in RUNNING_SCRIPTS:  # as Valkey
             return
         if client.block_keys is None:  # else it is counted when it runs again
-            usage.bytes_in[slot] += client.door.inline_bytes(argv) or wire_bytes(argv)
+            usage.bytes_in[slot] += client.transport.inline_bytes(argv) or wire_bytes(argv)
         if is_exec:
             usage.bytes_in[slot] += self.queued_bytes
 
@@ -276,10 +276,10 @@ class Router(ClusterDoor):
 
     def port_for(self, client: Client, node: Node) -> i64:
         """The port that a client is told for a node: with TLS or without, as its own connection."""
-        announced: i64 = node.client_tls_port if client.door.is_encrypted() else node.client_port
+        announced: i64 = node.client_tls_port if client.transport.is_encrypted() else node.client_port
         if announced:
             return announced
-        if self.bus_is_encrypted and node.plain_port and not client.door.is_encrypted():
+        if self.bus_is_encrypted and node.plain_port and not client.transport.is_encrypted():
             return node.plain_port
         return node.port
 

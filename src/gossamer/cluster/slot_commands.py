@@ -30,7 +30,7 @@ VERSION_THAT_FOLLOWS: Final = 8  # of Valkey: since then replicas obey SETSLOT
 
 def router_of(client: Caller) -> Router:
     """This server as a node of a cluster."""
-    router = client.engine.doors.cluster
+    router = client.engine.backends.cluster
     if not isinstance(router, Router):
         raise CommandError(b"ERR This instance has cluster support disabled")
     return router
@@ -76,7 +76,7 @@ def release(core: Core, slots: list[int]) -> None:
         core.state.importing.pop(slot, None)
         core.state.set_owner(slot, None)
     core.changed()
-    core.door.slots_changed(slots)
+    core.backend.slots_changed(slots)
 
 
 def single_slots(argv: list[bytes]) -> list[int]:
@@ -231,7 +231,7 @@ def setslot(client: Caller, argv: list[bytes]) -> None:
     timeout_ms: i64 = timeout_option(client, argv, words)
     if client.limits.compat.replicates_setslot and not obeys:
         acknowledgements = client.engine.acknowledgements
-        replicas: i64 = client.engine.doors.replication.count_followers_of_slots(VERSION_THAT_FOLLOWS)
+        replicas: i64 = client.engine.backends.replication.count_followers_of_slots(VERSION_THAT_FOLLOWS)
         if replicas >= 0 and acknowledgements.confirmed is not client:
             if replicas and not client.deny_blocking:
                 acknowledgements.hold(client, argv, replicas, timeout_ms)
@@ -269,7 +269,7 @@ def set_slot(core: Core, slot: i64, action: bytes, target: Node | None) -> None:
         state.migrating.pop(slot, None)
     elif action == b"migrating":
         state.migrating[slot] = target
-        core.door.leaves(slot)
+        core.backend.leaves(slot)
     elif action == b"importing":
         state.importing[slot] = target
         core.left_slots.discard(slot)
@@ -281,7 +281,7 @@ def set_slot(core: Core, slot: i64, action: bytes, target: Node | None) -> None:
 def check_empty(core: Core, slot: i64, target: Node) -> None:
     """Check that a slot is given away only after its keys have left. Raises CommandError."""
     myself = core.state.myself
-    if core.state.owners[slot] is myself and target is not myself and core.door.holds_keys(slot):
+    if core.state.owners[slot] is myself and target is not myself and core.backend.holds_keys(slot):
         text = b"ERR Can't assign hashslot %d to a different node while I still hold keys for this hash slot."
         raise CommandError(text % slot)
 
@@ -291,7 +291,7 @@ def give(core: Core, slot: i64, node: Node) -> None:
     state = core.state
     myself = state.myself
     was_ours: bool = state.owners[slot] is state.my_primary()
-    holds_keys: bool = core.door.holds_keys(slot)
+    holds_keys: bool = core.backend.holds_keys(slot)
     if not holds_keys:
         state.migrating.pop(slot, None)
     if node is state.my_primary() and slot in state.importing:
@@ -301,7 +301,7 @@ def give(core: Core, slot: i64, node: Node) -> None:
             core.log(LOG_WARNING, b"configEpoch updated after importing slot %d" % slot)
     state.set_owner(slot, node)
     if was_ours and node is not state.my_primary():
-        core.door.slots_changed([int(slot)])
+        core.backend.slots_changed([int(slot)])
         is_idle: bool = myself.is_primary() and myself.slot_count == 0 and not state.handovers
         if is_idle and state.settings.allow_replica_migration:
             text = b"Configuration change detected. Reconfiguring myself as a replica of %b"

@@ -8,8 +8,8 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.commands.key_positions import find_keys
-from gossamer.engine.doors import HEARS_REPLICAS, WriteFeed
 from gossamer.engine.gates import GATE_METERED
+from gossamer.engine.interfaces import HEARS_REPLICAS, WriteFeed
 from gossamer.engine.observation.command_log import wire_bytes
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ class SlotUsage(WriteFeed):
         return HEARS_REPLICAS
 
     def feed(self, db_index: i64, argv: list[bytes]) -> None:
-        replicas: i64 = self.engine.doors.replication.count()
+        replicas: i64 = self.engine.backends.replication.count()
         command = self.engine.commands.find(argv)
         if replicas and command is not None:
             for reference in find_keys(command, argv, True)[:1]:

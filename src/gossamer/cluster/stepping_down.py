@@ -36,7 +36,7 @@ def successor(core: Core, with_data: bool) -> Node | None:
             continue  # flags tell nothing: a silent node gets no answers, which would clear them
         offset: i64 = replica.offset
         if with_data:
-            offset = max(offset, core.door.offset_asked_by(replica))
+            offset = max(offset, core.backend.offset_asked_by(replica))
             if offset == 0:
                 continue
         if best is None or offset > most or (offset == most and replica.node_id < best.node_id):
@@ -51,13 +51,13 @@ def ask(core: Core, forced: bool) -> bool:
     if replica is None:
         return False
     core.log(LOG_WARNING, b"Asking replica %b to take over." % replica.node_id)
-    core.door.ask_to_take_over(replica, forced)
+    core.backend.ask_to_take_over(replica, forced)
     return True
 
 
 def look_at_data(core: Core) -> None:
     """At every tick: whether this primary lacks data that its replicas have, and what to do about it."""
-    lacks: bool = core.state.myself.votes() and core.door.lacks_data()
+    lacks: bool = core.state.myself.votes() and core.backend.lacks_data()
     if lacks != core.is_silent:
         core.is_silent = lacks
         core.asked_ms = 0

@@ -2,7 +2,7 @@
 
 Owns: the values, CONFIG GET and CONFIG SET as plain calls, the listeners, and the fields of Settings and Limits, which
 follow the directives. Directives and their kinds stand in directives.py and kinds.py, files in file.py. Must not know:
-sockets, the engine; the file system only through a ConfigDoor.
+sockets, the engine; the file system only through a ConfigBackend.
 
 Invariants: every directive of the version always has a value of its kind; a SET that fails, in parsing or
 in a listener, leaves every value as it was.
@@ -46,7 +46,7 @@ MOST: Final = 1 << 62  # as good as no limit, and a time or a size can be added 
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class ConfigDoor:
+class ConfigBackend:
     """The configuration's way to the file system. This class knows no files; the server has one that does."""
 
     def current_directory(self) -> bytes:
@@ -111,9 +111,9 @@ class Config:
     line they stand in.
     """
 
-    def __init__(self, compat: Compat = REDIS_72, door: ConfigDoor | None = None) -> None:
+    def __init__(self, compat: Compat = REDIS_72, backend: ConfigBackend | None = None) -> None:
         self.compat: Compat = compat
-        self.door: ConfigDoor = door if door is not None else ConfigDoor()
+        self.backend: ConfigBackend = backend if backend is not None else ConfigBackend()
         self.config_file: bytes = b""
         self.directives: list[Directive] = directives_of(compat)
         self.names: dict[str, Directive] = {}
@@ -131,7 +131,7 @@ class Config:
         for directive in self.directives:
             learn(self, directive)
         self.put("compat", COMPATS.index(compat))
-        self.put("dir", self.door.current_directory())
+        self.put("dir", self.backend.current_directory())
 
     # -- reading ------------------------------------------------------------------------------------------
 
@@ -322,12 +322,12 @@ class Config:
         if isinstance(directive, Directory):
             assert isinstance(value, bytes)
             try:
-                self.door.change_directory(value)
+                self.backend.change_directory(value)
             except OSError as error:
                 raise ConfigError(error.strerror or str(error)) from None
             except ValueError:
                 raise ConfigError("No such file or directory") from None  # a NUL in it
-            value = self.door.current_directory()
+            value = self.backend.current_directory()
         self.keep(directive, value)
 
     def restore(self, before: list[tuple[Directive, object]]) -> None:

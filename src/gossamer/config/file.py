@@ -2,7 +2,7 @@
 
 Owns: the language of the file (lines, quotes, includes), the command line that becomes lines, the shape of
 the fatal error, and what a rewrite keeps, changes and adds. Must not know: files (they come through the
-ConfigDoor), what directives mean.
+ConfigBackend), what directives mean.
 
     gossamer serve [file.conf] [-] [--directive value ...] [-]
 
@@ -19,7 +19,7 @@ from gossamer.base.quoting import quote, split_arguments
 from gossamer.base.text_files import plain_text
 from gossamer.config.config import (
     Config,
-    ConfigDoor,
+    ConfigBackend,
     SentinelLines,
     compat_named,
     find_in_any_version,
@@ -115,7 +115,7 @@ def parse_arguments(argv: list[bytes]) -> StartArguments:
 
 def start(
     argv: list[bytes],
-    door: ConfigDoor,
+    backend: ConfigBackend,
     compat: Compat = REDIS_72,
     sentinel_lines: SentinelLines | None = None,
 ) -> Config:
@@ -127,14 +127,14 @@ def start(
     text = b""
     path = b""
     if arguments.file:
-        path = absolute_path(arguments.file, door)
-        text = read_file(path, door)
+        path = absolute_path(arguments.file, backend)
+        text = read_file(path, backend)
     if arguments.reads_input:
-        text += (b"\n" if text[-1:].strip() else b"") + plain_text(door.read_standard_input())
+        text += (b"\n" if text[-1:].strip() else b"") + plain_text(backend.read_standard_input())
     if arguments.options:
         text += b"\n" + arguments.options
-    began_in = door.current_directory()
-    config = Config(find_compat(text, compat), door)
+    began_in = backend.current_directory()
+    config = Config(find_compat(text, compat), backend)
     config.config_file = path
     if sentinel_lines is not None:
         config.sentinel_lines = sentinel_lines
@@ -142,10 +142,10 @@ def start(
         config.put("protected-mode", False)
     try:
         Loader(config).load(text)
-        defaults = door.directory_defaults(config) if sentinel_lines is None else b""
+        defaults = backend.directory_defaults(config) if sentinel_lines is None else b""
         if defaults:  # known only now that `dir` is: read everything again, on top of them
-            door.change_directory(began_in)
-            config = Config(find_compat(text, find_compat(defaults, compat)), door)
+            backend.change_directory(began_in)
+            config = Config(find_compat(text, find_compat(defaults, compat)), backend)
             config.config_file = path
             lines = [line for line in defaults.split(b"\n") if not line.startswith(b"compat ")]
             Loader(config).load_text(b"\n".join(lines))
@@ -156,11 +156,11 @@ def start(
     return config
 
 
-def absolute_path(path: bytes, door: ConfigDoor) -> bytes:
+def absolute_path(path: bytes, backend: ConfigBackend) -> bytes:
     """`path` below the current directory."""
     if path.startswith(b"/"):
         return path
-    directory = door.current_directory().rstrip(b"/")
+    directory = backend.current_directory().rstrip(b"/")
     while path.startswith((b"./", b"../")):
         if path.startswith(b"../"):
             directory = directory.rpartition(b"/")[0]
@@ -168,9 +168,9 @@ def absolute_path(path: bytes, door: ConfigDoor) -> bytes:
     return directory + b"/" + path
 
 
-def read_file(path: bytes, door: ConfigDoor) -> bytes:
+def read_file(path: bytes, backend: ConfigBackend) -> bytes:
     try:
-        return plain_text(door.read_file(path))
+        return plain_text(backend.read_file(path))
     except OSError as error:
         name = path.decode("utf-8", "surrogateescape")
         raise UnreadableFile(f"Fatal error, can't open config file '{name}': {error.strerror}") from None
@@ -207,7 +207,7 @@ class Loader:
         log_file = config.settings.logfile
         if log_file:
             try:
-                config.door.check_log_file(log_file)
+                config.backend.check_log_file(log_file)
             except OSError as error:
                 raise FileError(0, b"", f"Can't open the log file: {error.strerror}") from None
 
@@ -308,9 +308,9 @@ class Loader:
         if self.depth >= INCLUDE_DEPTH_MAX:
             raise ConfigError("Too many nested include directives")
         self.depth += 1
-        for path in self.config.door.expand(pattern):
+        for path in self.config.backend.expand(pattern):
             try:
-                self.load_text(read_file(path, self.config.door))
+                self.load_text(read_file(path, self.config.backend))
             except FileError as error:
                 error.hints = error.hints or [
                     f"The line is in the included file {path.decode('utf-8', 'replace')}."
@@ -322,11 +322,11 @@ class Loader:
 def rewrite(config: Config, everything: bool = False) -> None:
     """CONFIG REWRITE: put the current values into the configuration file, on demand defaults too; raises OSError."""
     try:
-        old = config.door.read_file(config.config_file)
+        old = config.backend.read_file(config.config_file)
     except FileNotFoundError:
         old = b""
     content = rewritten(config, old, everything)
-    config.door.replace_file(config.config_file, content)
+    config.backend.replace_file(config.config_file, content)
 
 
 def rewritten(config: Config, old: bytes, everything: bool = False) -> bytes:

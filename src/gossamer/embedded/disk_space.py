@@ -31,7 +31,7 @@ def free_bytes() -> int | None:
 class DiskSpace:
     def __init__(self, persistence: Persistence) -> None:
         self.persistence = persistence
-        persistence.engine.doors.space_refusal = self.refusal
+        persistence.engine.backends.space_refusal = self.refusal
 
     def measure(self) -> None:
         free = free_bytes()

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from gossamer.base.durable import replace_file
-from gossamer.config.config import ConfigDoor
+from gossamer.config.config import ConfigBackend
 from gossamer.config.file import FileError, start
 from gossamer.config.hints import line_hints
 from gossamer.config.keywords import lines_of
@@ -27,7 +27,7 @@ from gossamer.server.storage import SystemDisk
 STARTS_MAX = 10  # of servers that are killed before they listen
 
 
-class Text(ConfigDoor):
+class Text(ConfigBackend):
     """Lines that are read as a configuration, only to check them."""
 
     def __init__(self, text: bytes) -> None:

@@ -1,6 +1,6 @@
 """Clients that wait until their writes are durable (WAITAOF) or have reached replicas (WAIT), and their replies.
 
-Owns the clients that wait and the counting of acknowledgements. Must not know: what a file is; DurabilityDoor tells
+Owns the clients that wait and the counting of acknowledgements. Must not know: what a file is; DurabilityBackend tells
 how far the append only file is, as a number that only grows.
 
 A command may also wait here for replicas before it runs (CLUSTER SETSLOT). `hold` remembers it; once enough replicas
@@ -20,8 +20,8 @@ from gossamer.base.errors import CommandError
 from gossamer.base.numbers import to_int64
 from gossamer.commands.table import Command
 from gossamer.engine.client import Client
-from gossamer.engine.doors import Doors
 from gossamer.engine.effects import Effects
+from gossamer.engine.interfaces import Backends
 
 NO_REPLICAS: Final = b"NOREPLICAS Not enough good replicas to write."
 NO_APPEND_ONLY_FILE: Final = b"ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled."
@@ -31,8 +31,8 @@ NO_APPEND_ONLY_FILE: Final = b"ERR WAITAOF cannot be used when numlocal is set b
 class Acknowledgements:
     """The waits of one engine."""
 
-    def __init__(self, doors: Doors, effects: Effects) -> None:
-        self.doors: Doors = doors
+    def __init__(self, backends: Backends, effects: Effects) -> None:
+        self.backends: Backends = backends
         self.effects: Effects = effects
         self.waiting: list[Client] = []
         self.held: dict[Client, tuple[i64, list[bytes]]] = {}  # how many replicas must have which command
@@ -45,25 +45,25 @@ class Acknowledgements:
 
     def local(self, client: Client) -> i64:
         """1 if this server has the client's writes on its disk, else 0."""
-        return 1 if self.doors.durability.durable_bytes() >= self.writer(client).last_write else 0
+        return 1 if self.backends.durability.durable_bytes() >= self.writer(client).last_write else 0
 
     def note_write(self, client: Client) -> None:
         """AOF and replicas were sent what the client wrote: remember up to where."""
-        client.last_write = self.doors.durability.fed_bytes()
-        client.last_offset = self.doors.replication.offset()
+        client.last_write = self.backends.durability.fed_bytes()
+        client.last_offset = self.backends.replication.offset()
 
     def replicas(self, client: Client) -> i64:
         """How many replicas have the client's writes."""
-        return self.doors.replication.count_at(self.writer(client).last_offset)
+        return self.backends.replication.count_at(self.writer(client).last_offset)
 
     def durable_replicas(self, client: Client) -> i64:
         """How many replicas have them on their disks."""
-        return self.doors.replication.count_durable_at(self.writer(client).last_offset)
+        return self.backends.replication.count_durable_at(self.writer(client).last_offset)
 
     def begin_waiting(self, client: Client) -> None:
         """The client's command is about to wait."""
         self.waiting.append(client)
-        self.doors.replication.ask_for_acknowledgements()
+        self.backends.replication.ask_for_acknowledgements()
 
     def hold(self, client: Client, argv: list[bytes], replicas: i64, timeout_ms: i64) -> None:
         """Send the running command to replicas, and run it here once so many of them have it."""
@@ -125,7 +125,7 @@ class Acknowledgements:
                     still.append(client)
             elif command.name == b"waitaof":
                 wanted: i64 = to_int64(argv[1])
-                if wanted > 0 and not self.doors.durability.is_on():
+                if wanted > 0 and not self.backends.durability.is_on():
                     served.append((client, NO_APPEND_ONLY_FILE, False))
                 elif self.local(client) >= wanted and self.durable_replicas(client) >= to_int64(argv[2]):
                     served.append((client, None, False))

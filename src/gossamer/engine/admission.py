@@ -28,7 +28,6 @@ from gossamer.engine.client import (
     GATE_SUBSCRIBED,
     Client,
 )
-from gossamer.engine.doors import Doors
 from gossamer.engine.gates import (
     GATE_ASYNC_LOADING,
     GATE_BUSY,
@@ -43,6 +42,7 @@ from gossamer.engine.gates import (
     GATE_STALE,
     Gates,
 )
+from gossamer.engine.interfaces import Backends
 from gossamer.engine.lookup import CommandTable
 from gossamer.engine.pausing import BY_FAILOVER, BY_SAFE_START, Pausing
 from gossamer.engine.protected import shut_reason
@@ -92,7 +92,7 @@ class Admission:
     def __init__(
         self,
         gates: Gates,
-        doors: Doors,
+        backends: Backends,
         commands: CommandTable,
         config: Config,
         acl: Acl,
@@ -100,7 +100,7 @@ class Admission:
         pausing: Pausing,
     ) -> None:
         self.gates: Gates = gates
-        self.doors: Doors = doors
+        self.backends: Backends = backends
         self.commands: CommandTable = commands
         self.config: Config = config
         self.acl: Acl = acl
@@ -114,7 +114,7 @@ class Admission:
         if not client.brings_own_data:
             flags: i64 = request_flags(self.functions, client, command, argv)
             refusal = self.refusal_of_client(client, command, argv, flags)
-            if refusal is None and self.doors.cluster is not None:
+            if refusal is None and self.backends.cluster is not None:
                 redirection = self.redirection(client, command, argv)
                 if redirection is not None:
                     return redirection
@@ -125,11 +125,11 @@ class Admission:
             if refusal is None:
                 refusal = self.refusal_by_state(client, command, flags)
             if refusal is None and self.gates.closed & GATE_DISK_ERROR and flags & WRITE:
-                space_refusal = self.doors.space_refusal
+                space_refusal = self.backends.space_refusal
                 if space_refusal is not None:
                     refusal = space_refusal(client, argv, flags)
             if refusal is None and command.needs_replica_support:
-                refusal = self.doors.replication.refusal(command, argv)
+                refusal = self.backends.replication.refusal(command, argv)
             if refusal is not None:
                 return for_command(command, refusal)
             if self.gates.closed & GATE_PAUSED and self.must_wait(client, command, argv):
@@ -167,7 +167,7 @@ class Admission:
 
     def redirection(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
         """Where else in the cluster the request is served, or why nowhere; None where it is served here."""
-        cluster = self.doors.cluster
+        cluster = self.backends.cluster
         assert cluster is not None
         refusal = cluster.refusal(client, command, argv)
         if client.gate & GATE_ASKING:
@@ -195,7 +195,7 @@ class Admission:
         if command.name == b"ping":  # it tells that writes would fail
             against |= self.gates.closed & (GATE_DISK_ERROR | GATE_OUTDATED)
         if against & GATE_DISK_ERROR:
-            refusal = self.doors.hooks.disk_error()
+            refusal = self.backends.hooks.disk_error()
             if refusal is not None:
                 return refusal
         if against & (GATE_GUARDED | GATE_OUTDATED):
@@ -224,7 +224,7 @@ class Admission:
 
     def has_memory(self, client: Client, command: Command, flags: i64) -> bool:
         """Evict before the command; False where memory stays over the limit and the command would add to it."""
-        within: bool = self.doors.hooks.free_memory()
+        within: bool = self.backends.hooks.free_memory()
         if within:
             return True
         if flags & DENYOOM:

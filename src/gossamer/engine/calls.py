@@ -14,9 +14,9 @@ from gossamer.base.errors import CommandError
 from gossamer.commands.table import ADMIN, SKIP_MONITOR, Command
 from gossamer.engine.acknowledgements import Acknowledgements
 from gossamer.engine.client import GATE_LARGE_REQUEST, GATE_TRACKING, Client, Turn
-from gossamer.engine.doors import Doors
 from gossamer.engine.effects import Effects
 from gossamer.engine.gates import GATE_HOT_KEYS, GATE_METERED, GATE_MONITORS, Gates
+from gossamer.engine.interfaces import Backends
 from gossamer.engine.observation.command_log import wire_bytes
 from gossamer.engine.observation.logs import Logs
 from gossamer.engine.observation.monitors import Monitors
@@ -40,7 +40,7 @@ class Calls:
         state: KeyspaceState,
         turn: Turn,
         gates: Gates,
-        doors: Doors,
+        backends: Backends,
         statistics: Statistics,
         logs: Logs,
         tracking: Tracking,
@@ -49,7 +49,7 @@ class Calls:
         self.state: KeyspaceState = state
         self.turn: Turn = turn
         self.gates: Gates = gates
-        self.doors: Doors = doors
+        self.backends: Backends = backends
         self.statistics: Statistics = statistics
         self.logs: Logs = logs
         self.monitors: Monitors = Monitors(gates)
@@ -120,8 +120,8 @@ class Calls:
         self, client: Client, command: Command, argv: list[bytes], elapsed_us: i64, replied: i64
     ) -> None:
         """Charge a command's cost to its slot and to its keys."""
-        if self.gates.closed & GATE_METERED and self.turn.depth == 0 and self.doors.cluster is not None:
-            self.doors.cluster.note_cost(client, command, argv, elapsed_us, replied)
+        if self.gates.closed & GATE_METERED and self.turn.depth == 0 and self.backends.cluster is not None:
+            self.backends.cluster.note_cost(client, command, argv, elapsed_us, replied)
         if self.gates.closed & GATE_HOT_KEYS and self.logs.hot_keys is not None:
             self.logs.hot_keys.note(client, command, argv, elapsed_us, replied)
 
@@ -130,7 +130,7 @@ class Calls:
         client.reply.out.truncate(mark)
         client.reply.error(b"ERR internal error in '" + command.full_name + b"'")
         client.block_keys = None
-        self.doors.log.bug(f"the command {command.full_name.decode()}", bug)
+        self.backends.log.bug(f"the command {command.full_name.decode()}", bug)
 
     def after_bug(self) -> None:
         """An exception has left the path of a command: be ready for the next. What was written is told all the same."""

@@ -1,7 +1,7 @@
 """A client: what the engine knows of one connection (or of a caller without one).
 
-It owns the client's own state and no behaviour of commands. Sockets are behind ClientDoor, which the server
-layer implements; an in-process client has the door that does nothing.
+It owns the client's own state and no behaviour of commands. Sockets are behind ClientTransport, which the server
+layer implements; an in-process client has the transport that does nothing.
 
 Invariants: `gate` is non-zero exactly when some state makes the engine look closer before it runs a command;
 a client whose reply buffer was written outside its own command stands in the turn's `pending` list.
@@ -42,7 +42,7 @@ REPLY_SKIPPING: Final = 3  # that command runs
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class ClientDoor:
+class ClientTransport:
     """What the engine asks of whoever carries a client's bytes."""
 
     def close(self) -> None:
@@ -168,7 +168,7 @@ class Client(Session):
         super().__init__(keyspace, reply)
         self.turn: Turn = turn
         self.client_id: i64 = client_id
-        self.door: ClientDoor = ClientDoor()
+        self.transport: ClientTransport = ClientTransport()
         self.gate: i64 = 0
         self.authenticated: bool = True
         self.brings_own_data: bool = False  # it loads a file, or is the link to the primary

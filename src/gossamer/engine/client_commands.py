@@ -175,7 +175,7 @@ def client_kill(client: Caller, argv: list[bytes]) -> None:
         if other is client:
             client.close_soon()
         else:
-            other.door.close()
+            other.transport.close()
         killed += 1
     if not old_form:
         client.reply.integer(killed)

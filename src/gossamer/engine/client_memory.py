@@ -1,7 +1,7 @@
 """The memory of clients' buffers: its part of `used_memory`, and `maxmemory-clients`.
 
-Owns both sums. Must not know: sockets; ClientDoor says how much a connection holds. While either limit is set, code
-that fills or empties a buffer calls note(); without one, whoever reads the figure calls recount().
+Owns both sums. Must not know: sockets; ClientTransport says how much a connection holds. While either limit is set,
+code that fills or empties a buffer calls note(); without one, whoever reads the figure calls recount().
 
 Invariants: `held_bytes` is the sum of `Client.held_bytes`, which is 0 for a client that is closed or dropped, so no key
 is evicted for it. `total_bytes` is the sum of `Client.accounted_bytes`, which is 0 for those as well, without
@@ -15,7 +15,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.engine.client import Client, Turn
-from gossamer.engine.doors import Doors
+from gossamer.engine.interfaces import Backends
 from gossamer.engine.observation.statistics import Statistics
 
 CLIENT_BYTES: Final = 2200  # a Client, its parser, writer, connection and socket objects, as measured
@@ -28,9 +28,9 @@ def client_bytes(client: Client) -> i64:
 
     A large argument counts as a whole once its length is known, as in the real servers.
     """
-    door = client.door
-    size: i64 = CLIENT_BYTES + door.input_bytes() + door.unsent_bytes() + i64(len(client.reply.out))
-    size += door.announced_bytes()
+    backend = client.transport
+    size: i64 = CLIENT_BYTES + backend.input_bytes() + backend.unsent_bytes() + i64(len(client.reply.out))
+    size += backend.announced_bytes()
     if client.blocked_argv is not None:
         size += request_bytes(client.blocked_argv)
     entries: i64 = i64(len(client.watches)) + client.subscription_count() + i64(len(client.shard_channels))
@@ -51,10 +51,12 @@ def request_bytes(argv: list[bytes]) -> i64:
 class ClientMemory:
     """The clients of one engine."""
 
-    def __init__(self, clients: dict[i64, Client], turn: Turn, doors: Doors, statistics: Statistics) -> None:
+    def __init__(
+        self, clients: dict[i64, Client], turn: Turn, backends: Backends, statistics: Statistics
+    ) -> None:
         self.clients: dict[i64, Client] = clients  # of the server, by id
         self.turn: Turn = turn
-        self.doors: Doors = doors
+        self.backends: Backends = backends
         self.statistics: Statistics = statistics
         self.limit_bytes: i64 = 0  # 0: none
         self.total_bytes: i64 = 0
@@ -78,7 +80,7 @@ class ClientMemory:
             return
         size: i64 = client_bytes(client)
         # An argument that is only announced takes no memory yet. Evictions would add to a replica's output.
-        held: i64 = i64(CLIENT_BYTES) if client.is_replica else size - client.door.announced_bytes()
+        held: i64 = i64(CLIENT_BYTES) if client.is_replica else size - client.transport.announced_bytes()
         self.held_bytes += held - client.held_bytes
         client.held_bytes = held
         self.account(client, size if self.is_evictable(client) else i64(0))
@@ -115,7 +117,7 @@ class ClientMemory:
         """Close the largest clients until the others keep to the limit; never the one whose command runs."""
         if self.total_bytes > self.limit_bytes:
             for victim in self.choose_victims(self.turn.served()):
-                victim.door.close()
+                victim.transport.close()
 
     def choose_victims(self, spared: Client | None) -> list[Client]:
         """Drop the largest clients until the others keep to the limit, and return them."""
@@ -129,7 +131,7 @@ class ClientMemory:
             if self.total_bytes <= self.limit_bytes:
                 break
             victim = self.clients[client_id]
-            self.doors.log.notice(
+            self.backends.log.notice(
                 f"Evicting client: id={client_id} addr={victim.address.decode('latin-1')} tot-mem={size}"
             )
             self.statistics.evicted_clients += 1

@@ -69,11 +69,11 @@ def buffer_fields(client: Client) -> list[tuple[bytes, bytes | int]]:
     queued = client.queued
     overhead = QUEUED_BYTES if client.limits.compat.multi_mem_counts_overhead else 0
     pending: i64 = len(client.reply.out)
-    unsent: i64 = client.door.unsent_bytes()
-    buffered: i64 = client.door.input_bytes()
+    unsent: i64 = client.transport.unsent_bytes()
+    buffered: i64 = client.transport.input_bytes()
     fields: list[tuple[bytes, bytes | int]] = [
         (b"qbuf", buffered),
-        (b"qbuf-free", max(int(client.door.announced_bytes()), 16384 - int(buffered))),
+        (b"qbuf-free", max(int(client.transport.announced_bytes()), 16384 - int(buffered))),
         (b"argv-mem", 0 if client.blocked_argv is None else request_bytes(client.blocked_argv)),
         (b"multi-mem", client.queued_bytes + (0 if queued is None else overhead * len(queued))),
         (b"rbs", 16384),

@@ -9,7 +9,7 @@ from gossamer.engine.client import Client
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class ClusterDoor:
+class ClusterRouting:
     """Errors are whole replies without the leading '-'."""
 
     def refusal(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:

@@ -82,8 +82,8 @@ def reset_statistics(engine: Engine) -> None:
     engine.statistics.reset()
     engine.scripts.evicted = 0
     engine.logs.slow_totals.clear()
-    if engine.doors.cluster is not None:
-        engine.doors.cluster.reset_statistics()
+    if engine.backends.cluster is not None:
+        engine.backends.cluster.reset_statistics()
     state = engine.state
     state.hits = 0
     state.misses = 0

@@ -53,7 +53,7 @@ def select(client: Caller, argv: list[bytes]) -> None:
 
 def refuses_databases(client: Caller) -> bool:
     """Whether this is a node of a cluster that has one database, as most have."""
-    return client.engine.doors.cluster is not None and len(client.keyspace.databases) == 1
+    return client.engine.backends.cluster is not None and len(client.keyspace.databases) == 1
 
 
 def quit_command(client: Caller, argv: list[bytes]) -> None:

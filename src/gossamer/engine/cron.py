@@ -26,7 +26,7 @@ class Cron:
 
     def __init__(self, engine: Engine, config: Config, memory: MemoryAccount) -> None:
         self.engine: Engine = engine
-        self.log: EventLog = engine.doors.log
+        self.log: EventLog = engine.backends.log
         self.config: Config = config
         self.memory: MemoryAccount = memory
         self.expire_cycle: ExpireCycle = ExpireCycle(engine.keyspace, engine.clock)
@@ -55,7 +55,7 @@ class Cron:
         """Evict while no command comes, after maxmemory was lowered; returns the ms until the next turn."""
         engine = self.engine
         idle: bool = engine.is_replica or engine.gates.closed & (GATE_LOADING | GATE_PAUSED) != 0
-        if engine.gates.closed & GATE_MEMORY and not idle and engine.doors.hooks.free_memory():
+        if engine.gates.closed & GATE_MEMORY and not idle and engine.backends.hooks.free_memory():
             if self.memory.counted_for_eviction_bytes() > engine.limits.maxmemory_bytes:
                 return 1
         return 100
@@ -126,18 +126,18 @@ class Cron:
         self.engine.statistics.end_second()
         for client in list(self.engine.clients.values()):
             if client.soft_limit_since_us != 0:
-                pending: i64 = client.door.unsent_bytes() + i64(len(client.reply.out))
+                pending: i64 = client.transport.unsent_bytes() + i64(len(client.reply.out))
                 if self.is_over_output_limit(client, pending):
                     self.engine.statistics.output_buffer_limit_disconnections += 1
                     self.log.warning(closing_text(client, "closed for overcoming of output buffer limits."))
-                    client.door.close()
+                    client.transport.close()
                     continue
             if client.is_subscribed() or client.is_replica or client.brings_own_data:
                 continue
             if self.timeout_s and client.blocked_command is None:
                 if now_us - client.last_interaction_us > self.timeout_s * 1_000_000:
                     self.log.warning(closing_text(client, "Closing idle client"))
-                    client.door.close()
+                    client.transport.close()
 
 
 def never(client: Client, pending_bytes: i64) -> bool:

@@ -13,7 +13,7 @@ from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
 from gossamer.base.limits import Limits
-from gossamer.engine.doors import WriteFeed
+from gossamer.engine.interfaces import WriteFeed
 
 HEARERS_SHIFT: Final = 40  # above the database: which kinds of feed hear of it; 0: all
 DATABASE_MASK: Final = 0xFFFFFFFFFF

@@ -7,7 +7,7 @@ Owns the parts of a server and the path of a request through them:
                          waiting.py keeps it where it waits, and serves those who waited for what it changed
     end_iteration()      those go on whose wait is over; what must be durable is; the replies leave
 
-What it needs from above comes through doors (doors.py, and the ClientDoor of each client).
+What it needs from above comes through backends (interfaces.py, and the ClientTransport of each client).
 
 Invariants: a reply is complete in the client's buffer before `execute` returns, unless the client is blocked; a request
 that is refused leaves exactly one error reply.
@@ -43,9 +43,9 @@ from gossamer.engine.client import (
 )
 from gossamer.engine.client_memory import ClientMemory, request_bytes
 from gossamer.engine.debug.settings import DebugSettings
-from gossamer.engine.doors import Doors
 from gossamer.engine.effects import Effects
 from gossamer.engine.gates import GATE_BUSY, GATE_IMPORTING, GATE_LOADING, GATE_MEMORY, GATE_UNTOUCHED, Gates
+from gossamer.engine.interfaces import Backends
 from gossamer.engine.keyspace_events import KeyspaceEvents
 from gossamer.engine.lookup import CommandTable
 from gossamer.engine.observation.command_log import wire_bytes
@@ -99,7 +99,7 @@ class Engine:
         self.limits: Limits = limits
         self.config: Config = config if config is not None else Config(limits.compat)
         self.debug: DebugSettings = DebugSettings()
-        self.doors: Doors = Doors()
+        self.backends: Backends = Backends()
         self.gates: Gates = Gates()
         self.state: KeyspaceState = KeyspaceState(limits, rng, KeyspaceListener())
         self.state.set_time(clock.unix_us() // 1000)
@@ -121,8 +121,10 @@ class Engine:
         self.watches: Watches = Watches(self.keyspace)
         self.effects: Effects = Effects(limits)
         self.tracking: Tracking = Tracking(self.clients, self.turn, self.commands, self.config.settings)
-        self.client_memory: ClientMemory = ClientMemory(self.clients, self.turn, self.doors, self.statistics)
-        self.acknowledgements: Acknowledgements = Acknowledgements(self.doors, self.effects)
+        self.client_memory: ClientMemory = ClientMemory(
+            self.clients, self.turn, self.backends, self.statistics
+        )
+        self.acknowledgements: Acknowledgements = Acknowledgements(self.backends, self.effects)
         rooms = WaitingRooms(databases)
         self.state.listener = KeyspaceEvents(
             self.state,
@@ -134,14 +136,14 @@ class Engine:
             self.pubsub,
             self.effects,
             self.logs.latency,
-            self.doors,
+            self.backends,
             self.keyspace.modules,
         )
         self.calls: Calls = Calls(
             self.state,
             self.turn,
             self.gates,
-            self.doors,
+            self.backends,
             self.statistics,
             self.logs,
             self.tracking,
@@ -154,7 +156,7 @@ class Engine:
         )
         self.functions: Functions = Functions(self.scripts)
         self.admission: Admission = Admission(
-            self.gates, self.doors, self.commands, self.config, self.acl, self.functions, self.pausing
+            self.gates, self.backends, self.commands, self.config, self.acl, self.functions, self.pausing
         )
 
     def use_config(self, config: Config) -> None:
@@ -196,7 +198,7 @@ class Engine:
         self.calls.monitors.end(client)
         self.tracking.disable(client)
         self.client_memory.forget(client)
-        self.doors.replication.forget(client)
+        self.backends.replication.forget(client)
         self.clients.pop(client.client_id, None)
 
     def become_replica(self) -> None:
@@ -302,7 +304,7 @@ class Engine:
                 if client.closed or is_blocked(client):
                     continue
                 try:
-                    client.door.resume()
+                    client.transport.resume()
                 except ServerEnds:
                     raise
                 except Exception as bug:
@@ -313,9 +315,9 @@ class Engine:
 
         A bug in before_flush() ends the server: replies that leave without it would promise what is not kept.
         """
-        self.doors.hooks.before_flush()
+        self.backends.hooks.before_flush()
         if self.acknowledgements.waiting and self.waiting.serve_acknowledged():
-            self.doors.hooks.before_flush()
+            self.backends.hooks.before_flush()
         if self.tracking.changed:
             self.tracking.broadcast()
         memory = self.client_memory
@@ -325,7 +327,7 @@ class Engine:
             for client in pending:
                 client.pending = False
                 try:
-                    client.door.flush()
+                    client.transport.flush()
                 except Exception as bug:
                     self.survive("sending a reply", bug, client)
                 if memory.is_counting:
@@ -335,13 +337,13 @@ class Engine:
 
     def survive(self, what: str, bug: Exception, client: Client | None) -> None:
         """A bug costs the client that met it its connection, and nobody else anything."""
-        self.doors.log.bug(what, bug)
+        self.backends.log.bug(what, bug)
         try:
             self.calls.after_bug()
             if client is not None:
-                client.door.close()
+                client.transport.close()
         except Exception as another:
-            self.doors.log.bug(f"what follows a bug in {what}", another)
+            self.backends.log.bug(f"what follows a bug in {what}", another)
 
     # -- the path of a request ----------------------------------------------------------------------------
 
@@ -357,12 +359,12 @@ class Engine:
     def execute_muted(self, client: Client, argv: list[bytes]) -> None:
         """Run a request of a client that said CLIENT REPLY OFF or SKIP, or of a replica: its reply is dropped."""
         mark: i64 = len(client.reply.out)
-        if client.brings_own_data and self.doors.cluster is not None:
-            self.doors.cluster.run_arriving(client, argv)
+        if client.brings_own_data and self.backends.cluster is not None:
+            self.backends.cluster.run_arriving(client, argv)
             return
         if client.is_replica:
             self.process(client, argv)
-            drop_reply(self.doors.log, client, self.commands.find(argv), mark)
+            drop_reply(self.backends.log, client, self.commands.find(argv), mark)
             return
         if client.reply_mode == REPLY_SKIP:
             client.reply_mode = REPLY_SKIPPING
@@ -394,7 +396,7 @@ class Engine:
                 self.act_on(answer, client, command, argv)
                 return
             self.follow_client_modes(client)
-        elif self.doors.cluster is not None:
+        elif self.backends.cluster is not None:
             redirection = self.admission.redirection(client, command, argv)
             if redirection is not None:
                 self.refuse(client, command, redirection)
@@ -409,21 +411,21 @@ class Engine:
         """The case of a cache: `maxmemory` is the only gate, and it is met after evicting."""
         if self.gates.closed != GATE_MEMORY or client.brings_own_data or client.is_replica or client.monitor:
             return False
-        if self.doors.cluster is not None:
+        if self.backends.cluster is not None:
             return False
         # Reads that follow one another within a millisecond share one check.
         stamp: i64 = self.state.now_ms + self.state.dirty if command.flags & READONLY else i64(-1)
         if stamp >= 0 and stamp == self.memory_checked:
             return True
         self.client_memory.before_eviction(client)
-        is_met = self.doors.hooks.free_memory()
+        is_met = self.backends.hooks.free_memory()
         self.memory_checked = stamp if is_met else i64(-1)
         return is_met
 
     def answer_unknown(self, client: Client, argv: list[bytes]) -> None:
         """A request that names no command."""
         if argv[0].lower() in HTTP_WORDS:
-            client.door.close()  # a browser was made to talk to us (cross-protocol scripting)
+            client.transport.close()  # a browser was made to talk to us (cross-protocol scripting)
         else:
             client.last_command = None
             text = unknown_command(self.commands, argv, self.limits.compat)

@@ -12,8 +12,8 @@ from gossamer.base.lazy import Lazy
 from gossamer.base.limits import Limits
 from gossamer.commands.table import WRITE
 from gossamer.engine.client import Turn
-from gossamer.engine.doors import Doors
 from gossamer.engine.effects import Effects
+from gossamer.engine.interfaces import Backends
 from gossamer.engine.observation.latency import LatencyMonitor
 from gossamer.engine.pubsub import PubSub
 from gossamer.engine.tracking import Tracking
@@ -40,7 +40,7 @@ class KeyspaceEvents(KeyspaceListener):
         pubsub: PubSub,
         effects: Effects,
         latency: LatencyMonitor,
-        doors: Doors,
+        backends: Backends,
         modules: ModuleStates,
     ) -> None:
         self.state: KeyspaceState = state
@@ -53,7 +53,7 @@ class KeyspaceEvents(KeyspaceListener):
         self.pubsub: PubSub = pubsub
         self.effects: Effects = effects
         self.latency: LatencyMonitor = latency
-        self.doors: Doors = doors
+        self.backends: Backends = backends
         self.modules: ModuleStates = modules
 
     def on_event(self, event_class: i64, event: bytes, key: bytes, db_index: i64) -> None:
@@ -124,8 +124,8 @@ class KeyspaceEvents(KeyspaceListener):
         return bool(self.effects.feeds)
 
     def on_flushed_all(self) -> None:
-        self.doors.snapshots.on_flushed_all()
-        self.doors.replication.on_flushed_all()
+        self.backends.snapshots.on_flushed_all()
+        self.backends.replication.on_flushed_all()
 
     def on_emptying(self, db_index: i64) -> None:
         self.modules.flushed(db_index)

@@ -266,7 +266,7 @@ def migrate(client: Caller, argv: list[bytes]) -> None:
     if not migration.keys:
         client.reply.simple(b"NOKEY")
         return
-    targets = client.engine.doors.migration_targets
+    targets = client.engine.backends.migration_targets
     may_retry = True
     while True:
         target = targets.connect(migration.host, migration.port, migration.timeout_ms)

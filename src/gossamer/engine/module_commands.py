@@ -37,7 +37,7 @@ def module_load(client: Caller, argv: list[bytes]) -> None:
     """MODULE LOAD and LOADEX"""
     check_open(client.engine.config, client, b"module")
     path = argv[2].decode("utf-8", "replace")
-    client.engine.doors.log.notice(f"Module {path} was not loaded: native modules are not available")
+    client.engine.backends.log.notice(f"Module {path} was not loaded: native modules are not available")
     raise CommandError(b"ERR Error loading the extension. Please check the server logs.")
 
 

@@ -87,8 +87,8 @@ def publish(client: Caller, argv: list[bytes]) -> None:
 def tell_others(client: Caller, argv: list[bytes], is_sharded: bool) -> None:
     """Pass a message on to the subscribers of other servers: the nodes of the cluster, or the replicas."""
     engine = client.engine
-    if engine.doors.cluster is not None:
-        engine.doors.cluster.publish(argv[1], argv[2], is_sharded)
+    if engine.backends.cluster is not None:
+        engine.backends.cluster.publish(argv[1], argv[2], is_sharded)
     else:
         engine.effects.add_message(client.db.index, argv)
 

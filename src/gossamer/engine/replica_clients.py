@@ -35,4 +35,4 @@ def drop_reply(log: EventLog, client: Client, command: Command | None, mark: i64
             f"== CRITICAL == This master is sending an error to its replica: '{text}' after processing the command "
             f"'{name}'"
         )
-    client.door.close()
+    client.transport.close()

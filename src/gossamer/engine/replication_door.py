@@ -12,7 +12,7 @@ NO_REPLICATION: Final = b"ERR this server has no replication"
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class ReplicationDoor:
+class ReplicationBackend:
     """Offsets are those of the stream of writes."""
 
     def offset(self) -> i64:
@@ -52,7 +52,7 @@ class ReplicationDoor:
         """The connection of a replica is gone."""
 
 
-class RoleDoor:
+class RoleBackend:
     """Whoever wants another role for this server asks here: clients, a Sentinel, the cluster. This one has no other."""
 
     def follow(self, host: bytes, port: i64) -> None:

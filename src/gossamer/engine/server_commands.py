@@ -29,10 +29,10 @@ def monitor(client: Caller, argv: list[bytes]) -> None:
 
 def may_shut_down_safely(engine: Engine) -> bool:
     """The option SAFE: a cluster primary that owns slots must stay up. Logs a refusal."""
-    cluster = engine.doors.cluster
+    cluster = engine.backends.cluster
     if cluster is None or not cluster.owns_slots():
         return True
-    engine.doors.log.warning(
+    engine.backends.log.warning(
         "Not shutting down (safe): this primary owns slots. Fail over first, or use force."
     )
     return False
@@ -56,13 +56,13 @@ def shutdown(client: Caller, argv: list[bytes]) -> None:
         elif option == b"safe" and client.limits.compat.shutdown_safe:
             safe = True
         elif option == b"failover" and client.limits.compat.shutdown_safe:
-            if client.engine.doors.cluster is None:  # a cluster primary hands over without being asked
+            if client.engine.backends.cluster is None:  # a cluster primary hands over without being asked
                 raise CommandError(b"ERR SHUTDOWN FAILOVER is only supported in cluster mode.")
         else:
             raise CommandError(SYNTAX)
     if abort and len(argv) > 2:
         raise CommandError(SYNTAX)
-    hooks = client.engine.doors.hooks
+    hooks = client.engine.backends.hooks
     if abort:
         if not hooks.abort_shutdown():
             raise CommandError(b"ERR No shutdown in progress.")

@@ -6,7 +6,7 @@ from gossamer.base.errors import CommandError
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class SnapshotDoor:
+class SnapshotBackend:
     """Implemented by persistence; this one makes no snapshots. Times are Unix seconds."""
 
     def __init__(self) -> None:

@@ -53,7 +53,7 @@ def waitaof(client: Caller, argv: list[bytes]) -> None:
         raise CommandError(WAITAOF_ON_REPLICA)
     timeout_ms: i64 = parse_integer_timeout_ms(argv[3], client.limits.compat, client.state.now_ms)
     acknowledgements = client.engine.acknowledgements
-    if local > 0 and not client.engine.doors.durability.is_on():
+    if local > 0 and not client.engine.backends.durability.is_on():
         raise CommandError(NO_APPEND_ONLY_FILE)
     met: bool = (
         acknowledgements.local(client) >= local and acknowledgements.durable_replicas(client) >= replicas

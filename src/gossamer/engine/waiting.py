@@ -187,7 +187,7 @@ class Waiting:
             denied = refusal_text(self.acl, client, command, argv)
             if denied is not None:
                 return denied
-        cluster = self.calls.doors.cluster
+        cluster = self.calls.backends.cluster
         return None if cluster is None else cluster.refusal_of_woken(client, command, argv)
 
     def serve_acknowledged(self) -> bool:
@@ -242,7 +242,7 @@ class Waiting:
     def redirect(self) -> None:
         """Slots moved, or the cluster went down: whoever waits in vain now hears where to go."""
         self.slots_moved = False
-        cluster = self.calls.doors.cluster
+        cluster = self.calls.backends.cluster
         if cluster is None:
             return
         for client in list(self.rooms.clients.values()):

@@ -126,7 +126,7 @@ def is_live(db: Database, key: bytes) -> bool:
 
 def require_all_slots(session: Session, name: bytes) -> None:
     """Refuse a command that would see only a part of a cluster's keys."""
-    cluster = session.engine.doors.cluster if isinstance(session, Caller) else None
+    cluster = session.engine.backends.cluster if isinstance(session, Caller) else None
     if cluster is not None and not cluster.holds_all_slots() and not session.state.is_replaying():
         raise CommandError(
             b"ERR %b is not supported in a cluster unless this shard serves all slots: its result would be partial"
@@ -136,7 +136,7 @@ def require_all_slots(session: Session, name: bytes) -> None:
 
 def slot_is_split(session: Session, key: bytes) -> bool:
     """Whether other keys of this key's slot may be on another node. Never for a write that is replayed."""
-    cluster = session.engine.doors.cluster if isinstance(session, Caller) else None
+    cluster = session.engine.backends.cluster if isinstance(session, Caller) else None
     return cluster is not None and cluster.is_slot_open(key) and not session.state.is_replaying()
 
 

@@ -25,7 +25,7 @@ from gossamer.base.disk import OutputFile
 from gossamer.base.event_log import EventLog
 from gossamer.base.processes import Background, BackgroundTask
 from gossamer.config.config import Config
-from gossamer.engine.doors import WriteFeed
+from gossamer.engine.interfaces import WriteFeed
 from gossamer.engine.observation.latency import LatencyMonitor
 from gossamer.persistence.aof_format import ChecksumState, write_timestamp
 from gossamer.resp.requests import write_request

@@ -21,9 +21,9 @@ from gossamer.base.event_log import EventLog
 from gossamer.commands.table import Command
 from gossamer.config.config import Config
 from gossamer.engine.client import Client
-from gossamer.engine.doors import WriteFeed
 from gossamer.engine.engine import Engine
-from gossamer.engine.snapshot_door import SnapshotDoor
+from gossamer.engine.interfaces import WriteFeed
+from gossamer.engine.snapshot_door import SnapshotBackend
 from gossamer.persistence.aof_format import (
     COMMAND,
     HISTORY_MARK,
@@ -270,8 +270,8 @@ class AofLoading:
         feeds = engine.effects.feeds
         nobody: list[WriteFeed] = []
         engine.effects.feeds = nobody
-        snapshots = engine.doors.snapshots
-        engine.doors.snapshots = SnapshotDoor()  # a FLUSHALL from the past must not save
+        snapshots = engine.backends.snapshots
+        engine.backends.snapshots = SnapshotBackend()  # a FLUSHALL from the past must not save
         running = engine.turn.running
         try:
             stop: i64 = self.loaded_bytes() + limit_bytes
@@ -281,7 +281,7 @@ class AofLoading:
                 self.advance(stop)
         finally:
             engine.effects.feeds = feeds
-            engine.doors.snapshots = snapshots
+            engine.backends.snapshots = snapshots
             engine.turn.running = running
         return self.done
 

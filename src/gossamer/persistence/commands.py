@@ -10,7 +10,7 @@ from gossamer.resp.errors import SYNTAX
 
 def save(client: Caller, argv: list[bytes]) -> None:
     """SAVE"""
-    if not client.engine.doors.snapshots.save():
+    if not client.engine.backends.snapshots.save():
         raise CommandError(b"ERR")
     client.reply.ok()
 
@@ -18,13 +18,13 @@ def save(client: Caller, argv: list[bytes]) -> None:
 def bgsave(client: Caller, argv: list[bytes]) -> None:
     """BGSAVE [SCHEDULE | CANCEL]"""
     if len(argv) == 2 and argv[1].lower() == b"cancel" and client.limits.compat.bgsave_cancel:
-        client.reply.simple(client.engine.doors.snapshots.cancel())
+        client.reply.simple(client.engine.backends.snapshots.cancel())
         return
     schedule = len(argv) == 2 and argv[1].lower() == b"schedule"
     if len(argv) > 1 and not schedule:
         raise CommandError(SYNTAX)
     engine = client.engine
-    if engine.doors.snapshots.start_background(schedule, engine.turn.depth == 0):
+    if engine.backends.snapshots.start_background(schedule, engine.turn.depth == 0):
         client.reply.simple(b"Background saving started")
     else:
         client.reply.simple(b"Background saving scheduled")
@@ -33,14 +33,14 @@ def bgsave(client: Caller, argv: list[bytes]) -> None:
 def lastsave(client: Caller, argv: list[bytes]) -> None:
     """LASTSAVE"""
     client.reply.integer(
-        client.engine.doors.snapshots.last_save_s + client.engine.clock.steps_us // 1_000_000
+        client.engine.backends.snapshots.last_save_s + client.engine.clock.steps_us // 1_000_000
     )
 
 
 def bgrewriteaof(client: Caller, argv: list[bytes]) -> None:
     """BGREWRITEAOF"""
     engine = client.engine
-    if engine.doors.request_rewrite(engine.turn.depth == 0):
+    if engine.backends.request_rewrite(engine.turn.depth == 0):
         client.reply.simple(b"Background append only file rewriting started")
     else:
         client.reply.simple(b"Background append only file rewriting scheduled")

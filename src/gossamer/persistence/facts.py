@@ -5,7 +5,7 @@ Owns the names of these fields and what is counted for them; changes nothing.
 
 from typing import final
 
-from gossamer.engine.doors import Facts
+from gossamer.engine.interfaces import Facts
 from gossamer.persistence.aof_loading import AofLoading
 from gossamer.persistence.aof_rewrite import OFF
 from gossamer.persistence.loading import SnapshotLoading

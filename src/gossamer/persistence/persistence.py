@@ -14,9 +14,9 @@ from gossamer.base.errors import CommandError, ConfigError, CorruptError, Server
 from gossamer.base.event_log import EventLog
 from gossamer.base.processes import Background, Processes
 from gossamer.config.config import Config
-from gossamer.engine.doors import DurabilityDoor
 from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_DISK_ERROR, GATE_LOADING
+from gossamer.engine.interfaces import DurabilityBackend
 from gossamer.persistence.aof import AppendOnlyFile
 from gossamer.persistence.aof_loading import AofLoadError, AofLoading, prepare
 from gossamer.persistence.aof_rewrite import FIRST_REWRITE, OFF, ON, Rewrites
@@ -79,7 +79,7 @@ class Persistence:
         self.rewrites = Rewrites(
             self.aof, content, engine.clock, self.disk, self.processes, self.background, log
         )
-        engine.doors.snapshots = self.snapshots
+        engine.backends.snapshots = self.snapshots
         self.loading: SnapshotLoading | AofLoading | None = None
         self.manifest: Manifest | None = None  # of the append only file that is loaded
         self.loading_since_us: i64 = 0
@@ -102,8 +102,8 @@ class Persistence:
         config.on_change("appendonly", self.follow_appendonly)
         for name in ("save", "stop-writes-on-bgsave-error"):
             config.on_change(name, self.refuse_or_allow_writes)
-        engine.doors.request_rewrite = self.request_rewrite
-        engine.doors.durability = FileDurability(self)
+        engine.backends.request_rewrite = self.request_rewrite
+        engine.backends.durability = FileDurability(self)
 
     def leave_to_cron(self, call: Callable[[], int]) -> None:
         """Without a loop the next turn of the cron does the work."""
@@ -337,7 +337,7 @@ class Persistence:
 
     def show_life(self) -> None:
         """A command loads for long: let the other nodes of a cluster know that this one is there."""
-        self.engine.doors.hooks.show_life(self.engine.clock.now_us())
+        self.engine.backends.hooks.show_life(self.engine.clock.now_us())
 
     def reload_aof(self) -> bytes | None:
         """DEBUG LOADAOF: write everything, forget it, and load it again; the error reply where that failed."""
@@ -415,7 +415,7 @@ class Persistence:
         aof = self.aof
         if aof.buffered_bytes() > 0:
             if self.engine.debug.aof_flush_sleep_us and aof.is_open():
-                self.engine.doors.hooks.sleep(float(self.engine.debug.aof_flush_sleep_us) / 1_000_000)
+                self.engine.backends.hooks.sleep(float(self.engine.debug.aof_flush_sleep_us) / 1_000_000)
             since_us: i64 = self.engine.clock.now_us()
             aof.flush()
             self.engine.statistics.aof_us += self.engine.clock.now_us() - since_us
@@ -488,7 +488,7 @@ class Persistence:
         return False
 
 
-class FileDurability(DurabilityDoor):
+class FileDurability(DurabilityBackend):
     """The engine's way to how far the append only file is."""
 
     def __init__(self, persistence: Persistence) -> None:

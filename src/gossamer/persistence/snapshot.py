@@ -2,7 +2,7 @@
 
 Owns when a snapshot is due, how it gets to the disk, and what is remembered of it. A snapshot is written
 under a temporary name, synced, renamed over the old one, and the directory synced: a crash at any moment
-leaves the old file or the new one, whole. Reaches files and processes only through doors.
+leaves the old file or the new one, whole. Reaches files and processes only through backends.
 
 Invariants: at most one child makes a snapshot; `state.dirty` falls only by what a successful snapshot holds;
 a failed one leaves no temporary file behind.
@@ -24,7 +24,7 @@ from gossamer.datatypes.back_lengths import UNKNOWN
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
 from gossamer.engine.observation.latency import LatencyMonitor
-from gossamer.engine.snapshot_door import SnapshotDoor
+from gossamer.engine.snapshot_door import SnapshotBackend
 from gossamer.keyspace.access import lfu_decayed, lru_idle_seconds
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.keyspace import Keyspace
@@ -232,7 +232,7 @@ def temporary_name(process_id: i64) -> str:
 
 
 @final
-class Snapshots(SnapshotDoor):
+class Snapshots(SnapshotBackend):
     """Makes snapshots and knows of the last one. `cron` is to be called several times a second."""
 
     def __init__(

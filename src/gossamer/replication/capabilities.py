@@ -15,7 +15,7 @@ from gossamer.datatypes.back_lengths import LONG, SHORT
 from gossamer.engine.engine import Engine
 from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
 from gossamer.replication import requirements
-from gossamer.replication.doors import Surroundings
+from gossamer.replication.interfaces import Surroundings
 from gossamer.replication.probe import Probe
 from gossamer.replication.replica import Replica
 from gossamer.replication.requirements import (
@@ -163,7 +163,7 @@ class ProbeAttempt:
                 release = REDIS_72
             commands = requirements.commands_of(release)
             if replica.next_probe_us == 0:
-                self.engine.doors.log.notice(
+                self.engine.backends.log.notice(
                     f"Cannot ask replica {replica.label()} for its commands ({failure}): "
                     f"assuming {release.name} without modules, unless allow-newer-data is set"
                 )

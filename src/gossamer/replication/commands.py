@@ -25,7 +25,7 @@ PENDING_OUTPUT: Final = b"ERR SYNC and PSYNC are invalid with pending output"
 
 def replicas_of(client: Caller) -> Replicas:
     """The replicas of this server."""
-    replicas = client.engine.doors.replication
+    replicas = client.engine.backends.replication
     if not isinstance(replicas, Replicas):
         raise CommandError(NO_REPLICATION)
     return replicas
@@ -33,7 +33,7 @@ def replicas_of(client: Caller) -> Replicas:
 
 def role_of(client: Caller) -> Role:
     """What changes this server's role."""
-    role = client.engine.doors.role
+    role = client.engine.backends.role
     if not isinstance(role, Role):
         raise CommandError(NO_REPLICATION)
     return role
@@ -42,7 +42,7 @@ def role_of(client: Caller) -> Role:
 def failover(client: Caller, argv: list[bytes]) -> None:
     """FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]"""
     control = role_of(client).failover
-    if client.engine.doors.cluster is not None:
+    if client.engine.backends.cluster is not None:
         text = b"ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead."
         raise CommandError(text)
     if len(argv) == 2 and argv[1].lower() == b"abort":
@@ -81,7 +81,7 @@ def replicaof(client: Caller, argv: list[bytes]) -> None:
     changing = role_of(client)
     link = changing.link
     engine = client.engine
-    if engine.doors.cluster is not None:
+    if engine.backends.cluster is not None:
         raise CommandError(b"ERR REPLICAOF not allowed in cluster mode.")
     if role_of(client).failover.state != NOTHING:
         raise CommandError(b"ERR REPLICAOF not allowed while failing over.")
@@ -120,7 +120,7 @@ def psync(client: Caller, argv: list[bytes]) -> None:
         raise CommandError(SYNTAX)
     if len(argv) == 4:
         role_of(client).take_over(argv[1])
-    if len(client.reply.out) > 0 or client.door.unsent_bytes() > 0:
+    if len(client.reply.out) > 0 or client.transport.unsent_bytes() > 0:
         raise CommandError(PENDING_OUTPUT)
     if not is_int64(argv[2]):
         name = replicas.replica_of(client).label()
@@ -134,7 +134,7 @@ def psync(client: Caller, argv: list[bytes]) -> None:
 def sync(client: Caller, argv: list[bytes]) -> None:
     """SYNC"""
     replicas = replicas_of(client)
-    if len(client.reply.out) > 0 or client.door.unsent_bytes() > 0:
+    if len(client.reply.out) > 0 or client.transport.unsent_bytes() > 0:
         raise CommandError(PENDING_OUTPUT)
     replicas.synchronize(client, b"?", -1, False)
 
@@ -229,8 +229,8 @@ def parse_filter(value: bytes) -> i64:
 def role(client: Caller, argv: list[bytes]) -> None:
     """ROLE"""
     reply = client.reply
-    door = client.engine.doors.replication
-    own = client.engine.doors.role
+    backend = client.engine.backends.replication
+    own = client.engine.backends.role
     link = own.link if isinstance(own, Role) else None
     if link is not None and link.state != NO_PRIMARY:
         reply.array(5)
@@ -238,12 +238,12 @@ def role(client: Caller, argv: list[bytes]) -> None:
         reply.bulk(link.host)
         reply.integer(link.port)
         reply.bulk(STATE_NAMES[link.state])
-        reply.integer(door.offset() if link.state == CONNECTED else -1)
+        reply.integer(backend.offset() if link.state == CONNECTED else -1)
         return
-    online = [r for r in door.attached() if r.state == ONLINE] if isinstance(door, Replicas) else []
+    online = [r for r in backend.attached() if r.state == ONLINE] if isinstance(backend, Replicas) else []
     reply.array(3)
     reply.bulk(b"master")
-    reply.integer(door.offset())
+    reply.integer(backend.offset())
     reply.array(len(online))
     for replica in online:
         reply.bulk_array([replica.host(), b"%d" % replica.port, b"%d" % replica.acknowledged])

@@ -9,8 +9,8 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.disk import Disk
-from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Engine
+from gossamer.engine.interfaces import Facts
 from gossamer.persistence.replay_errors import printable
 
 FIRST_PAUSE_US: Final = 500_000
@@ -66,7 +66,7 @@ class ReplicaHealth:
         self.divergence, _, self.sync_error = text.partition("\n")
         if not self.is_unfit():
             self.divergence = "recorded before the restart"
-        self.engine.doors.log.warning(
+        self.engine.backends.log.warning(
             f"This data set lacks writes of its primary: {self.divergence or self.sync_error}"
         )
 
@@ -86,7 +86,7 @@ class ReplicaHealth:
                 disk.remove(self.file_name())
             disk.sync_directory()
         except OSError as error:
-            self.engine.doors.log.warning(f"Cannot update {self.file_name()}: {error}")
+            self.engine.backends.log.warning(f"Cannot update {self.file_name()}: {error}")
 
     def back_off(self, now_us: i64) -> None:
         self.retry_at_us = now_us + self.pause_us

@@ -14,8 +14,8 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.copies import UNRELATED, Copy, objection, relation
-from gossamer.engine.doors import WriteFeed
 from gossamer.engine.engine import Engine
+from gossamer.engine.interfaces import WriteFeed
 from gossamer.persistence.aof_format import HISTORY_MARK, OFFSET_MARK
 from gossamer.persistence.aof_loading import HISTORY_FIELD, HISTORY_OFFSET_FIELD
 from gossamer.replication.position import NO_OFFSET, is_replication_id, offset_of, position_of

@@ -29,7 +29,7 @@ from gossamer.keyspace.keyspace import Keyspace
 from gossamer.persistence.loading import SnapshotLoading
 from gossamer.persistence.persistence import LoadingFailed, Persistence
 from gossamer.persistence.replay_errors import printable
-from gossamer.replication.doors import LinkDoor, Surroundings
+from gossamer.replication.interfaces import LinkBackend, Surroundings
 from gossamer.replication.position import position_of, primary_compat_of
 from gossamer.replication.primary_link import LOADING, PrimaryLink
 from gossamer.replication.replicas import Replicas
@@ -112,7 +112,7 @@ class ArrivingFile(InputFile):
 
 
 @final
-class IncomingSnapshot(LinkDoor):
+class IncomingSnapshot(LinkBackend):
     """One server's side as a replica. `link` is the protocol.
 
     It is large because it follows a snapshot from the connection through its check into the keyspace.
@@ -129,7 +129,7 @@ class IncomingSnapshot(LinkDoor):
         self.persistence: Persistence = persistence
         self.config: Config = engine.config
         self.surroundings: Surroundings = surroundings
-        self.log: EventLog = engine.doors.log
+        self.log: EventLog = engine.backends.log
         self.link: PrimaryLink = PrimaryLink(engine, replicas, self)
         self.path: str = ""  # of the file that arrives
         self.file: OutputFile | None = None  # while it arrives

@@ -15,7 +15,7 @@ from mypy_extensions import i64
 from gossamer.base.errors import GossamerError, ServerEnds
 from gossamer.base.limits import REPLAYED_BULK_BYTES, Limits
 from gossamer.commands.table import WRITE
-from gossamer.engine.client import GATE_ACL, Client, ClientDoor
+from gossamer.engine.client import GATE_ACL, Client, ClientTransport
 from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_DISK_ERROR
 from gossamer.persistence.replay_errors import error_for_log, loses_data, printable
@@ -62,7 +62,7 @@ class IncomingStream:
         self.database = database
         self.durable_offset = offset
 
-    def begin(self, address: bytes, door: ClientDoor) -> None:
+    def begin(self, address: bytes, backend: ClientTransport) -> None:
         """A link is about to bring the stream from this server's offset on."""
         engine = self.engine
         client = engine.new_client()
@@ -71,7 +71,7 @@ class IncomingStream:
         client.act_as(engine.acl.default, True)
         client.set_gate(GATE_ACL, False)
         client.address = address
-        client.door = door
+        client.transport = backend
         client.db = engine.keyspace.databases[self.database]
         client.deny_blocking = True
         self.client = client
@@ -88,7 +88,7 @@ class IncomingStream:
             self.stream.drop_unfinished_requirements()
             self.client = None
             self.database = client.db.index
-            client.door = ClientDoor()
+            client.transport = ClientTransport()
             if client.queued is not None:
                 self.engine.discard_transaction(client)
             self.engine.free_client(client)
@@ -174,15 +174,15 @@ class IncomingStream:
 
     def note_fed(self) -> None:
         """Remember which position of the append only file belongs to which offset, for FACK."""
-        door = self.engine.doors.durability
-        if door.is_on() and len(self.durable_pairs) < OLDEST_PAIRS:
-            self.durable_pairs.append((door.fed_bytes(), self.stream.offset()))
+        backend = self.engine.backends.durability
+        if backend.is_on() and len(self.durable_pairs) < OLDEST_PAIRS:
+            self.durable_pairs.append((backend.fed_bytes(), self.stream.offset()))
 
     def find_durable_offset(self) -> i64:
         """The offset up to which the append only file on the disk has the stream; -1 without such a file."""
-        door = self.engine.doors.durability
-        durable: i64 = door.durable_bytes()
-        if not door.is_on() or durable < 0:
+        backend = self.engine.backends.durability
+        durable: i64 = backend.durable_bytes()
+        if not backend.is_on() or durable < 0:
             return -1
         pairs = self.durable_pairs
         while pairs and pairs[0][0] <= durable:
@@ -201,7 +201,7 @@ class IncomingStream:
             )
         if engine.turn.now_us >= self.next_disk_warning_us:
             self.next_disk_warning_us = engine.turn.now_us + DISK_WARNING_PERIOD_US
-            engine.doors.log.warning(
+            engine.backends.log.warning(
                 "Replica is applying a command even though it is unable to write to disk."
             )
 
@@ -225,7 +225,7 @@ class IncomingStream:
         engine = self.engine
         engine.statistics.unexpected_error_replies += 1
         name = printable(argv[0].lower())
-        engine.doors.log.warning(
+        engine.backends.log.warning(
             "== CRITICAL == This replica is sending an error to its master: "
             f"'{error_for_log(engine.config, message)}' after processing the command '{name}'"
         )

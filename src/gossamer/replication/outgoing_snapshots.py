@@ -24,9 +24,9 @@ from gossamer.persistence.persistence import Persistence
 from gossamer.persistence.snapshot import READERS_REDIS, READERS_UNKNOWN, READERS_VALKEY, SnapshotContent
 from gossamer.replication.capabilities import explanation
 from gossamer.replication.data_requirements import DATA_REQUIREMENTS, first_required
-from gossamer.replication.doors import Surroundings
+from gossamer.replication.interfaces import Surroundings
 from gossamer.replication.replica import BULK, WAIT_END, WITHOUT_DATA, WITHOUT_FUNCTIONS, Replica
-from gossamer.replication.replicas import Replicas, TransferDoor
+from gossamer.replication.replicas import Replicas, TransferBackend
 
 PIECE_BYTES: Final = 65536
 TURN_BYTES: Final = 4 << 20  # to one replica, before others are looked after
@@ -90,14 +90,14 @@ class FileToSend:
 
 
 @final
-class OutgoingSnapshots(TransferDoor):
+class OutgoingSnapshots(TransferBackend):
     """The snapshots that one server makes for its replicas. `replicas` is set by its owner."""
 
     def __init__(self, engine: Engine, persistence: Persistence, surroundings: Surroundings) -> None:
         self.engine: Engine = engine
         self.persistence: Persistence = persistence
         self.surroundings: Surroundings = surroundings
-        self.log: EventLog = engine.doors.log
+        self.log: EventLog = engine.backends.log
         self.replicas: Replicas
         self.find_history: Callable[[], list[tuple[bytes, bytes]]] = no_history
         self.find_moves: Callable[[], list[tuple[bytes, bytes]]] = no_moves
@@ -140,7 +140,7 @@ class OutgoingSnapshots(TransferDoor):
 
     def start_to_disk(self, replicas: list[Replica]) -> None:
         """Raises OSError, and then leaves no file."""
-        name = self.engine.doors.hooks.random_bytes(4).hex()
+        name = self.engine.backends.hooks.random_bytes(4).hex()
         path = f"temp-replication-{int(self.persistence.processes.own_id())}-{name}.rdb"
         file = self.persistence.disk.create(path)
         try:
@@ -201,7 +201,7 @@ class OutgoingSnapshots(TransferDoor):
         elif status != 0:
             self.log.warning("The snapshot for replicas failed")
             for replica in receivers:
-                replica.client.door.close()
+                replica.client.transport.close()
         elif self.path:
             for replica in receivers:
                 self.begin_file(replica)
@@ -217,7 +217,7 @@ class OutgoingSnapshots(TransferDoor):
         for replica in receivers:
             self.log.warning(f"Cannot send the data set: {explanation(replica, requirement).decode()}")
             replica.version = 0  # an older one would not help
-            replica.client.door.close()
+            replica.client.transport.close()
 
     def forget(self, replica: Replica) -> None:
         unsent_file = self.files.pop(replica.client.client_id, None)
@@ -275,7 +275,7 @@ class OutgoingSnapshots(TransferDoor):
             passed += len(data)
             for replica in receivers:
                 replica.client.reply.raw(data)
-                replica.client.door.flush()
+                replica.client.transport.flush()
         self.watch_pipe()
 
     def watch_pipe(self) -> None:
@@ -318,7 +318,7 @@ class OutgoingSnapshots(TransferDoor):
             problem = error.strerror or str(error)
         if file is None:
             self.log.warning(f"Can't send the snapshot to a replica: {problem}")
-            replica.client.door.close()
+            replica.client.transport.close()
             return
         unsent_file = FileToSend(file)
         self.files[replica.client.client_id] = unsent_file
@@ -337,12 +337,12 @@ class OutgoingSnapshots(TransferDoor):
                 return
             data = unsent_file.file.read(PIECE_BYTES)
             if not data:
-                client.door.close()  # the file is shorter than it was
+                client.transport.close()  # the file is shorter than it was
                 return
             unsent_file.left_bytes -= len(data)
             sent += len(data)
             client.reply.raw(data)
-            client.door.flush()
+            client.transport.flush()
         if unsent_file.left_bytes == 0 and not client.closed:
             unsent_file.file.close()
             del self.files[client.client_id]
@@ -353,7 +353,7 @@ class OutgoingSnapshots(TransferDoor):
     def drop_replicas(self) -> None:
         """Close the connections of all replicas. They come back and ask for what they lack."""
         for replica in list(self.replicas.by_client.values()):
-            replica.client.door.close()
+            replica.client.transport.close()
         self.cancel()
 
     def close(self) -> None:
@@ -375,7 +375,7 @@ def readers_of(replicas: list[Replica]) -> i64:
 
 def unsent(client: Client) -> i64:
     """Bytes that the connection has not been able to send."""
-    return client.door.unsent_bytes()
+    return client.transport.unsent_bytes()
 
 
 def no_history() -> list[tuple[bytes, bytes]]:

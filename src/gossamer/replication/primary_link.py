@@ -1,7 +1,7 @@
 """A replica's side: the link to its primary, from the first PING to the stream of writes.
 
 Owns the states of the link (docs/design/replication.md) and its requests and replies; `incoming_stream.py` runs the
-writes that arrive. Must not know sockets or files: LinkDoor connects, sends, and keeps and loads the snapshot.
+writes that arrive. Must not know sockets or files: LinkBackend connects, sends, and keeps and loads the snapshot.
 
 Invariants: while `knows_history` this server holds exactly what the history `stream.replication_id` held at
 `stream.offset()`; `engine.is_replica` exactly while there is a primary to follow.
@@ -14,13 +14,13 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import ProtocolError
 from gossamer.base.event_log import EventLog
-from gossamer.engine.client import ClientDoor
-from gossamer.engine.doors import Facts
+from gossamer.engine.client import ClientTransport
 from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_READ_ONLY, GATE_STALE
-from gossamer.replication.doors import LinkDoor
+from gossamer.engine.interfaces import Facts
 from gossamer.replication.health import ReplicaHealth
 from gossamer.replication.incoming_stream import IncomingStream, WriteFailed
+from gossamer.replication.interfaces import LinkBackend
 from gossamer.replication.position import ID_BYTES, NO_OFFSET, is_replication_id, offset_of
 from gossamer.replication.replica import STOPS_AT_ERRORS
 from gossamer.replication.replicas import Replicas
@@ -57,7 +57,7 @@ MARK_BYTES: Final = 40
 
 
 @final
-class LinkClientDoor(ClientDoor):
+class LinkClientTransport(ClientTransport):
     """The link as a client of the engine: CLIENT KILL ends it."""
 
     def __init__(self, link: "PrimaryLink") -> None:
@@ -84,11 +84,11 @@ class PrimaryLink:
     It is large because the states of one connection follow each other here, each with what it hears.
     """
 
-    def __init__(self, engine: Engine, replicas: Replicas, door: LinkDoor) -> None:
+    def __init__(self, engine: Engine, replicas: Replicas, backend: LinkBackend) -> None:
         self.engine: Engine = engine
         self.replicas: Replicas = replicas  # of this server
-        self.door: LinkDoor = door
-        self.log: EventLog = engine.doors.log
+        self.backend: LinkBackend = backend
+        self.log: EventLog = engine.backends.log
         self.state: i64 = NO_PRIMARY
         self.host: bytes = b""
         self.port: i64 = 0
@@ -136,7 +136,7 @@ class PrimaryLink:
     def leave(self) -> None:
         """End the link as it stands."""
         if self.state >= CONNECTING:
-            self.door.disconnect()
+            self.backend.disconnect()
             self.forget_connection()
 
     def silence_ms(self) -> i64:
@@ -162,7 +162,7 @@ class PrimaryLink:
 
     def connect(self) -> None:
         self.enter(CONNECTING)
-        self.door.connect(self.host, self.port)
+        self.backend.connect(self.host, self.port)
 
     def connected(self) -> None:
         """The connection stands."""
@@ -192,14 +192,14 @@ class PrimaryLink:
     def break_off(self, reason: str) -> None:
         """End the connection from this side, and try again."""
         if self.state >= CONNECTING:
-            self.door.disconnect()
+            self.backend.disconnect()
             self.lost(reason, False)
 
     def forget_connection(self) -> None:
         """Forget everything that belongs to the connection that has ended."""
         if self.state == TRANSFER or self.state == LOADING:
-            self.enter(CONNECTING)  # so that what the door says of its end means nothing any more
-            self.door.drop_snapshot()
+            self.enter(CONNECTING)  # so that what the backend says of its end means nothing any more
+            self.backend.drop_snapshot()
         self.incoming.end()
         self.buffer = b""
 
@@ -209,7 +209,7 @@ class PrimaryLink:
         self.asked.append(what)
         writer = ReplyWriter()
         writer.bulk_array(argv)
-        self.door.send(writer.out.getvalue())
+        self.backend.send(writer.out.getvalue())
 
     def receive(self, data: bytes) -> None:
         """Bytes from the primary."""
@@ -387,7 +387,7 @@ class PrimaryLink:
         self.snapshot_bytes = self.coming_bytes
         size = "streaming from master with EOF" if self.mark else f"receiving {int(self.coming_bytes)} bytes"
         self.log.notice(f"MASTER <-> REPLICA sync: {size}")
-        self.door.begin_snapshot(self.coming_bytes)
+        self.backend.begin_snapshot(self.coming_bytes)
         if self.coming_bytes == 0 and self.state == TRANSFER:
             self.complete_snapshot()
 
@@ -416,7 +416,7 @@ class PrimaryLink:
     def pass_snapshot_on(self, data: bytes) -> None:
         if data:
             self.taken_bytes += len(data)
-            self.door.take_snapshot(data)
+            self.backend.take_snapshot(data)
 
     def end_before_mark(self, data: bytes) -> i64:
         """The end of the bytes that are certainly snapshot: the rest may be the beginning of the mark."""
@@ -428,8 +428,8 @@ class PrimaryLink:
 
     def complete_snapshot(self) -> None:
         self.enter(LOADING)
-        self.door.hold(True)
-        self.door.complete_snapshot()
+        self.backend.hold(True)
+        self.backend.complete_snapshot()
 
     def drop_history(self) -> None:
         """The data set is about to be replaced: neither this server nor its replicas can go on from the old one."""
@@ -447,7 +447,7 @@ class PrimaryLink:
             return
         if not well:
             self.enter(CONNECTING)
-            self.door.hold(False)
+            self.backend.hold(False)
             self.break_off("the snapshot cannot be loaded")
             return
         stream = self.replicas.stream
@@ -461,7 +461,7 @@ class PrimaryLink:
         self.begin_stream()
         if uses_mark:
             self.acknowledge()
-        self.door.hold(False)
+        self.backend.hold(False)
         rest = self.buffer
         self.buffer = b""
         if rest:
@@ -473,7 +473,7 @@ class PrimaryLink:
         """From now on every byte is a write."""
         rest = self.buffer
         self.buffer = b""
-        self.incoming.begin(self.host + b":%d" % self.port, LinkClientDoor(self))
+        self.incoming.begin(self.host + b":%d" % self.port, LinkClientTransport(self))
         self.enter(CONNECTED)
         self.has_data = True
         self.health.recover()
@@ -511,7 +511,7 @@ class PrimaryLink:
             words += [b"FACK", b"%d" % durable]
         writer = ReplyWriter()
         writer.bulk_array(words)
-        self.door.send(writer.out.getvalue())
+        self.backend.send(writer.out.getvalue())
 
     # -- time ---------------------------------------------------------------------------------------------
 
@@ -534,7 +534,7 @@ class PrimaryLink:
                 "parameter in redis.conf to a larger value."
             )
         elif self.state == LOADING:
-            self.door.send(b"\n")
+            self.backend.send(b"\n")
         elif self.state == CONNECTED and engine.turn.now_us - self.heard_us > timeout_us:
             self.log.notice("MASTER timeout: no data nor PING received...")
             self.break_off("timeout")

@@ -1,7 +1,7 @@
 """The replicas of this server, be it a primary or a replica itself: what each has, and which need a snapshot.
 
 Owns the states of the replicas (docs/design/replication.md) and the stream. Must not know sockets, files or
-processes: TransferDoor makes the snapshots.
+processes: TransferBackend makes the snapshots.
 
 Invariants: `by_client` holds every client that is to be sent the stream, and no closed client. A replica in WAIT_END,
 BULK or ONLINE has a `position`, and the backlog holds every byte from there on. The stream is one of the engine's feeds
@@ -18,11 +18,11 @@ from gossamer.base.event_log import EventLog
 from gossamer.commands.table import Command
 from gossamer.config.config import bounded
 from gossamer.engine.client import GATE_REPLY, Client
-from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_REPLICAS
+from gossamer.engine.interfaces import Facts
 from gossamer.engine.pausing import BY_MIGRATION
-from gossamer.engine.replication_door import ReplicationDoor
+from gossamer.engine.replication_door import ReplicationBackend
 from gossamer.replication.capabilities import Capabilities, explanation
 from gossamer.replication.replica import (
     BULK,
@@ -40,7 +40,7 @@ from gossamer.replication.stream import Stream
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class TransferDoor:
+class TransferBackend:
     """Makes snapshots for replicas."""
 
     def may_start(self) -> bool:
@@ -61,16 +61,16 @@ class TransferDoor:
 
 
 @final
-class Replicas(ReplicationDoor):
+class Replicas(ReplicationBackend):
     """All replicas of one server, by client id.
 
     It is large because a replica is led from its first word to the stream in one place.
     """
 
-    def __init__(self, engine: Engine, door: TransferDoor, replication_id: bytes) -> None:
+    def __init__(self, engine: Engine, backend: TransferBackend, replication_id: bytes) -> None:
         self.engine: Engine = engine
-        self.door: TransferDoor = door
-        self.log: EventLog = engine.doors.log
+        self.backend: TransferBackend = backend
+        self.log: EventLog = engine.backends.log
         self.stream: Stream = Stream(replication_id)
         self.by_client: dict[i64, Replica] = {}
         self.without_replicas_since_us: i64 = 0
@@ -82,7 +82,7 @@ class Replicas(ReplicationDoor):
         self.serves: bool = True  # not a replica whose own link is down
 
     def new_id(self) -> bytes:
-        return self.engine.doors.hooks.random_bytes(20).hex().encode()
+        return self.engine.backends.hooks.random_bytes(20).hex().encode()
 
     def replica_of(self, client: Client) -> Replica:
         """The record of a client that speaks as a replica; it is one from PSYNC on."""
@@ -143,7 +143,7 @@ class Replicas(ReplicationDoor):
     def disconnect_replicas(self) -> None:
         """They come back, and learn how things stand."""
         for replica in self.attached():
-            replica.client.door.close()
+            replica.client.transport.close()
 
     def go_on_from(self, replication_id: bytes, offset: i64) -> None:
         """A primary's start: its file says where in which history it stood; replicas may go on from there."""
@@ -242,7 +242,7 @@ class Replicas(ReplicationDoor):
         """Disconnect the replicas that wait for a snapshot: a new one, of the empty data set, is soon made."""
         for replica in self.attached():
             if replica.state == WAIT_END:
-                replica.client.door.close()
+                replica.client.transport.close()
 
     def open_stream(self) -> None:
         """Keep what is told from now on; a history that was not kept from here on has another name."""
@@ -259,7 +259,7 @@ class Replicas(ReplicationDoor):
 
     def join(self, replica: Replica) -> bool:
         """Have a share in a snapshot that is being made into a file for another replica."""
-        if not self.door.runs_to_disk():
+        if not self.backend.runs_to_disk():
             return False
         for other in self.by_client.values():
             if other.state == WAIT_END and other.shares_snapshot_with(replica):
@@ -280,7 +280,7 @@ class Replicas(ReplicationDoor):
     def start_transfers(self) -> None:
         """Begin a snapshot for the replicas that wait for one, if it may begin now."""
         waiting = [replica for replica in self.by_client.values() if replica.state == WAIT_START]
-        if not waiting or not self.door.may_start():
+        if not waiting or not self.backend.may_start():
             return
         config = self.engine.config
         first = waiting[0]
@@ -298,7 +298,7 @@ class Replicas(ReplicationDoor):
         if not self.engine.is_replica:
             self.stream.database = -1
         position: i64 = self.stream.offset() + 1
-        if not self.door.start(chosen, to_disk):
+        if not self.backend.start(chosen, to_disk):
             for replica in chosen:
                 replica.client.reply.error(b"ERR BGSAVE failed, replication can't continue")
                 replica.client.close_soon()
@@ -383,7 +383,7 @@ class Replicas(ReplicationDoor):
             self.log.notice(f"Connection with replica {replica.label()} lost.")
             self.without_replicas_since_us = self.engine.turn.now_us
             self.learn_version(replica)
-            self.door.forget(replica)
+            self.backend.forget(replica)
             self.refuse_or_allow_writes()
 
     def learn_version(self, replica: Replica) -> None:
@@ -392,7 +392,7 @@ class Replicas(ReplicationDoor):
         if not replica.version or replica.is_heard or replica.rdb_only or not endpoint:
             return
         is_whole = replica.state == ONLINE
-        is_partial = replica.state == BULK or (replica.state == WAIT_END and not self.door.runs_to_disk())
+        is_partial = replica.state == BULK or (replica.state == WAIT_END and not self.backend.runs_to_disk())
         if not is_whole and not is_partial:
             return
         lesson = self.versions.refuse(endpoint, replica.version, is_whole)
@@ -418,15 +418,15 @@ class Replicas(ReplicationDoor):
             silent = self.engine.turn.now_us - replica.acknowledged_us > timeout_us
             if replica.state == ONLINE and replica.acknowledges and silent:
                 self.log.notice(f"Disconnecting timedout replica (streaming sync): {replica.label()}")
-                replica.client.door.close()
+                replica.client.transport.close()
             elif (
                 replica.state == WAIT_END
                 and replica.left_of_snapshot > 0
                 and self.engine.turn.now_us - replica.progress_us > timeout_us
             ):
                 self.log.notice(f"Disconnecting timedout replica (full sync): {replica.label()}")
-                replica.client.door.close()  # the others would wait for it for ever
-            elif replica.state == WAIT_START or (replica.state == WAIT_END and self.door.runs_to_disk()):
+                replica.client.transport.close()  # the others would wait for it for ever
+            elif replica.state == WAIT_START or (replica.state == WAIT_END and self.backend.runs_to_disk()):
                 replica.client.reply.raw(b"\n")  # patience: a snapshot is being made
                 replica.client.mark_pending()
         if (

@@ -12,14 +12,14 @@ from mypy_extensions import i64
 from gossamer.base.event_log import EventLog
 from gossamer.config.config import REPLICA
 from gossamer.engine.client_text import closing_text
-from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_ASYNC_LOADING, GATE_LOADING
+from gossamer.engine.interfaces import Facts
 from gossamer.persistence.facts import add_loading_facts
 from gossamer.persistence.persistence import Persistence
-from gossamer.replication.doors import Surroundings
 from gossamer.replication.file_guard import FileGuard
 from gossamer.replication.incoming_snapshot import IncomingSnapshot
+from gossamer.replication.interfaces import Surroundings
 from gossamer.replication.outgoing_snapshots import PIECE_BYTES, TURN_BYTES, OutgoingSnapshots, unsent
 from gossamer.replication.position import PRIMARY_COMPAT_FIELD, position_of, primary_compat_of
 from gossamer.replication.primary_link import CONNECTING, PrimaryLink
@@ -35,10 +35,10 @@ class Replication:
     def __init__(self, engine: Engine, persistence: Persistence, surroundings: Surroundings) -> None:
         self.engine: Engine = engine
         self.persistence: Persistence = persistence
-        self.log: EventLog = engine.doors.log
+        self.log: EventLog = engine.backends.log
         self.transfers: OutgoingSnapshots = OutgoingSnapshots(engine, persistence, surroundings)
         self.replicas: Replicas = Replicas(
-            engine, self.transfers, engine.doors.hooks.random_bytes(20).hex().encode()
+            engine, self.transfers, engine.backends.hooks.random_bytes(20).hex().encode()
         )
         self.replicas.capabilities.surroundings = surroundings
         self.transfers.replicas = self.replicas
@@ -51,8 +51,8 @@ class Replication:
         self.find_primary: Callable[[], tuple[bytes, i64] | None] = (
             nobody  # whom a node of a cluster replicates
         )
-        engine.doors.replication = self.replicas
-        engine.doors.fact_sources.append(self.add_facts)
+        engine.backends.replication = self.replicas
+        engine.backends.fact_sources.append(self.add_facts)
         persistence.snapshots.content.find_replication_aux = self.history_aux
         persistence.when_loaded.append(self.begin)
         for name in ("replica-read-only", "replica-serve-stale-data"):
@@ -141,7 +141,7 @@ class Replication:
         client = replica.client
         if not client.closed and not self.replicas.may_be_sent(replica, replica.position):
             replica.version = 0  # it has not refused its snapshot
-            client.door.close()
+            client.transport.close()
             return
         sent: i64 = 0
         while backlog is not None and replica.position <= backlog.end and unsent(client) == 0:
@@ -159,7 +159,7 @@ class Replication:
                 replica.position += len(data)
                 gathered += len(data)
             sent += gathered
-            client.door.flush()
+            client.transport.flush()
 
     def check_limit(self, replica: Replica) -> None:
         """Close a replica that is too far behind the stream (client-output-buffer-limit replica)."""
@@ -184,7 +184,7 @@ class Replication:
             self.engine.statistics.output_buffer_limit_disconnections += 1
             reason = "scheduled to be closed ASAP for overcoming of output buffer limits."
             self.log.warning(closing_text(replica.client, reason))
-            replica.client.door.close()
+            replica.client.transport.close()
 
     # -- the rest -----------------------------------------------------------------------------------------
 

@@ -12,7 +12,7 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
 from gossamer.engine.engine import Engine
-from gossamer.engine.replication_door import RoleDoor
+from gossamer.engine.replication_door import RoleBackend
 from gossamer.replication.failover import Failover
 from gossamer.replication.position import Position
 from gossamer.replication.primary_link import NO_PRIMARY, PrimaryLink
@@ -20,7 +20,7 @@ from gossamer.replication.replicas import Replicas
 
 
 @final
-class Role(RoleDoor):
+class Role(RoleBackend):
     """`replicas` are those of this server, `link` leads to its primary."""
 
     def __init__(self, engine: Engine, replicas: Replicas, link: PrimaryLink) -> None:
@@ -29,7 +29,7 @@ class Role(RoleDoor):
         self.link: PrimaryLink = link
         self.failover: Failover = Failover(replicas, link, self.follow, self.promote)
         link.take_over_answered = self.failover.answered
-        engine.doors.role = self
+        engine.backends.role = self
 
     def is_primary(self) -> bool:
         return self.link.state == NO_PRIMARY
@@ -38,7 +38,7 @@ class Role(RoleDoor):
         """Become the replica of another server."""
         link = self.link
         was_primary: bool = self.is_primary()
-        if self.engine.doors.cluster is None:
+        if self.engine.backends.cluster is None:
             self.engine.config.put("replicaof", (host, int(port)))
         link.leave()
         if was_primary:
@@ -47,7 +47,7 @@ class Role(RoleDoor):
             link.incoming.database = max(self.replicas.stream.database, 0)
         link.follow(host, port)
         link.guard.is_reassigned = True
-        link.door.role_changed()
+        link.backend.role_changed()
         link.log.notice(f"Connecting to MASTER {link.label()}")
         link.connect()
 
@@ -56,7 +56,7 @@ class Role(RoleDoor):
         link = self.link
         if self.is_primary():
             return
-        if self.engine.doors.cluster is None:
+        if self.engine.backends.cluster is None:
             self.engine.config.put("replicaof", ())
         link.leave()
         if link.health.is_unfit():
@@ -66,7 +66,7 @@ class Role(RoleDoor):
         self.engine.become_primary()
         self.replicas.become_primary(goes_on)
         link.set_gates()
-        link.door.role_changed()
+        link.backend.role_changed()
 
     def begin_as_replica(self, host: bytes, port: i64, stood: Position) -> None:
         """Begin as a replica, at the start of the server. `stood` is the position in its file, if that has an id."""
@@ -77,7 +77,7 @@ class Role(RoleDoor):
             link.incoming.database = stood.database
         self.become_replica()
         link.follow(host, port)
-        link.door.role_changed()
+        link.backend.role_changed()
 
     def become_replica(self) -> None:
         self.engine.become_replica()

@@ -20,9 +20,9 @@ from mypy_extensions import i64
 from gossamer.base.copies import BEHIND, CONTINUES, UNRELATED, Copy, objection, relation
 from gossamer.base.errors import CommandError
 from gossamer.base.event_log import EventLog
-from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_GUARDED, GATE_LOADING, GATE_OUTDATED
+from gossamer.engine.interfaces import Facts
 from gossamer.engine.pausing import BY_SAFE_START
 from gossamer.replication.history import REASSIGNED, History, decode, encode, sync_objection
 from gossamer.replication.position import OFFSET_MAX, is_replication_id
@@ -45,7 +45,7 @@ class SafeStart:
         self.engine: Engine = engine
         self.stream: Stream = stream
         self.disconnect_replicas: Callable[[], None] = disconnect_replicas
-        self.log: EventLog = engine.doors.log
+        self.log: EventLog = engine.backends.log
         self.history: History = History(engine, stream)
         self.decided: bool = False  # by a change of the role, or by an operator
         self.has_resumed: bool = False  # a replica has shown that this data set is that of its group
@@ -71,7 +71,7 @@ class SafeStart:
 
     def advance(self) -> None:
         """Writes are delayed for `safe-start-delay`, and refused if the wait takes longer."""
-        if self.holding and self.engine.doors.cluster is not None:
+        if self.holding and self.engine.backends.cluster is not None:
             self.holds_for_cluster()  # a node without slots is not asked
         if not self.waiting:
             return
@@ -188,7 +188,7 @@ class SafeStart:
             )
         self.refused[endpoint] = copy.replication_id
         own = self.history.held()
-        is_stranger: bool = self.engine.doors.cluster is not None and endpoint not in self.expected
+        is_stranger: bool = self.engine.backends.cluster is not None and endpoint not in self.expected
         if is_stranger and own.keys > 0 and relation(own, copy) == UNRELATED:
             return  # of another shard, whose primary had this address before
         if own.offset > 0 and relation(own, copy) != BEHIND:

@@ -15,8 +15,8 @@ from mypy_extensions import i64
 from gossamer.base.event_log import EventLog
 from gossamer.config.config import Config
 from gossamer.engine.client import Client
-from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Engine
+from gossamer.engine.interfaces import Facts
 from gossamer.engine.pausing import BY_SHUTDOWN
 from gossamer.persistence.persistence import Persistence
 from gossamer.replication.replica import ONLINE, STATE_NAMES, Replica
@@ -37,7 +37,7 @@ class Shutdown:
         self.persistence: Persistence = persistence
         self.role: Role = role
         self.replicas: Replicas = role.replicas
-        self.log: EventLog = engine.doors.log
+        self.log: EventLog = engine.backends.log
         self.end: Callable[[], None] = nothing
         self.when_called_off: list[Callable[[], None]] = []
         self.hand_over: Callable[[], bool] = no_replica  # a node of a cluster asks a replica to take over
@@ -47,7 +47,7 @@ class Shutdown:
         self.until_ms: i64 = 0
         self.save: bool | None = None  # None: as the save points say
         self.force: bool = False
-        engine.doors.fact_sources.append(self.add_facts)
+        engine.backends.fact_sources.append(self.add_facts)
 
     def request_end(self, save: bool | None, now: bool, force: bool) -> bytes | None:
         """Begin a shutdown, or join the one that waits; `now` ends the waiting. Returns the error if it failed."""

@@ -11,7 +11,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.copies import Copy
-from gossamer.engine.doors import HEARS_REPLICAS, WriteFeed
+from gossamer.engine.interfaces import HEARS_REPLICAS, WriteFeed
 from gossamer.replication.backlog import BLOCK_BYTES, Backlog
 from gossamer.replication.requirements import may_require, of_write
 from gossamer.resp.writer import ReplyWriter

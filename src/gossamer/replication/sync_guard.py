@@ -11,8 +11,8 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.copies import BEHIND, Copy, relation
-from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Engine
+from gossamer.engine.interfaces import Facts
 from gossamer.replication.history import COPY_OPTION, REASSIGNED, History, decode, encode, sync_objection
 from gossamer.replication.position import NO_OFFSET, is_replication_id, offset_of
 from gossamer.replication.safe_start import LATER, OUTDATED
@@ -64,7 +64,7 @@ class SyncGuard:
     def protected(self) -> Copy:
         """A node that its cluster has given another primary, perhaps of another shard, protects only a conflict."""
         own = self.history.held()
-        if self.is_reassigned and self.engine.doors.cluster is not None and not own.rivals:
+        if self.is_reassigned and self.engine.backends.cluster is not None and not own.rivals:
             return Copy(0, own.replication_id, 0)
         return own
 
@@ -126,7 +126,7 @@ class SyncGuard:
 
     def note_refusal(self, reason: str) -> None:
         if not self.refusal:
-            self.engine.doors.log.warning(
+            self.engine.backends.log.warning(
                 f"Safe start: this replica keeps its data and refuses that of its primary: {reason}. To keep this "
                 "data, promote this server. To discard it, run REPLICAOF NO ONE on the primary if that has "
                 "safe-start-guard, or else CONFIG SET safe-start-guard no here until the sync is done."

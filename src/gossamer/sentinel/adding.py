@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from gossamer.sentinel.doors import SentinelDoor
 from gossamer.sentinel.instances import PRIMARY, REPLICA, SENTINEL, Address, Instance, SentinelState
+from gossamer.sentinel.interfaces import SentinelBackend
 
 BAD_HOST: Final = b"Can't resolve instance hostname."
 BAD_PORT: Final = b"Invalid port number."
@@ -28,12 +28,12 @@ class InstanceError(Exception):
 
 
 def resolve_address(
-    state: SentinelState, door: SentinelDoor, host: bytes, port: int, accept_unresolved: bool
+    state: SentinelState, backend: SentinelBackend, host: bytes, port: int, accept_unresolved: bool
 ) -> Address:
     """The address of a host, which must be an IP address unless resolve-hostnames; InstanceError otherwise."""
     if not 0 <= port <= 65535:
         raise InstanceError(BAD_PORT)
-    ip = door.resolve(host, state.resolve_hostnames)
+    ip = backend.resolve(host, state.resolve_hostnames)
     if ip is None:
         if not (state.resolve_hostnames and accept_unresolved):
             raise InstanceError(BAD_HOST)
@@ -42,14 +42,20 @@ def resolve_address(
 
 
 def add_primary(
-    state: SentinelState, door: SentinelDoor, name: bytes, host: bytes, port: int, quorum: int, now_ms: int
+    state: SentinelState,
+    backend: SentinelBackend,
+    name: bytes,
+    host: bytes,
+    port: int,
+    quorum: int,
+    now_ms: int,
 ) -> Instance:
     """Watch a primary (no event, nothing saved); InstanceError if that is impossible."""
     if quorum <= 0:
         raise InstanceError(BAD_QUORUM)
     if name in state.primaries:
         raise InstanceError(DUPLICATE_PRIMARY)
-    address = resolve_address(state, door, host, port, True)
+    address = resolve_address(state, backend, host, port, True)
     primary = Instance(PRIMARY, name, address, None, now_ms)
     primary.quorum = quorum
     primary.down_after_ms = state.timings.default_down_after
@@ -59,10 +65,10 @@ def add_primary(
 
 
 def add_replica(
-    state: SentinelState, door: SentinelDoor, primary: Instance, host: bytes, port: int, now_ms: int
+    state: SentinelState, backend: SentinelBackend, primary: Instance, host: bytes, port: int, now_ms: int
 ) -> Instance:
     """Note a replica of a primary; InstanceError if it is known already or has no address."""
-    address = resolve_address(state, door, host, port, True)
+    address = resolve_address(state, backend, host, port, True)
     key = state.key_of(address)
     if key in primary.replicas:
         raise InstanceError(DUPLICATE_REPLICA)
@@ -74,7 +80,7 @@ def add_replica(
 
 def add_sentinel(
     state: SentinelState,
-    door: SentinelDoor,
+    backend: SentinelBackend,
     primary: Instance,
     host: bytes,
     port: int,
@@ -84,7 +90,7 @@ def add_sentinel(
     """Note another Sentinel of a primary; it shares the link of its entry under another primary."""
     if run_id in primary.sentinels:
         raise InstanceError(DUPLICATE_SENTINEL)
-    address = resolve_address(state, door, host, port, True)
+    address = resolve_address(state, backend, host, port, True)
     sentinel = Instance(SENTINEL, run_id, address, primary, now_ms)
     sentinel.run_id = run_id
     sentinel.down_after_ms = primary.down_after_ms

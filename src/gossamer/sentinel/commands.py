@@ -160,7 +160,7 @@ def info_cache(core: SentinelCore, argv: list[bytes], reply: ReplyWriter) -> Non
 
 def pending_scripts(core: SentinelCore, argv: list[bytes], reply: ReplyWriter) -> None:
     """SENTINEL PENDING-SCRIPTS"""
-    jobs = core.door.pending_scripts()
+    jobs = core.backend.pending_scripts()
     reply.array(len(jobs))
     for job in jobs:
         fields = 5 if job.running or job.not_before_ms else 4
@@ -201,12 +201,12 @@ def monitor(core: SentinelCore, argv: list[bytes], reply: ReplyWriter) -> None:
     if to_int64(argv[5]) <= 0:
         reply.error(b"ERR " + BAD_QUORUM)
         return
-    if core.door.resolve(argv[3], state.resolve_hostnames) is None:
+    if core.backend.resolve(argv[3], state.resolve_hostnames) is None:
         reply.error(b"ERR Invalid IP address or hostname specified")
         return
     try:
         primary = add_primary(
-            state, core.door, argv[2], argv[3], int(to_int64(argv[4])), int(to_int64(argv[5])), core.now_ms
+            state, core.backend, argv[2], argv[3], int(to_int64(argv[4])), int(to_int64(argv[5])), core.now_ms
         )
     except InstanceError as refusal:
         reply.error(b"ERR " + refusal.reason)

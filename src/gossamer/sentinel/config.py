@@ -31,7 +31,6 @@ from gossamer.sentinel.adding import (
     add_replica,
     add_sentinel,
 )
-from gossamer.sentinel.doors import SentinelDoor
 from gossamer.sentinel.instances import (
     DEFAULT_DOWN_AFTER_MS,
     DEFAULT_FAILOVER_TIMEOUT_MS,
@@ -40,6 +39,7 @@ from gossamer.sentinel.instances import (
     SentinelState,
     current_address,
 )
+from gossamer.sentinel.interfaces import SentinelBackend
 
 UNKNOWN: Final = "Unrecognized sentinel configuration statement."
 NO_PRIMARY: Final = "No such master with specified name."
@@ -98,13 +98,13 @@ class SentinelConfig(SentinelLines):
 
     def load(
         self,
-        door: SentinelDoor,
+        backend: SentinelBackend,
         is_executable: Callable[[bytes], bool],
         now_ms: int,
         compat: Compat = REDIS_72,
     ) -> None:
         """Read what was collected into the state; raises FileError, which names the version `compat`."""
-        reader = Reader(self.state, door, is_executable, now_ms)
+        reader = Reader(self.state, backend, is_executable, now_ms)
         for queue in self.queues:
             for number, line, words in queue:
                 try:
@@ -173,10 +173,14 @@ class Reader:
     """Reads directives into a state, one by one."""
 
     def __init__(
-        self, state: SentinelState, door: SentinelDoor, is_executable: Callable[[bytes], bool], now_ms: int
+        self,
+        state: SentinelState,
+        backend: SentinelBackend,
+        is_executable: Callable[[bytes], bool],
+        now_ms: int,
     ) -> None:
         self.state: SentinelState = state
-        self.door: SentinelDoor = door
+        self.backend: SentinelBackend = backend
         self.is_executable: Callable[[bytes], bool] = is_executable
         self.now_ms: int = now_ms
 
@@ -189,7 +193,7 @@ class Reader:
             self.read_setting(name, words[0])
         elif shape[1] == 1:
             add_primary(
-                self.state, self.door, words[0], words[1], loose_integer(words[2]), loose_integer(words[3]),
+                self.state, self.backend, words[0], words[1], loose_integer(words[2]), loose_integer(words[3]),
                 self.now_ms,
             )  # fmt: skip
         else:
@@ -266,9 +270,11 @@ class Reader:
         port = loose_integer(words[2])
         try:
             if name == b"known-replica":
-                add_replica(self.state, self.door, primary, words[1], port, self.now_ms)
+                add_replica(self.state, self.backend, primary, words[1], port, self.now_ms)
             elif len(words) == 4:
-                sentinel = add_sentinel(self.state, self.door, primary, words[1], port, words[3], self.now_ms)
+                sentinel = add_sentinel(
+                    self.state, self.backend, primary, words[1], port, words[3], self.now_ms
+                )
                 sentinel.link.is_proven = True
         except InstanceError as refusal:
             if refusal.reason not in (DUPLICATE_REPLICA, DUPLICATE_SENTINEL):

@@ -1,4 +1,4 @@
-"""What all parts of the Sentinel share: the state, the door, the time of the present call, events, saving.
+"""What all parts of the Sentinel share: the state, the backend, the time of the present call, events, saving.
 
 Owns the text of an event, where it is sent, and whether the file is up to date.
 Must not know what the events mean.
@@ -14,8 +14,8 @@ from __future__ import annotations
 from typing import Final
 
 from gossamer.base.event_log import LOG_DEBUG, LOG_NOTICE, LOG_WARNING, EventLog
-from gossamer.sentinel.doors import SentinelDoor
 from gossamer.sentinel.instances import PRIMARY, REPLICA, Address, Instance, SentinelState
+from gossamer.sentinel.interfaces import SentinelBackend
 
 SAVE_RETRY_MS: Final = 1000
 SAVE_NEWS_MS: Final = 1000
@@ -25,9 +25,9 @@ SAVE_FAILED: Final = b"ERR Failed to save config file. Check server logs."
 class SentinelCore:
     """Handed to every function of this package."""
 
-    def __init__(self, state: SentinelState, door: SentinelDoor, event_log: EventLog) -> None:
+    def __init__(self, state: SentinelState, backend: SentinelBackend, event_log: EventLog) -> None:
         self.state: SentinelState = state
-        self.door: SentinelDoor = door
+        self.backend: SentinelBackend = backend
         self.event_log: EventLog = event_log
         self.now_ms: int = 0
         self.unsaved: bool = False  # the last save failed
@@ -62,20 +62,20 @@ class SentinelCore:
 
     def announce(self, level: int, kind: bytes, text: bytes, instance: Instance | None) -> None:
         """Something happened: log it, tell subscribers, and, if it is a warning, the notification script."""
-        door = self.door
+        backend = self.backend
         self.log(level, kind + b" " + text)
         if level != LOG_DEBUG:
-            door.publish(kind, text)
+            backend.publish(kind, text)
         if level == LOG_WARNING and instance is not None:
             primary = instance.primary or instance
             if primary.notification_script:
-                door.run_script([primary.notification_script, kind, text])
+                backend.run_script([primary.notification_script, kind, text])
 
     def tell_reconfiguration(self, primary: Instance, role: bytes, old: Address, new: Address) -> None:
         """Run the client-reconfig-script for a new address; `role` is leader or observer."""
         if primary.client_reconfig_script:
             hosts = [self.state.announced(old), self.state.announced(new)]
-            self.door.run_script(
+            self.backend.run_script(
                 [primary.client_reconfig_script, primary.name, role, b"start"]
                 + [hosts[0], b"%d" % old.port, hosts[1], b"%d" % new.port]
             )
@@ -85,7 +85,7 @@ class SentinelCore:
     def save(self) -> bool:
         """Write the state, and return whether it is durable."""
         try:
-            self.door.save()
+            self.backend.save()
         except OSError as error:
             self.unsaved = True
             self.save_failed_ms = self.now_ms
@@ -120,7 +120,7 @@ class SentinelCore:
         lowered = host.lower()
         if lowered in (address.ip.lower(), address.hostname.lower()):
             return True
-        return self.state.resolve_hostnames and self.door.resolve(host, True) == address.ip
+        return self.state.resolve_hostnames and self.backend.resolve(host, True) == address.ip
 
     def is_at(self, instance: Instance, host: bytes, port: int) -> bool:
         return instance.address.port == port and self.is_host(instance.address, host)
@@ -131,7 +131,7 @@ class SentinelCore:
         for primary in candidates:
             if host in (primary.address.ip, primary.address.hostname):
                 return primary
-        ip = self.door.resolve(host, self.state.resolve_hostnames) if candidates else None
+        ip = self.backend.resolve(host, self.state.resolve_hostnames) if candidates else None
         for primary in candidates:
             if ip == primary.address.ip:
                 return primary

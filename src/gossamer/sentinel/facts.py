@@ -15,7 +15,7 @@ def status(primary: Instance) -> bytes:
 def sentinel_lines(core: SentinelCore, now_ms: int) -> list[bytes]:
     """The lines below `# Sentinel`, without line ends."""
     state = core.state
-    jobs = core.door.pending_scripts()
+    jobs = core.backend.pending_scripts()
     tilt_s = (now_ms - state.tilt_start_ms) // 1000 if state.tilt else -1
     lines = [
         b"sentinel_masters:%d" % len(state.primaries),

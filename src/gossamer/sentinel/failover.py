@@ -62,7 +62,7 @@ def start_if_needed(core: SentinelCore, primary: Instance) -> bool:
     if core.now_ms - primary.failover_start_ms < pause_ms and not may_retry_early(core, primary):
         if primary.failover_delay_logged_ms != primary.failover_start_ms:
             primary.failover_delay_logged_ms = primary.failover_start_ms
-            when = core.door.time_text(primary.failover_start_ms + pause_ms)
+            when = core.backend.time_text(primary.failover_start_ms + pause_ms)
             core.log(LOG_WARNING, b"Next failover delay: I will not start a failover before " + when)
         return False
     return start(core, primary)
@@ -95,7 +95,7 @@ def start(core: SentinelCore, primary: Instance, forced: bool = False) -> bool:
     primary.failover_epoch = state.current_epoch
     core.announce(LOG_WARNING, b"+new-epoch", b"%d" % state.current_epoch, primary)
     core.event(LOG_WARNING, b"+try-failover", primary)
-    primary.failover_start_ms = core.now_ms + core.door.random_below(MAX_DESYNC_MS)
+    primary.failover_start_ms = core.now_ms + core.backend.random_below(MAX_DESYNC_MS)
     primary.failover_state_changed_ms = core.now_ms
     return True
 
@@ -180,7 +180,7 @@ def wait_start(core: SentinelCore, primary: Instance) -> None:
         return
     core.event(LOG_WARNING, b"+elected-leader", primary)
     if core.state.crash_after_election:
-        core.door.exit(CRASH_TEXT)
+        core.backend.exit(CRASH_TEXT)
         return
     enter(core, primary, FAILOVER_SELECT_SLAVE)
     core.event(LOG_WARNING, b"+failover-state-select-slave", primary)

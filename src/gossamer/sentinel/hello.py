@@ -85,7 +85,7 @@ def send_hello(core: SentinelCore, instance: Instance) -> bool:
     if connection is None:
         return False
     state = core.state
-    host = state.announce_ip or core.door.local_host(connection)
+    host = state.announce_ip or core.backend.local_host(connection)
     if not host:
         return False
     primary = instance.primary or instance
@@ -152,7 +152,7 @@ def known_sentinel(core: SentinelCore, primary: Instance, hello: Hello) -> Insta
 def meet(core: SentinelCore, primary: Instance, hello: Hello) -> Instance | None:
     """Add a Sentinel that is new, or that has a new address."""
     try:
-        resolve_address(core.state, core.door, hello.ip, hello.port, True)
+        resolve_address(core.state, core.backend, hello.ip, hello.port, True)
     except InstanceError:
         return None
     known = primary.sentinels.get(hello.run_id)
@@ -166,7 +166,7 @@ def meet(core: SentinelCore, primary: Instance, hello: Hello) -> Instance | None
             return None
     try:
         sentinel = add_sentinel(
-            core.state, core.door, primary, hello.ip, hello.port, hello.run_id, core.now_ms
+            core.state, core.backend, primary, hello.ip, hello.port, hello.run_id, core.now_ms
         )
     except InstanceError:
         return None
@@ -254,7 +254,7 @@ def take_configuration(core: SentinelCore, primary: Instance, sentinel: Instance
         core.has_news = True
         return
     try:
-        address = resolve_address(core.state, core.door, hello.primary_host, hello.primary_port, True)
+        address = resolve_address(core.state, core.backend, hello.primary_host, hello.primary_port, True)
     except InstanceError:
         return
     old = current_address(primary)

@@ -110,7 +110,7 @@ class Address:
 
 
 class Request:
-    """A command that was sent and waits for its reply: the token that SentinelDoor.send carries.
+    """A command that was sent and waits for its reply: the token that SentinelBackend.send carries.
 
     `kind` is one of the REQUEST_ constants; the machine alone looks inside.
     """

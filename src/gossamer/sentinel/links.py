@@ -45,7 +45,7 @@ def send(core: SentinelCore, instance: Instance, argv: list[bytes], kind: int) -
     """Send a command over the commands connection; return whether it was sent."""
     link = instance.link
     connection = link.commands
-    if connection is None or not core.door.send(connection, argv, Request(kind, instance)):
+    if connection is None or not core.backend.send(connection, argv, Request(kind, instance)):
         return False
     link.pending_commands += 1
     return True
@@ -109,7 +109,7 @@ def refresh_address(core: SentinelCore, instance: Instance) -> None:
     """Resolve a host name again: its address may have changed."""
     address = instance.address
     if core.state.resolve_hostnames and address.hostname != address.ip:
-        ip = core.door.resolve(address.hostname, True)
+        ip = core.backend.resolve(address.hostname, True)
         if ip is not None:
             address.ip = ip
 
@@ -117,7 +117,7 @@ def refresh_address(core: SentinelCore, instance: Instance) -> None:
 def open_connection(core: SentinelCore, instance: Instance, purpose: int) -> Connection | None:
     connection = Connection(instance.link, instance, purpose, core.now_ms)
     try:
-        core.door.open(connection)
+        core.backend.open(connection)
     except OSError as error:
         text = (error.strerror or str(error)).encode()
         core.event(LOG_DEBUG, b"-%s-link-reconnection" % _PURPOSES[purpose], instance, b" #" + text)
@@ -148,7 +148,7 @@ def open_messages(core: SentinelCore, instance: Instance) -> None:
     argvs.append([mapped(instance, b"SUBSCRIBE"), HELLO_CHANNEL])
     connection.greetings = len(argvs)
     for argv in argvs:
-        if not core.door.send(connection, argv, Request(REQUEST_IGNORED, instance)):
+        if not core.backend.send(connection, argv, Request(REQUEST_IGNORED, instance)):
             close(core, connection)
             return
 
@@ -193,7 +193,7 @@ def forget(core: SentinelCore, connection: Connection) -> bool:
 
 def close(core: SentinelCore, connection: Connection | None) -> None:
     if connection is not None and forget(core, connection):
-        core.door.close(connection)
+        core.backend.close(connection)
 
 
 def close_link(core: SentinelCore, link: Link) -> None:

@@ -1,9 +1,9 @@
 """The Sentinel as one state machine: events come in, and every tick takes the steps that are due.
 
 Owns the order of the steps in a tick, TILT, and which part gets a reply. Has no socket, clock, random numbers
-or file of its own: doors.py lists the calls in both directions.
+or file of its own: interfaces.py lists the calls in both directions.
 
-Invariants: a tick finds every instance in the state in which the last call left it; a door never calls the
+Invariants: a tick finds every instance in the state in which the last call left it; a backend never calls the
 machine. In TILT (the clock jumped, or this process stood still) everything is watched, but nothing is
 decided.
 """
@@ -16,7 +16,6 @@ from gossamer.base.event_log import LOG_WARNING
 from gossamer.resp.reply_reader import ErrorReply
 from gossamer.sentinel import deposing, failover, hello, links, monitoring, roles, server_info, voting
 from gossamer.sentinel.core import SentinelCore
-from gossamer.sentinel.doors import Reply
 from gossamer.sentinel.instances import (
     FAILOVER_SELECT_SLAVE,
     FAILOVER_UPDATE_CONFIG,
@@ -28,6 +27,7 @@ from gossamer.sentinel.instances import (
     Instance,
     Request,
 )
+from gossamer.sentinel.interfaces import Reply
 
 LOWEST_HZ: Final = 10
 RUN_ID_DIGITS: Final = 40
@@ -45,8 +45,8 @@ class Sentinel(SentinelCore):
         state = self.state
         state.previous_tick_ms = now_ms
         if not state.my_id:
-            state.my_id = bytes(_HEX[self.door.random_below(16)] for _ in range(RUN_ID_DIGITS))
-            self.door.save()
+            state.my_id = bytes(_HEX[self.backend.random_below(16)] for _ in range(RUN_ID_DIGITS))
+            self.backend.save()
         self.log(LOG_WARNING, b"Sentinel ID is " + state.my_id)
         for primary in state.primaries.values():
             self.event(LOG_WARNING, b"+monitor", primary, b" quorum %d" % primary.quorum)
@@ -61,7 +61,7 @@ class Sentinel(SentinelCore):
         for primary in list(self.state.primaries.values()):
             self.handle_primary(primary)
         self.save_if_due()
-        return 1000 // (LOWEST_HZ + self.door.random_below(LOWEST_HZ))
+        return 1000 // (LOWEST_HZ + self.backend.random_below(LOWEST_HZ))
 
     def check_tilt(self) -> None:
         state = self.state

@@ -10,7 +10,6 @@ from gossamer.base.event_log import LOG_WARNING
 from gossamer.resp.reply_reader import ErrorReply
 from gossamer.sentinel import data_sets, hello
 from gossamer.sentinel.core import SentinelCore
-from gossamer.sentinel.doors import Reply
 from gossamer.sentinel.instances import (
     FAILOVER_IN_PROGRESS,
     MAX_PENDING_COMMANDS,
@@ -26,6 +25,7 @@ from gossamer.sentinel.instances import (
     SUBJECTIVELY_DOWN,
     Instance,
 )
+from gossamer.sentinel.interfaces import Reply
 from gossamer.sentinel.links import close, close_link, give_up_vain_attempt, mapped, send, send_ping
 
 FAST_INFO_PERIOD_MS = 1000

@@ -80,7 +80,7 @@ def change_address(core: SentinelCore, primary: Instance, address: Address) -> N
     primary.subjectively_down_since_ms = 0
     for known in kept[-MAX_REPLICAS:]:
         try:
-            replica = add_replica(core.state, core.door, primary, known.hostname, known.port, core.now_ms)
+            replica = add_replica(core.state, core.backend, primary, known.hostname, known.port, core.now_ms)
         except InstanceError:
             continue
         replica.is_deposed = known.place() in deposed

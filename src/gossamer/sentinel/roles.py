@@ -111,7 +111,7 @@ def complete_promotion(core: SentinelCore, primary: Instance, replica: Instance)
     primary.failover_state_changed_ms = core.now_ms
     core.event(LOG_WARNING, b"+promoted-slave", replica)
     if core.state.crash_after_promotion:
-        core.door.exit(CRASH_TEXT)
+        core.backend.exit(CRASH_TEXT)
         return
     if primary.flags & FORCE_FAILOVER and order_replication(core, primary, replica.address):
         # the old primary is alive and takes writes that will be lost: do not wait

@@ -120,10 +120,10 @@ def take_replica_of_primary(core: SentinelCore, primary: Instance, value: bytes)
     if len(primary.replicas) >= MAX_REPLICAS:
         return
     try:
-        address = resolve_address(core.state, core.door, host, port, True)
+        address = resolve_address(core.state, core.backend, host, port, True)
         if any(each.address.same_as(address) for each in primary.replicas.values()):
             return  # it is known under another name
-        replica = add_replica(core.state, core.door, primary, host, port, core.now_ms)
+        replica = add_replica(core.state, core.backend, primary, host, port, core.now_ms)
     except InstanceError:
         return
     core.event(LOG_NOTICE, b"+slave", replica)

@@ -121,7 +121,7 @@ def set_script(core: SentinelCore, primary: Instance, option: bytes, path: bytes
     if core.state.deny_scripts_reconfig:
         return SCRIPTS_DENIED
     notifies = option == b"notification-script"
-    if path and not core.door.is_executable(path):
+    if path and not core.backend.is_executable(path):
         return NO_NOTIFICATION_SCRIPT if notifies else NO_RECONFIG_SCRIPT
     if notifies:
         primary.notification_script = path
@@ -172,7 +172,7 @@ def config_get(
 ) -> None:
     values = config_values(core)
     if knows_loglevel:
-        values[b"loglevel"] = core.door.loglevel()
+        values[b"loglevel"] = core.backend.loglevel()
     found: dict[bytes, bytes] = {}
     for pattern in patterns:
         for name, value in values.items():
@@ -251,7 +251,7 @@ def take_setting(core: SentinelCore, option: bytes, value: bytes) -> None:
     elif option == b"announce-port":
         state.announce_port = int(parse_int64(value)[1])
     elif option == b"loglevel":
-        core.door.set_loglevel(value.lower())
+        core.backend.set_loglevel(value.lower())
     else:
         if option == b"sentinel-user":
             state.sentinel_user = value

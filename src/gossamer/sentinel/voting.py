@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from gossamer.base.event_log import LOG_VERBOSE, LOG_WARNING
 from gossamer.sentinel.core import SentinelCore
-from gossamer.sentinel.doors import Reply
 from gossamer.sentinel.instances import (
     EPOCH_MAX,
     FAILOVER_NONE,
@@ -25,6 +24,7 @@ from gossamer.sentinel.instances import (
     SUBJECTIVELY_DOWN,
     Instance,
 )
+from gossamer.sentinel.interfaces import Reply
 from gossamer.sentinel.links import send
 
 NOBODY = b"*"
@@ -136,7 +136,7 @@ def vote(core: SentinelCore, primary: Instance, epoch: int, candidate: bytes) ->
         core.announce(LOG_WARNING, b"+vote-for-leader", b"%s %d" % (candidate, epoch), primary)
         if candidate != state.my_id:
             # another Sentinel leads now: do not begin a failover here soon
-            primary.failover_start_ms = core.now_ms + core.door.random_below(MAX_DESYNC_MS)
+            primary.failover_start_ms = core.now_ms + core.backend.random_below(MAX_DESYNC_MS)
     return primary.leader, primary.leader_epoch
 
 

@@ -10,8 +10,8 @@ from gossamer.base.rng import Random64
 from gossamer.config.config import Config
 from gossamer.engine.access.managing import start_users
 from gossamer.engine.config_commands import EngineSettings, rename_commands
-from gossamer.engine.doors import EngineHooks
 from gossamer.engine.engine import Engine
+from gossamer.engine.interfaces import EngineHooks
 from gossamer.modules import catalog
 from gossamer.server.command_table import all_commands
 
@@ -43,9 +43,9 @@ def assemble_engine(
     databases = settings.cluster_databases if settings.cluster_enabled else settings.databases
     engine = Engine(clock, limits, rng or Random64(1), databases, config)
     if hooks is not None:
-        engine.doors.hooks = hooks
+        engine.backends.hooks = hooks
     if log is not None:
-        engine.doors.log = log
+        engine.backends.log = log
     EngineSettings(engine, config).connect()
     add_all_commands(engine)
     start_users(engine, config)

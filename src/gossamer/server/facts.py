@@ -6,7 +6,7 @@ from typing import Final
 
 from gossamer import __version__
 from gossamer.base.build import compiled
-from gossamer.engine.doors import Facts
+from gossamer.engine.interfaces import Facts
 from gossamer.engine.memory import MemoryAccount
 from gossamer.engine.observation.info import human_bytes, ratio
 from gossamer.server.network.listener import Listener, describe_listeners

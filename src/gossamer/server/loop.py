@@ -190,7 +190,7 @@ class Loop:
             try:
                 endpoint.on_bug()
             except Exception as another:
-                self.engine.doors.log.bug(f"what follows a bug in {what}", another)
+                self.engine.backends.log.bug(f"what follows a bug in {what}", another)
 
     def timeout_s(self) -> float:
         """How long the poller may wait."""

@@ -18,7 +18,7 @@ from gossamer.config.file import FileError, UnreadableFile, start
 from gossamer.config.ignored import warn_of_ignored
 from gossamer.engine.access.managing import UsersRefused
 from gossamer.engine.server_commands import may_shut_down_safely
-from gossamer.server.config_door import FileSystemDoor, embedded_directory
+from gossamer.server.config_backend import FileSystemBackend, embedded_directory
 from gossamer.server.host import Host
 from gossamer.server.log import Log
 from gossamer.server.network.listener import ListenError
@@ -86,7 +86,7 @@ def read_configuration(
 ) -> Config | None:
     """The configuration that a command line names; None, with the reason told, where it cannot be used."""
     try:
-        return start([os.fsencode(word) for word in argv], FileSystemDoor(), compat, lines)
+        return start([os.fsencode(word) for word in argv], FileSystemBackend(), compat, lines)
     except FileError as error:
         sys.stderr.buffer.write(error.explained().encode("utf-8", "surrogateescape"))
     except UnreadableFile as unreadable:

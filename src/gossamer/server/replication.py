@@ -9,7 +9,7 @@ from gossamer.base.errors import ConfigError
 from gossamer.base.outgoing import OutgoingHandler
 from gossamer.base.processes import ChildPipe
 from gossamer.engine.engine import Engine
-from gossamer.replication.doors import Surroundings
+from gossamer.replication.interfaces import Surroundings
 from gossamer.server.log import Log
 from gossamer.server.loop import Loop
 from gossamer.server.network.connection import TlsError

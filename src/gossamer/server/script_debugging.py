@@ -14,17 +14,17 @@ from mypy_extensions import i64
 from gossamer.base.errors import ProtocolError
 from gossamer.engine.client import Client
 from gossamer.engine.engine import Engine
-from gossamer.engine.scripts.debugger_door import DebuggerDoor
+from gossamer.engine.scripts.debugger_backend import DebuggerBackend
 from gossamer.resp.parser import RequestParser
 from gossamer.server.log import Log
-from gossamer.server.network.connection import Connection, ConnectionDoor
+from gossamer.server.network.connection import Connection, ConnectionTransport
 from gossamer.server.process.children import close_sockets, end_with
 
 READ_BYTES = 1 << 16
 
 
 @final
-class SocketDebuggerDoor(DebuggerDoor):
+class SocketDebuggerBackend(DebuggerBackend):
     """The sessions of one server."""
 
     def __init__(self, engine: Engine, log: Log) -> None:
@@ -36,18 +36,18 @@ class SocketDebuggerDoor(DebuggerDoor):
         self.is_apart: bool = False
 
     def refusal(self, client: Client) -> bytes | None:
-        if client.door.is_encrypted():
+        if client.transport.is_encrypted():
             return b"ERR the Lua debugger needs a connection without TLS"
-        if len(client.reply.out) > 0 or client.door.unsent_bytes() > 0:
+        if len(client.reply.out) > 0 or client.transport.unsent_bytes() > 0:
             return b"ERR SCRIPT DEBUG must be called outside a pipeline"
         return None
 
     def begin(self, client: Client, apart: bool) -> bool:
-        door = client.door
-        assert isinstance(door, ConnectionDoor), "only clients with a socket may debug"
-        connection = door.connection
+        backend = client.transport
+        assert isinstance(backend, ConnectionTransport), "only clients with a socket may debug"
+        connection = backend.connection
         if connection.gathered_bytes != 0:  # the debugger writes to the socket itself
-            self.engine.doors.hooks.before_flush()
+            self.engine.backends.hooks.before_flush()
             connection.flush()
         if apart and not self.is_in_child(connection):
             connection.close()

@@ -1,6 +1,6 @@
 """Wires everything together: configuration, engine, loop, sockets, cron, persistence, signals.
 
-The only place that knows all parts. Each part gets what it needs through its own small door; no part knows the
+The only place that knows all parts. Each part gets what it needs through its own small backend; no part knows the
 Server.
 """
 
@@ -18,9 +18,9 @@ from gossamer.config.file import rewrite
 from gossamer.engine.client import Client
 from gossamer.engine.client_text import closing_text
 from gossamer.engine.cron import Cron
-from gossamer.engine.doors import EngineHooks
 from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_BUSY, GATE_LOADING
+from gossamer.engine.interfaces import EngineHooks
 from gossamer.engine.memory import MemoryAccount
 from gossamer.engine.observation.info import EngineFacts
 from gossamer.keyspace.eviction import Evictor
@@ -44,7 +44,7 @@ from gossamer.server.process.oom_score import OomScore
 from gossamer.server.process.process import Launch
 from gossamer.server.process.timed_processes import TimedProcesses
 from gossamer.server.replication import ServerSurroundings
-from gossamer.server.script_debugging import SocketDebuggerDoor
+from gossamer.server.script_debugging import SocketDebuggerBackend
 
 if TYPE_CHECKING:
     from gossamer.server.cluster.node import ClusterNode
@@ -52,7 +52,7 @@ if TYPE_CHECKING:
 
 @final
 class ServerLoopHooks(LoopHooks):
-    """The loop's door to the server."""
+    """The loop's backend to the server."""
 
     def __init__(self, server: "Server") -> None:
         self.server: Server = server
@@ -76,7 +76,7 @@ class ServerLoopHooks(LoopHooks):
 
 @final
 class ServerEngineHooks(EngineHooks):
-    """The engine's door to the server."""
+    """The engine's backend to the server."""
 
     def __init__(self, server: "Server") -> None:
         self.server: Server = server
@@ -179,7 +179,7 @@ class Server:
             self.host.new_background(),
             self.host.give_up,
         )
-        self.engine.doors.fact_sources.append(PersistenceFacts(self.persistence).add_facts)
+        self.engine.backends.fact_sources.append(PersistenceFacts(self.persistence).add_facts)
         self.persistence.call_soon = self.call_soon
         self.cron: Cron = Cron(self.engine, config, self.memory)
         self.reception: Reception = Reception(self.engine, self.loop, config, log)
@@ -209,14 +209,14 @@ class Server:
             self.shutdown.hand_over = self.cluster.hand_over
             self.shutdown.has_handed_over = self.cluster.is_replica
         self.cron.tasks.append(self.shutdown.on_cron)
-        self.debugger: SocketDebuggerDoor = SocketDebuggerDoor(self.engine, log)
-        self.engine.doors.debugger = self.debugger
+        self.debugger: SocketDebuggerBackend = SocketDebuggerBackend(self.engine, log)
+        self.engine.backends.debugger = self.debugger
         self.cron.tasks.append(self.debugger.on_cron)
         self.migration_targets: SocketTargets = SocketTargets(config, self.engine.state.rng)
-        self.engine.doors.migration_targets = self.migration_targets
-        self.engine.doors.fact_sources.append(self.migration_targets.add_facts)
+        self.engine.backends.migration_targets = self.migration_targets
+        self.engine.backends.fact_sources.append(self.migration_targets.add_facts)
         self.cron.tasks.append(self.migration_targets.on_cron)
-        self.engine.doors.fact_sources.append(self.reception.add_facts)
+        self.engine.backends.fact_sources.append(self.reception.add_facts)
         self.reception.follow_config()
         for name in ("oom-score-adj", "oom-score-adj-values"):
             config.on_change(name, self.oom_score.apply)
@@ -229,10 +229,10 @@ class Server:
         self.listening.open()
         facts = ProcessFacts(self.memory, self.listening.listeners, self.config.settings.port, self.run_id)
         self.facts = facts
-        self.engine.doors.fact_sources = [
+        self.engine.backends.fact_sources = [
             EngineFacts(self.engine).add_facts,
             facts.add_facts,
-            *self.engine.doors.fact_sources,
+            *self.engine.backends.fact_sources,
         ]
         if self.cluster is not None:
             self.cluster.start()
@@ -356,8 +356,8 @@ class Server:
         """Give every socket back."""
         self.listening.close()
         for client in list(self.engine.clients.values()):
-            client.door.flush()
-            client.door.close()
+            client.transport.flush()
+            client.transport.close()
         if self.cluster is not None:
             self.cluster.close()
         self.replication.close()

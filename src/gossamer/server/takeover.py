@@ -7,7 +7,7 @@ from mypy_extensions import i64
 
 from gossamer.persistence.aof_rewrite import lock_name
 from gossamer.persistence.persistence import LoadingFailed
-from gossamer.server.config_door import embedded_directory
+from gossamer.server.config_backend import embedded_directory
 from gossamer.server.embedded_directory import AOF_DIRECTORY, AOF_PREFIX, EmbeddedDirectory
 from gossamer.server.network.listener import ListenError, listen_unix
 from gossamer.server.process.system import IS_POSIX

@@ -71,7 +71,7 @@ class Fault:
         self.fail_count += 1
         if self.error != CLOSE:
             raise CommandError(self.error.encode())
-        client.door.close()
+        client.transport.close()
         return True
 
     def is_chosen(self) -> bool:

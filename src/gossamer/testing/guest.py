@@ -36,7 +36,7 @@ from gossamer.base.processes import (
     Processes,
 )
 from gossamer.server.clock import monotonic_s
-from gossamer.server.config_door import FileSystemDoor
+from gossamer.server.config_backend import FileSystemBackend
 from gossamer.server.host import Host
 from gossamer.server.log import Log
 from gossamer.server.process.system import IS_POSIX
@@ -271,7 +271,7 @@ class GuestLog(Log):
                 file.write(line)
 
 
-class GuestDoor(FileSystemDoor):
+class InProcessConfigBackend(FileSystemBackend):
     """How the configuration reads files. The directives arrive as if they came from standard input."""
 
     def __init__(self, directory: Directory, directives: bytes) -> None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import socket
 from typing import Any
 
-from gossamer.engine.client import Client, ClientDoor
-from gossamer.server.network.connection import Connection, ConnectionDoor, adopt
+from gossamer.engine.client import Client, ClientTransport
+from gossamer.server.network.connection import Connection, ConnectionTransport, adopt
 from gossamer.testing.history import is_busy
 from gossamer.testing.network import MemorySocket
 from gossamer.testing.ports import LOCAL
@@ -25,17 +25,17 @@ def detach_idle(member: Member) -> list[Connection]:
     engine = member.server.engine
     detached = []
     for client in list(engine.clients.values()):
-        door = client.door
+        backend = client.transport
         if (
-            isinstance(door, ConnectionDoor)
+            isinstance(backend, ConnectionTransport)
             and client.user is engine.acl.default
-            and is_idle(door.connection)
+            and is_idle(backend.connection)
         ):
-            door.connection.closed = True
-            member.server.loop.remove(door.connection.descriptor)
+            backend.connection.closed = True
+            member.server.loop.remove(backend.connection.descriptor)
             engine.free_client(client)
-            client.door = ClientDoor()
-            detached.append(door.connection)
+            client.transport = ClientTransport()
+            detached.append(backend.connection)
     return detached
 
 

@@ -7,20 +7,20 @@ from __future__ import annotations
 
 from collections import deque
 
-from gossamer.engine.client import GATE_MULTI, Client, ClientDoor, is_blocked
+from gossamer.engine.client import GATE_MULTI, Client, ClientTransport, is_blocked
 from gossamer.engine.client_text import client_line
 from gossamer.engine.engine import Engine
 
 COMMANDS_KEPT = 50
 
 
-class History(ClientDoor):
+class History(ClientTransport):
     """The last commands of one server, as MONITOR shows them."""
 
     def __init__(self, engine: Engine) -> None:
         self.lines: deque[str] = deque(maxlen=COMMANDS_KEPT)
         self.client = engine.new_hidden_client()
-        self.client.door = self
+        self.client.transport = self
         engine.calls.monitors.begin(self.client)
 
     def flush(self) -> None:

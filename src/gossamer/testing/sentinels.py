@@ -11,7 +11,7 @@ from gossamer.resp.reply_reader import ErrorReply
 from gossamer.sentinel.config import SentinelConfig
 from gossamer.sentinel.instances import SentinelState
 from gossamer.server.sentinel.server import SentinelServer
-from gossamer.testing.guest import Directory, GuestDoor
+from gossamer.testing.guest import Directory, InProcessConfigBackend
 from gossamer.testing.server import Node
 from gossamer.testing.topology import Topology
 from gossamer.testing.world import LOCAL, DataMember, Member, World
@@ -35,7 +35,9 @@ class SentinelMember(Member):
         super().__init__(world, directory)
         self.log.role = "X"
         lines = SentinelConfig(SentinelState())
-        config = read_configuration([FILE.encode()], GuestDoor(directory, b""), sentinel_lines=lines)
+        config = read_configuration(
+            [FILE.encode()], InProcessConfigBackend(directory, b""), sentinel_lines=lines
+        )
         self.server = SentinelServer(config, lines, self.log, world.clock, self.host)
         self.server.listen()
         self.log.server_started()

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Self, cast
 
 from gossamer.base.errors import CommandError
 from gossamer.config.config import SetError
-from gossamer.engine.scripts.debugger_door import DebuggerDoor
+from gossamer.engine.scripts.debugger_backend import DebuggerBackend
 from gossamer.replication.primary_link import CONNECTED
 from gossamer.testing import handover
 from gossamer.testing.clock import TestClock
@@ -126,7 +126,9 @@ class Server(Startable):
         """Step the clock until every running replica has all data of this server."""
         engine = self.running().server.engine
         self.world.wait_for(
-            lambda: all(r.follows(engine.doors.replication.offset()) for r in self.replicas if r.is_running),
+            lambda: all(
+                r.follows(engine.backends.replication.offset()) for r in self.replicas if r.is_running
+            ),
             WAIT_S,
             "the replicas",
         )
@@ -146,9 +148,9 @@ class Server(Startable):
     def join_world(self, directory: Directory) -> DataMember:
         """Start inside the world. What needs its own process (MIGRATE, the debugger) is replaced."""
         member = self.world.add(self.options.lines(directory), self.options.compat, directory)
-        doors = member.server.engine.doors
-        doors.migration_targets = Neighbours(self.world, doors.migration_targets)
-        doors.debugger = DebuggerDoor()  # the real debugger of scripts would fork
+        backends = member.server.engine.backends
+        backends.migration_targets = Neighbours(self.world, backends.migration_targets)
+        backends.debugger = DebuggerBackend()  # the real debugger of scripts would fork
         return member
 
     def stop(self) -> None:
@@ -189,7 +191,7 @@ class Server(Startable):
         """Close every client connection. The server goes on running."""
         with self.world.lock:
             for client in list(self.running().server.engine.clients.values()):
-                client.door.close()
+                client.transport.close()
 
     def restart(self) -> None:
         """Start again in the same directory and on the same port, after kill() or SHUTDOWN."""
@@ -480,7 +482,8 @@ class Node(Server):
         """Whether this is a connected replica that has its primary's stream up to `offset`."""
         server = self.running().server
         return (
-            server.replication.link.state == CONNECTED and server.engine.doors.replication.offset() >= offset
+            server.replication.link.state == CONNECTED
+            and server.engine.backends.replication.offset() >= offset
         )
 
     def __repr__(self) -> str:

@@ -70,7 +70,7 @@ class Reusable:
         engine = self.server.running().server.engine
         engine.turn.begin()
         engine.statistics.started_us = engine.turn.now_us
-        engine.doors.snapshots.last_save_s = engine.turn.now_us // 1_000_000
+        engine.backends.snapshots.last_save_s = engine.turn.now_us // 1_000_000
 
 
 def has_lasting_effect(command: Command) -> bool:

@@ -28,7 +28,7 @@ from gossamer.server.network.listener import printable_address
 from gossamer.server.process.system import resident_bytes
 from gossamer.server.server import Server
 from gossamer.testing.clock import TestClock
-from gossamer.testing.guest import Directory, GuestDoor, GuestHost, GuestLog, Killed
+from gossamer.testing.guest import Directory, GuestHost, GuestLog, InProcessConfigBackend, Killed
 from gossamer.testing.logins import ForeignLogins
 from gossamer.testing.network import Kernel, MemoryPoller, MemorySocket, Network
 from gossamer.testing.ports import LOCAL as LOCAL
@@ -179,7 +179,7 @@ class DataMember(Member):
         """Raises FileError for wrong directives, LoadingFailed for damaged files."""
         super().__init__(world, directory)
         try:
-            config = read_configuration([b"-"], GuestDoor(directory, directives), compat)
+            config = read_configuration([b"-"], InProcessConfigBackend(directory, directives), compat)
         except FileError as error:
             error.args = (error.explained().strip(),)
             raise

@@ -274,7 +274,7 @@ def any_replica(original: Original) -> Original:
     def replicas_before_me(core: Core) -> list[Node]:
         primary = core.state.myself.primary
         assert primary is not None
-        return [replica for replica in primary.replicas if replica.offset < core.door.offset()]
+        return [replica for replica in primary.replicas if replica.offset < core.backend.offset()]
 
     return replicas_before_me
 
@@ -299,11 +299,11 @@ def stays_behind(original: Original) -> Original:
     """A replica goes on with the address that its primary had."""
 
     def move_to(core: Core, node: Node, *place: Any) -> None:
-        core.door.primary_moved = lambda ip, port: None  # type: ignore[method-assign]
+        core.backend.primary_moved = lambda ip, port: None  # type: ignore[method-assign]
         try:
             original(core, node, *place)
         finally:
-            del core.door.primary_moved
+            del core.backend.primary_moved
 
     return move_to
 
@@ -351,7 +351,7 @@ def serves_at_the_claim(original: Original) -> Original:
 def releases_at_the_claim(original: Original) -> Original:
     def decide(core: Core, record: Handover) -> None:
         if record.is_source and handover.is_claimed_elsewhere(core, record, CLAIMED):
-            core.door.delete_keys(record.slots)
+            core.backend.delete_keys(record.slots)
         original(core, record)
 
     return decide
@@ -411,7 +411,7 @@ BY_SCENE: Final[dict[Scene, dict[str, Patch]]] = {
     },
 }
 MOVING: Final[dict[str, list[Patch]]] = {  # judged by atomic migrations that are interrupted
-    "keeps the keys of slots that it has lost": [(cluster_world.WorldDoor, "delete_keys", nothing)],
+    "keeps the keys of slots that it has lost": [(cluster_world.WorldBackend, "delete_keys", nothing)],
     "takes slots before its replicas have the keys": [(slot_jobs, "REPLICAS_MS", lambda original: 0)],
     "takes slots before the source stands still": [(SlotJobs, "on_source_word", takes_early)],
 }
@@ -449,7 +449,7 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "goes on in a minority": [(failure, "update_state", goes_on_in_minority)],
     "lets the least complete replica go first": [(election, "replicas_before_me", any_replica)],
     "does not pause writes for a manual failover": [
-        (cluster_world.WorldDoor, "pause_writes", does_not_pause),
+        (cluster_world.WorldBackend, "pause_writes", does_not_pause),
     ],
     "does not wait for the paused primary's data": [(manual_failover, "advance", starts_at_once)],
     "does not follow a primary that moved": [(membership, "move_to", stays_behind)],
@@ -458,9 +458,11 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "does not believe gossip": [(gossip, "read_gossip", nothing)],
     "does not become a replica when its slots are gone": [(ownership, "follow_the_slots", nothing)],
     "does not read roles": [(roles, "read_role", nothing)],
-    "answers although its replicas have more data": [(cluster_world.WorldDoor, "lacks_data", answers(False))],
-    "stands without data": [(cluster_world.WorldDoor, "data_age_ms", answers(0))],
-    "does not save": [(cluster_world.WorldDoor, "save", nothing)],
+    "answers although its replicas have more data": [
+        (cluster_world.WorldBackend, "lacks_data", answers(False))
+    ],
+    "stands without data": [(cluster_world.WorldBackend, "data_age_ms", answers(0))],
+    "does not save": [(cluster_world.WorldBackend, "save", nothing)],
     "takes writes as soon as it is back": [(failure, "must_wait", serves_at_once)],
     **MOVING,
     **{name: [patch] for patches in BY_SCENE.values() for name, patch in patches.items()},

@@ -16,7 +16,7 @@ from gossamer.cluster.migration import jobs as slot_jobs
 from gossamer.cluster.migration.job import ExportLink, ExportLinks, Job
 from gossamer.cluster.migration.jobs import SlotJobs
 from gossamer.cluster.nodes import Node
-from gossamer.engine.replication_door import ReplicationDoor
+from gossamer.engine.replication_door import ReplicationBackend
 from sim.cluster.data import Version, contains
 from sim.cluster.moves import drop_keys
 from sim.cluster.world import TICK_MS, Process, World
@@ -45,7 +45,7 @@ class Pausing:
         self.process.held_until_ms = 0
 
 
-class Replicas(ReplicationDoor):
+class Replicas(ReplicationBackend):
     def __init__(self, process: Process) -> None:
         self.process = process
 
@@ -215,16 +215,16 @@ class Exports:
             config=SimpleNamespace(settings=SimpleNamespace(repl_timeout=REPL_TIMEOUT_S)),
             state=SimpleNamespace(hidden_slots=frozenset()),
             pausing=Pausing(process),
-            doors=SimpleNamespace(replication=Replicas(process)),
+            backends=SimpleNamespace(replication=Replicas(process)),
             effects=SimpleNamespace(add_message=lambda db, words: self.mark(process), flush=lambda now: None),
         )
         jobs = self.jobs[process] = SlotJobs(process.machine.core, engine)
         jobs.links = Links(self, process)
         self.lives[process] = process.life
         self.seen.pop(process, None)
-        door: Any = process.machine.door
-        door.keep_arriving = lambda slots: self.arriving.__setitem__(process, slots)
-        door.handovers_changed = jobs.on_handovers_changed
+        backend: Any = process.machine.backend
+        backend.keep_arriving = lambda slots: self.arriving.__setitem__(process, slots)
+        backend.handovers_changed = jobs.on_handovers_changed
         enter = jobs.enter
 
         def watched(job: Job, state: bytes) -> None:

@@ -16,7 +16,7 @@ from mypy_extensions import i64
 
 from gossamer.base.event_log import EventLog
 from gossamer.cluster import membership
-from gossamer.cluster.doors import ClusterDoor
+from gossamer.cluster.interfaces import ClusterBackend
 from gossamer.cluster.machine import Cluster
 from gossamer.cluster.nodes import Link, Node, State, new_myself
 from gossamer.cluster.wire import MYSELF, PRIMARY, REPLICA, Message, encode
@@ -33,8 +33,8 @@ SAMPLED: Final = 1000  # of so many messages one is turned into bytes, to know h
 SILENT: Final = 9  # above all levels of the log
 
 
-class Member(ClusterDoor):
-    """One node, and the door of its machine."""
+class Member(ClusterBackend):
+    """One node, and the backend of its machine."""
 
     def __init__(self, world: ScaleWorld, index: int) -> None:
         self.world = world

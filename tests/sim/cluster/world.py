@@ -18,7 +18,7 @@ from mypy_extensions import i64
 
 from gossamer.base.event_log import LOG_NOTICE, EventLog
 from gossamer.cluster import manual_failover, membership, quorum
-from gossamer.cluster.doors import ClusterDoor
+from gossamer.cluster.interfaces import ClusterBackend
 from gossamer.cluster.machine import Cluster
 from gossamer.cluster.nodes import Link, Node, State, new_myself
 from gossamer.cluster.nodes_file import file_text, read_file
@@ -95,7 +95,7 @@ class Process:
         self.first_sync_ms = 0  # when the first copy of a new primary's data is whole
         self.data_due_ms = 0  # when the last piece of its data arrives here
         self.held_until_ms = 0  # writes wait
-        self.machine: Cluster = Cluster(State(new_myself(b"0" * 40, 0)), ClusterDoor(), EventLog())
+        self.machine: Cluster = Cluster(State(new_myself(b"0" * 40, 0)), ClusterBackend(), EventLog())
 
     @property
     def state(self) -> State:
@@ -127,7 +127,7 @@ class Process:
         self.upstream = b""
         self.heard_ms = world.now
         self.held_until_ms = 0
-        self.machine = Cluster(state, WorldDoor(self), WorldLog(self))
+        self.machine = Cluster(state, WorldBackend(self), WorldLog(self))
         self.guard(self.machine.start, world.now)
         if me.primary is not None and me.primary.ip:
             self.follow(me.primary.ip)
@@ -271,7 +271,7 @@ class Process:
         return self.version
 
 
-class WorldDoor(ClusterDoor):
+class WorldBackend(ClusterBackend):
     """One life of one process."""
 
     def __init__(self, process: Process) -> None:

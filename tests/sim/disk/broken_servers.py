@@ -1,6 +1,6 @@
 """Servers that break one rule of durability each: the crash campaign must convict every one of them.
 
-Owns: the broken variants, made by doors that leave out or reorder what they are asked to do, so that the persistence
+Owns: the broken variants, made by backends that leave out or reorder what they are asked to do, so that the persistence
 behind them is the real one in every build mode. As a table (`convict_all`) it shows the power of the simulator.
 """
 
@@ -199,7 +199,7 @@ class Misdirected(Wrapped):
             self.real.write(data)
 
 
-# What is broken, in which scenario it shows, and the doors that break it.
+# What is broken, in which scenario it shows, and the backends that break it.
 VARIANTS: Final[tuple[tuple[str, str, type[MachineDisk]], ...]] = (
     ("a snapshot is not synced before its rename", "snapshots", NoSyncBeforeRename),
     ("a snapshot's directory is not synced", "snapshots", NoSyncOfDirectory),

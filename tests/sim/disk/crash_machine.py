@@ -1,6 +1,6 @@
 """A server on a disk that can lose power: the real engine and the real persistence, driven by hand.
 
-Owns: the doors (disk, child processes, the other thread) as a schedule turns them, and what the server promised at
+Owns: the backends (disk, child processes, the other thread) as a schedule turns them, and what the server promised at
 every point of the disk's journal.
 Must not know: which schedule it follows (`crash_histories.py`), how persistence works.
 
@@ -30,12 +30,12 @@ from gossamer.base.processes import (
     Processes,
 )
 from gossamer.base.rng import Random64
-from gossamer.config.config import Config, ConfigDoor
+from gossamer.config.config import Config, ConfigBackend
 from gossamer.engine.client import Client
 from gossamer.engine.config_commands import EngineSettings
 from gossamer.engine.debug.digest import keyspace_digest
-from gossamer.engine.doors import EngineHooks
 from gossamer.engine.engine import Engine
+from gossamer.engine.interfaces import EngineHooks
 from gossamer.persistence.facts import PersistenceFacts
 from gossamer.persistence.persistence import Persistence
 from gossamer.server.command_table import all_commands
@@ -238,7 +238,7 @@ class ModelBackground(Background):
             self.finish_one()
 
 
-class ModelConfigDoor(ConfigDoor):
+class ModelConfigBackend(ConfigBackend):
     """The directory of a configuration: the root of the model."""
 
     def __init__(self, disk: Disk) -> None:
@@ -328,7 +328,7 @@ class Machine:
         self.clock = ManualClock(now_us)
         self.processes = ModelProcesses(self.disk, children_at_once)
         self.background = ModelBackground(self.disk, self.clock)
-        self.config = Config(REDIS_70, ModelConfigDoor(self.disk))
+        self.config = Config(REDIS_70, ModelConfigBackend(self.disk))
         for name, value in {
             "save": "",
             "aof-use-rdb-preamble": "yes",
@@ -343,10 +343,10 @@ class Machine:
         limits.compat = REDIS_70
         self.engine = Engine(self.clock, limits, Random64(1), 4)
         EngineSettings(self.engine, self.config).connect()
-        self.engine.doors.hooks = MachineHooks(self)
+        self.engine.backends.hooks = MachineHooks(self)
         self.engine.add_commands(COMMANDS)
         log = MachineLog()
-        self.engine.doors.log = log
+        self.engine.backends.log = log
         self.persistence = Persistence(
             self.engine, self.config, log, self.disk, self.processes, self.background, die
         )

@@ -232,7 +232,7 @@ class ModelDisk(Disk):
         if self.step(what) is not None:
             raise self.fail()
 
-    # -- the door -----------------------------------------------------------------------------------------
+    # -- the backend -----------------------------------------------------------------------------------------
 
     def create(self, name: str) -> OutputFile:
         self.attempt(f"create {name}")

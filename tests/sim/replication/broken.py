@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from gossamer.engine.client import ClientDoor
+from gossamer.engine.client import ClientTransport
 from gossamer.engine.engine import Engine
 from gossamer.replication.backlog import Backlog
 from gossamer.replication.incoming_snapshot import IncomingSnapshot
@@ -143,7 +143,7 @@ def hides_from_the_stream(original: Any) -> Any:
 
 def acknowledges_what_it_read(self: PrimaryLink) -> None:
     offset = self.incoming.read_offset() + 1
-    self.door.send(b"*3\r\n$8\r\nREPLCONF\r\n$3\r\nACK\r\n$%d\r\n%d\r\n" % (len(b"%d" % offset), offset))
+    self.backend.send(b"*3\r\n$8\r\nREPLCONF\r\n$3\r\nACK\r\n$%d\r\n%d\r\n" % (len(b"%d" % offset), offset))
 
 
 def keeps_its_history(self: PrimaryLink) -> None:
@@ -163,9 +163,9 @@ def counts_within_transactions(original: Any) -> Any:
 
 
 def forgets_the_database(original: Any) -> Any:
-    def begin(self: IncomingStream, address: bytes, door: ClientDoor) -> None:
+    def begin(self: IncomingStream, address: bytes, backend: ClientTransport) -> None:
         self.database = 0
-        original(self, address, door)
+        original(self, address, backend)
 
     return begin
 

@@ -21,14 +21,14 @@ from gossamer.base.outgoing import OutgoingHandler
 from gossamer.base.processes import ChildPipe, Job
 from gossamer.base.rng import Random64
 from gossamer.config.config import Config
-from gossamer.engine.client import Client, ClientDoor
+from gossamer.engine.client import Client, ClientTransport
 from gossamer.engine.cron import Cron
-from gossamer.engine.doors import EngineHooks
 from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_LOADING
+from gossamer.engine.interfaces import EngineHooks
 from gossamer.engine.memory import MemoryAccount
 from gossamer.persistence.persistence import Persistence
-from gossamer.replication.doors import Surroundings
+from gossamer.replication.interfaces import Surroundings
 from gossamer.replication.primary_link import CONNECTED, PrimaryLink
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.replication import Replication
@@ -124,8 +124,8 @@ class Pipe:
             self.world.after(0, self.read)
 
 
-class Wire(ClientDoor):
-    """A connection of a replica to its primary; the primary's engine knows it as the door of a client."""
+class Wire(ClientTransport):
+    """A connection of a replica to its primary; the primary's engine knows it as the backend of a client."""
 
     def __init__(self, world: World, life: Life, handler: OutgoingHandler, primary: Node) -> None:
         self.world = world
@@ -137,7 +137,7 @@ class Wire(ClientDoor):
         self.alive = True
         self.client: Client = primary.engine.new_client()
         self.client.address = b"node%d:1" % self.replica.number
-        self.client.door = self
+        self.client.transport = self
         self.parser = RequestParser(primary.engine.limits)
         self.to_primary = Pipe(world, self, self.request)
         self.to_replica = Pipe(world, self, self.respond)

@@ -24,7 +24,6 @@ from gossamer.sentinel.adding import (
     add_sentinel,
 )
 from gossamer.sentinel.config import SentinelConfig
-from gossamer.sentinel.doors import ScriptJob, SentinelDoor
 from gossamer.sentinel.instances import (
     MESSAGES,
     Connection,
@@ -32,6 +31,7 @@ from gossamer.sentinel.instances import (
     Request,
     SentinelState,
 )
+from gossamer.sentinel.interfaces import ScriptJob, SentinelBackend
 from gossamer.sentinel.machine import Sentinel
 from sim.sentinel.servers import SERVER_PORT, Node, ServerNode, Wire
 from sim.simulation import Crash, Timeline
@@ -55,7 +55,7 @@ class Observer:
     def on_order(self, node: SentinelNode, server: ServerNode, argv: list[bytes]) -> None: ...
 
 
-class WorldDoor(SentinelDoor):
+class WorldBackend(SentinelBackend):
     """One life of one Sentinel: what it does after its end is nothing."""
 
     def __init__(self, node: SentinelNode) -> None:
@@ -172,19 +172,19 @@ class SentinelNode(Node):
         world = self.world
         state = SentinelState()
         state.my_id = self.id
-        door = WorldDoor(self)
+        backend = WorldBackend(self)
         for name, servers in world.groups.items():
-            primary = add_primary(state, door, name, servers[0].ip, SERVER_PORT, world.quorum, world.now)
+            primary = add_primary(state, backend, name, servers[0].ip, SERVER_PORT, world.quorum, world.now)
             primary.down_after_ms = world.down_after_ms
             primary.failover_timeout_ms = world.failover_timeout_ms
             primary.parallel_syncs = world.parallel_syncs
             if world.knows_all:
                 for server in servers[1:]:
-                    add_replica(state, door, primary, server.ip, SERVER_PORT, world.now)
+                    add_replica(state, backend, primary, server.ip, SERVER_PORT, world.now)
                 for other in world.sentinels:
                     if other is not self:
                         known = add_sentinel(
-                            state, door, primary, other.ip, SENTINEL_PORT, other.id, world.now
+                            state, backend, primary, other.ip, SENTINEL_PORT, other.id, world.now
                         )
                         known.link.is_proven = True
         return state
@@ -206,7 +206,7 @@ class SentinelNode(Node):
         timings.tilt_period = world.tilt_period_ms
         timings.election_timeout = world.election_timeout_ms
         timings.min_link_reconnect_period = 5000
-        self.machine = Sentinel(state, WorldDoor(self), EventLog())
+        self.machine = Sentinel(state, WorldBackend(self), EventLog())
         self.guard(self.machine.start, self.now)
         if not self.disk:
             self.keep()
@@ -298,7 +298,7 @@ class SentinelNode(Node):
         config = SentinelConfig(state)
         for number, line in enumerate(self.disk):
             config.take_line(number, line, split_arguments(line) or [])
-        config.load(WorldDoor(self), lambda path: True, self.now)
+        config.load(WorldBackend(self), lambda path: True, self.now)
         self.world.record(self, b"start", b"")
         self.run(state)
 

@@ -41,7 +41,7 @@ def is_allowed(client: Client, command: Command, argv: list[bytes], slots: froze
 def has_memory(engine: Engine, command: Command) -> bool:
     """Evict before a command that adds to the memory; False if that stays above `maxmemory`."""
     if engine.gates.closed & GATE_MEMORY and command.flags & DENYOOM:
-        return engine.doors.hooks.free_memory()
+        return engine.backends.hooks.free_memory()
     return True
 
 

@@ -56,7 +56,7 @@ def begin(core: Core, name: bytes, slots: list[int], peer: Node, is_source: bool
     record.since_ms = core.now_ms
     if not is_source:
         record.fallback = PREPARED
-        record.offset = core.door.offset()
+        record.offset = core.backend.offset()
         core.unsaved = True
     core.state.handovers[name] = record
     return record
@@ -86,7 +86,7 @@ def on_heartbeat(core: Core, link: Link, message: Message, sender: Node) -> None
 def advance(core: Core, is_tick: bool) -> None:
     """Act on complete rounds, and open the next ones."""
     state = core.state
-    if not state.handovers or core.is_silent or core.door.is_loading():
+    if not state.handovers or core.is_silent or core.backend.is_loading():
         return
     for record in list(state.handovers.values()):
         if record.stage == OFFERED or not state.myself.is_primary():
@@ -283,20 +283,20 @@ def claim(core: Core, record: Handover) -> None:
 def release_part(core: Core, record: Handover) -> None:
     """The record is stale: its slots have since gone to several owners. It continues with the undecided ones."""
     served = claimed_elsewhere(core, record, NO_RECORD)
-    core.door.delete_keys(served)
+    core.backend.delete_keys(served)
     record.bitmap = without(record.bitmap, bitmap_of(served))
     record.slots = slots_of(record.bitmap)
     core.unsaved = True
-    core.door.handovers_changed()
+    core.backend.handovers_changed()
 
 
 def delete_copy(core: Core, record: Handover) -> None:
     """The replicas know the outcome. Keep the record until they have the deletions too."""
     myself = core.state.myself
-    slots = [slot for slot in record.slots if not myself.owns(slot) and core.door.holds_keys(slot)]
+    slots = [slot for slot in record.slots if not myself.owns(slot) and core.backend.holds_keys(slot)]
     if slots:
-        core.door.delete_keys(slots)
-        record.offset = core.door.offset()
+        core.backend.delete_keys(slots)
+        record.offset = core.backend.offset()
         record.since_ms = core.now_ms
     elif have_replicas_caught_up(core, record) or core.now_ms - record.since_ms > DELETED_MS:
         end(core, record)
@@ -314,4 +314,4 @@ def end(core: Core, record: Handover) -> None:
     for replica in state.myself.replicas:
         if replica.link is not None:
             gossip.send_heartbeat(core, replica.link, PING)
-    core.door.handovers_changed()
+    core.backend.handovers_changed()

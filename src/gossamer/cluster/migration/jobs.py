@@ -14,7 +14,7 @@ That is Valkey's protocol, whose pause ends by timeout. A Gossamer source also s
 target then answers REQUEST-HANDOVER instead of REQUEST-PAUSE: handover.py takes over after PAUSED.
 
 Invariants: the target takes slots only while the source's writes are held, and has every write then; keys
-that a failed job has brought are deleted, also after a crash (`ClusterDoor.keep_arriving`); each side gives
+that a failed job has brought are deleted, also after a crash (`ClusterBackend.keep_arriving`); each side gives
 up when it hears nothing for `repl-timeout`.
 
 A node never has one job REQUESTED and another GRANTED: its new epoch would win back the slots that it has just
@@ -120,7 +120,7 @@ class SlotJobs:
 
     def export(self, ranges: SlotRanges, target: Node) -> None:
         """Begin to give slots to a node."""
-        job = Job(self.core.door.random_id(), False, ranges, self.unix_ms())
+        job = Job(self.core.backend.random_id(), False, ranges, self.unix_ms())
         job.source = self.core.state.myself.node_id
         job.target = target.node_id
         self.add(job)
@@ -241,7 +241,7 @@ class SlotJobs:
             job.target = self.core.state.myself.node_id
             client.brings_own_data = True
             client.set_reply_mode(REPLY_OFF)
-            self.core.door.delete_keys(sorted(job.slots))  # left by an earlier move: they would mix
+            self.core.backend.delete_keys(sorted(job.slots))  # left by an earlier move: they would mix
             self.tell_replicas(job.establish_words())
         if not self.hide():
             self.fail(job, b"Cannot remember the import")
@@ -258,7 +258,7 @@ class SlotJobs:
         if arriving != self.engine.state.hidden_slots:
             self.engine.state.hidden_slots = arriving
             try:
-                self.core.door.keep_arriving(sorted(arriving))
+                self.core.backend.keep_arriving(sorted(arriving))
             except OSError as error:
                 reason = error.strerror or str(error)
                 self.core.log(LOG_WARNING, b"Cannot write which slots arrive: " + reason.encode())
@@ -327,8 +327,8 @@ class SlotJobs:
                 handover.advance(self.core, False)
         elif word == b"paused" and job.state == WAITING_FOR_PAUSED and job.paused_ms == 0:
             job.paused_ms = self.core.now_ms
-            job.last_offset = self.engine.doors.replication.offset()
-            self.engine.doors.replication.ask_for_acknowledgements()
+            job.last_offset = self.engine.backends.replication.offset()
+            self.engine.backends.replication.ask_for_acknowledgements()
             self.try_request(job)
         elif word == b"failover-granted" and job.state == REQUESTED and not job.hands_over:
             self.take_over(job)
@@ -347,7 +347,7 @@ class SlotJobs:
 
     def try_request(self, job: Job) -> None:
         """Ask for the slots once the replicas have every write: one may soon have to replace this node."""
-        replication = self.engine.doors.replication
+        replication = self.engine.backends.replication
         has_time: bool = self.core.now_ms - job.paused_ms < REPLICAS_MS
         if job.client is None or (
             has_time and replication.count_at(job.last_offset) < replication.count_at(0)
@@ -395,7 +395,7 @@ class SlotJobs:
 
     def tell_replicas(self, words: list[bytes]) -> None:
         """Replicas hide the keys as well, and drop them if they take over meanwhile."""
-        if self.engine.doors.replication.count_followers_of_slots(VERSION_WITH_JOBS) >= 0:
+        if self.engine.backends.replication.count_followers_of_slots(VERSION_WITH_JOBS) >= 0:
             self.engine.effects.add_message(0, words)
             if self.engine.turn.running is None:
                 self.engine.effects.flush(False)
@@ -457,7 +457,7 @@ class SlotJobs:
         if core.state.myself.is_primary():
             if state != SUCCESS:
                 strays = [slot for slot in sorted(job.slots) if core.state.is_stray(slot)]
-                core.door.delete_keys(strays)
+                core.backend.delete_keys(strays)
                 if len(strays) < len(job.slots):
                     state = SUCCESS  # any other state tells a reader of the stream to drop the keys that stay
             words = [b"CLUSTER", b"SYNCSLOTS", b"FINISH", b"STATE", state, b"NAME", job.name]

@@ -93,7 +93,7 @@ def begin_import(client: Caller, argv: list[bytes]) -> None:
             raise CommandError(b"ERR slots belong to different source nodes")
     if source is None or source is state.myself:
         raise CommandError(b"ERR this node is already the owner of the slot range")
-    job = Job(core.door.random_id(), True, ranges_of(slots), jobs.unix_ms())
+    job = Job(core.backend.random_id(), True, ranges_of(slots), jobs.unix_ms())
     job.source = source.node_id
     job.target = state.myself.node_id
     job.state = CONNECTING

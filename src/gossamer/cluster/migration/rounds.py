@@ -150,7 +150,7 @@ def answer(core: Core, link: Link, message: Message, sender: Node) -> None:
     if sender is state.myself.primary and message.features & LISTS_HANDOVERS:
         mirror(core, [pair[1] for pair in asked])
     # A replica need not wait for its disk: after a restart it does not stand before it has synchronized.
-    if answers and not core.door.is_loading() and (state.myself.is_replica() or core.make_durable()):
+    if answers and not core.backend.is_loading() and (state.myself.is_replica() or core.make_durable()):
         reply = gossip.heartbeat(core, link, PONG)
         reply.extensions += answers
         core.send(link, reply)
@@ -199,4 +199,4 @@ def mirror(core: Core, records: list[Handover]) -> None:
     if [each.text() for each in records] != [each.text() for each in state.handovers.values()]:
         state.handovers = {each.name: each for each in records}
         core.unsaved = True
-        core.door.handovers_changed()
+        core.backend.handovers_changed()

@@ -67,13 +67,13 @@ def give_up(core: Core, claim: UnheardClaim, slots: list[int], owner: Node) -> N
     core.log(LOG_WARNING, b"Giving up %d imported slots: %b still serves them." % (len(slots), owner.node_id))
     state.take_over(owner, slots, b"")
     core.changed()
-    core.door.slots_changed(slots)
+    core.backend.slots_changed(slots)
     shard = [node for node in state.order if node.shard_id and node.shard_id == state.myself.shard_id]
     heirs = [node for node in claim.replicas + shard if node.votes()]
     if heirs and state.myself.slot_count == 0:
         roles.follow(core, heirs[0])
     else:
-        core.door.delete_keys(slots)
+        core.backend.delete_keys(slots)
 
 
 def advance(core: Core) -> None:
@@ -87,7 +87,7 @@ def advance(core: Core) -> None:
             end(core)
     elif state.myself.slot_count == 0:
         end(core)
-    elif core.door.is_loading():
+    elif core.backend.is_loading():
         return  # keys that are given up must be there, to be deleted
     elif not ask_all(core, claim) or core.now_ms - core.started_ms < ELECTION_MS:
         return
@@ -137,4 +137,4 @@ def end(core: Core) -> None:
     core.state.unheard = None
     core.look_at_state = True
     core.save_now()
-    core.door.handovers_changed()
+    core.backend.handovers_changed()

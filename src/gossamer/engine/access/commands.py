@@ -156,7 +156,7 @@ def acl_genpass(client: Caller, argv: list[bytes]) -> None:
         if bits <= 0 or bits > PASSWORD_MAX_BITS:
             raise CommandError(BAD_BITS)
     digits = (bits + 3) // 4
-    client.reply.bulk(client.engine.doors.hooks.random_bytes(int(digits + 1) // 2).hex().encode()[:digits])
+    client.reply.bulk(client.engine.backends.hooks.random_bytes(int(digits + 1) // 2).hex().encode()[:digits])
 
 
 def acl_dryrun(client: Caller, argv: list[bytes]) -> None:

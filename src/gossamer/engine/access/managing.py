@@ -95,7 +95,7 @@ def dismiss(engine: Engine, client: Client) -> None:
     if engine.turn.running is client:
         client.close_soon()
     else:
-        client.door.close()
+        client.transport.close()
 
 
 # -- the start -----------------------------------------------------------------------------------------------
@@ -163,7 +163,7 @@ def declare_user(engine: Engine, name: bytes, rules: list[bytes]) -> None:
 def load_file(engine: Engine, path: bytes) -> bytes:
     """Take over all users of an ACL file, or none if any is wrong. Returns the errors in one text."""
     try:
-        content = engine.config.door.read_file(path)
+        content = engine.config.backend.read_file(path)
     except OSError as error:
         reason = (error.strerror or str(error)).encode()
         return b"Error loading ACLs, opening file '" + path + b"': " + reason
@@ -196,9 +196,9 @@ def user_hints(engine: Engine, line: bytes) -> list[str]:
 def save_file(engine: Engine, path: bytes) -> bool:
     """Write all users into an ACL file, durably; False where that failed, which is logged."""
     try:
-        engine.config.door.replace_file(path, b"".join([line + b"\n" for line in engine.acl.lines()]))
+        engine.config.backend.replace_file(path, b"".join([line + b"\n" for line in engine.acl.lines()]))
     except OSError as error:
         name = path.decode("utf-8", "replace")
-        engine.doors.log.notice(f"Writing the ACL file '{name}' for ACL SAVE: {error.strerror or error}")
+        engine.backends.log.notice(f"Writing the ACL file '{name}' for ACL SAVE: {error.strerror or error}")
         return False
     return True

@@ -57,7 +57,7 @@ def debug_sleep(client: Caller, argv: list[bytes]) -> None:
         seconds = parse_double(argv[2])
     except NotANumber:
         seconds = 0.0
-    client.engine.doors.hooks.sleep(seconds)
+    client.engine.backends.hooks.sleep(seconds)
     client.reply.ok()
 
 
@@ -88,14 +88,14 @@ def debug_reload(client: Caller, argv: list[bytes]) -> None:
             save = False
         else:
             raise CommandError(b"ERR DEBUG RELOAD only supports the MERGE, NOFLUSH and NOSAVE options.")
-    refusal = client.engine.doors.hooks.reload(save, flush, merge)
+    refusal = client.engine.backends.hooks.reload(save, flush, merge)
     if refusal is not None:
         raise CommandError(refusal)
     client.reply.ok()
 
 
 def debug_loadaof(client: Caller, argv: list[bytes]) -> None:
-    refusal = client.engine.doors.hooks.reload_aof()
+    refusal = client.engine.backends.hooks.reload_aof()
     if refusal is not None:
         raise CommandError(refusal)
     client.state.dirty = 0
@@ -169,7 +169,7 @@ def debug_clusterlink(client: Caller, argv: list[bytes]) -> None:
     """CLUSTERLINK KILL to | from | all id"""
     if argv[2].lower() != b"kill":
         raise unknown(argv)
-    cluster = client.engine.doors.cluster
+    cluster = client.engine.backends.cluster
     if cluster is None:
         raise CommandError(b"ERR Debug option only available for cluster mode enabled setup!")
     cluster.close_links(argv[3].lower(), argv[4])
@@ -178,14 +178,14 @@ def debug_clusterlink(client: Caller, argv: list[bytes]) -> None:
 
 def debug_drop_cluster_packets(client: Caller, argv: list[bytes]) -> None:
     kind: i64 = integer_argument(argv[2])
-    if client.engine.doors.cluster is not None:
-        client.engine.doors.cluster.lose_packets(kind)
+    if client.engine.backends.cluster is not None:
+        client.engine.backends.cluster.lose_packets(kind)
     client.reply.ok()
 
 
 def debug_close_link_on_drop(client: Caller, argv: list[bytes]) -> None:
-    if client.engine.doors.cluster is not None:
-        client.engine.doors.cluster.close_where_lost(leading_integer(argv[2]) != 0)
+    if client.engine.backends.cluster is not None:
+        client.engine.backends.cluster.close_where_lost(leading_integer(argv[2]) != 0)
     client.reply.ok()
 
 
@@ -237,7 +237,7 @@ def debug_error(client: Caller, argv: list[bytes]) -> None:
 
 
 def debug_log(client: Caller, argv: list[bytes]) -> None:
-    client.engine.doors.log.notice("DEBUG LOG: " + argv[2].decode("utf-8", "replace"))
+    client.engine.backends.log.notice("DEBUG LOG: " + argv[2].decode("utf-8", "replace"))
     client.reply.ok()
 
 
@@ -310,12 +310,12 @@ def debug_accept(client: Caller, argv: list[bytes]) -> None:
 def debug_restart(client: Caller, argv: list[bytes]) -> None:
     """RESTART, CRASH-AND-RECOVER: no reply, unless it fails."""
     delay_ms = integer_argument(argv[2]) if len(argv) > 2 else 0
-    client.engine.doors.hooks.restart(argv[1].lower() == b"restart", max(0, int(delay_ms)))
+    client.engine.backends.hooks.restart(argv[1].lower() == b"restart", max(0, int(delay_ms)))
     raise CommandError(b"ERR failed to restart the server. Check server logs.")
 
 
 def debug_change_repl_id(client: Caller, argv: list[bytes]) -> None:
-    client.engine.doors.hooks.change_replication_id()
+    client.engine.backends.hooks.change_replication_id()
     client.reply.ok()
 
 
@@ -331,7 +331,7 @@ def debug_pause_after_fork(client: Caller, argv: list[bytes]) -> None:
 
 def debug_die(client: Caller, argv: list[bytes]) -> None:
     """SEGFAULT, PANIC, ASSERT, OOM: end the process as a crash would, without saving."""
-    client.engine.doors.hooks.crash(argv[1].lower())
+    client.engine.backends.hooks.crash(argv[1].lower())
 
 
 HELP: Final = (

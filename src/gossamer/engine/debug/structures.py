@@ -102,7 +102,7 @@ def debug_listpack(client: Caller, argv: list[bytes]) -> None:
     packed = value.packed() if isinstance(value, Value) else None
     if packed is None or client.db.encoding(argv[2]) != b"listpack":
         raise CommandError(b"ERR Not a listpack encoded object.")
-    client.engine.doors.log.notice(f"listpack of {argv[2]!r}: {listpack.entries(packed)!r}")
+    client.engine.backends.log.notice(f"listpack of {argv[2]!r}: {listpack.entries(packed)!r}")
     client.reply.simple(b"Listpack structure printed on stdout")
 
 
@@ -110,7 +110,7 @@ def debug_quicklist(client: Caller, argv: list[bytes]) -> None:
     value = value_of(client, argv[2])
     if not isinstance(value, List) or client.db.encoding(argv[2]) != b"quicklist":
         raise CommandError(b"ERR Not a quicklist encoded object.")
-    client.engine.doors.log.notice(f"quicklist of {argv[2]!r}: {quicklist_words(value, False)}")
+    client.engine.backends.log.notice(f"quicklist of {argv[2]!r}: {quicklist_words(value, False)}")
     client.reply.simple(b"Quicklist structure printed on stdout")
 
 

@@ -41,7 +41,7 @@ def parse_metrics(session: HotKeys, argv: list[bytes]) -> int:
 
 def parse_slots(client: Caller, session: HotKeys, arguments: list[bytes]) -> None:
     """Read `count slot ...`."""
-    if client.engine.doors.cluster is None:
+    if client.engine.backends.cluster is None:
         raise CommandError(b"ERR SLOTS parameter cannot be used in non-cluster mode")
     if session.slots:
         raise CommandError(b"ERR SLOTS parameter already specified")
@@ -56,7 +56,7 @@ def parse_slots(client: Caller, session: HotKeys, arguments: list[bytes]) -> Non
 
 
 def process_cpu_ms(engine: Engine) -> list[int]:
-    facts = engine.doors.facts()
+    facts = engine.backends.facts()
     return [int(float(facts.get(name, 0)) * 1000) for name in (b"used_cpu_user", b"used_cpu_sys")]
 
 

@@ -12,8 +12,8 @@ from gossamer.engine.access.users import (
     DENIED_DATABASE,
     DENIED_KEY,
 )
-from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Caller, Engine
+from gossamer.engine.interfaces import Facts
 from gossamer.engine.observation.info_fields import (
     DEFAULT,
     NOT_IN_ALL,
@@ -166,7 +166,7 @@ class EngineFacts:
         self.add_pause(facts)
         self.add_activity(facts)
         self.add_counters(facts)
-        facts[b"connected_clients"] = len(engine.clients) - engine.doors.replication.count()
+        facts[b"connected_clients"] = len(engine.clients) - engine.backends.replication.count()
         facts[b"blocked_clients"] = (
             len(engine.waiting.rooms.clients) + len(engine.pausing.clients) + len(engine.pausing.released)
         )
@@ -335,8 +335,8 @@ def section_lines(engine: Engine, section: bytes, facts: Facts) -> list[bytes]:
         ]
     if section == b"keysizes":
         return engine.key_sizes.lines()
-    if section == b"cluster_info" and engine.doors.cluster is not None:
-        return engine.doors.cluster.info_text().splitlines()
+    if section == b"cluster_info" and engine.backends.cluster is not None:
+        return engine.backends.cluster.info_text().splitlines()
     lines: list[bytes] = []
     for field in fields_of(section, engine.limits.compat):
         if field.name == b"slave*":
@@ -375,7 +375,7 @@ def wanted_sections(words: list[bytes], compat: Compat) -> list[bytes]:
 
 def info_text(engine: Engine, words: list[bytes]) -> bytes:
     """The whole answer of INFO."""
-    facts = engine.doors.facts()
+    facts = engine.backends.facts()
     parts: list[bytes] = []
     for section in wanted_sections(words, engine.limits.compat):
         lines = section_lines(engine, section, facts)

@@ -7,8 +7,8 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.commands.table import Command, KeySpec
-from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Caller
+from gossamer.engine.interfaces import Facts
 from gossamer.resp.errors import SYNTAX
 
 
@@ -31,7 +31,7 @@ def memory_usage(client: Caller, argv: list[bytes]) -> None:
 
 def memory_stats(client: Caller, argv: list[bytes]) -> None:
     engine = client.engine
-    facts = engine.doors.facts()
+    facts = engine.backends.facts()
     has_hashtables: bool = engine.limits.compat.memory_stats_hashtables
     databases = [database for database in engine.keyspace.databases if database.size() > 0]
     before, behind = memory_rows(facts, int(engine.keyspace.size()))
@@ -138,7 +138,7 @@ def number(facts: Facts, name: bytes) -> int:
 
 
 def memory_doctor(client: Caller, argv: list[bytes]) -> None:
-    facts = client.engine.doors.facts()
+    facts = client.engine.backends.facts()
     used = number(facts, b"used_memory")
     resident = number(facts, b"allocator_resident")
     findings: list[str] = []
@@ -157,7 +157,7 @@ def memory_malloc_stats(client: Caller, argv: list[bytes]) -> None:
 
 
 def memory_purge(client: Caller, argv: list[bytes]) -> None:
-    client.engine.doors.hooks.purge_memory()
+    client.engine.backends.hooks.purge_memory()
     client.reply.ok()
 
 

@@ -2,7 +2,7 @@
 
 Owns a session: the lines of the script, where to stop, and the answers to the client's requests. Its other
 half, in Lua (lua/debugger.lua), shows variables. Must not know how its client is reached: that is the
-DebuggerDoor's.
+DebuggerBackend's.
 
 A session is the client's EVAL after SCRIPT DEBUG YES or SYNC. Each answer is an array of status lines; the last one
 says <endsession>, and the reply of the script follows.
@@ -18,7 +18,7 @@ from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64, leading_integer
 from gossamer.base.quoting import quote
 from gossamer.engine.client import Client
-from gossamer.engine.scripts.debugger_door import DebuggerDoor
+from gossamer.engine.scripts.debugger_backend import DebuggerBackend
 from gossamer.engine.scripts.lua import LuaDebugger
 from gossamer.engine.scripts.run import read_first_line
 from gossamer.engine.scripts.scripting import Script, Scripts
@@ -67,9 +67,9 @@ VALKEY_LINES: Final = {
 class ScriptDebugger(LuaDebugger):
     """One session."""
 
-    def __init__(self, scripts: Scripts, door: DebuggerDoor, body: bytes) -> None:
+    def __init__(self, scripts: Scripts, backend: DebuggerBackend, body: bytes) -> None:
         self.scripts: Scripts = scripts
-        self.door: DebuggerDoor = door
+        self.backend: DebuggerBackend = backend
         self.lines: list[bytes] = body.rstrip(b"\r\n").split(b"\n")
         self.is_valkey: bool = scripts.limits.compat.valkey_wording
         self.breakpoints: list[i64] = []
@@ -81,7 +81,7 @@ class ScriptDebugger(LuaDebugger):
         self.said: list[bytes] = []  # not sent yet
         self.running_since_us: i64 = scripts.turn.clock.now_us()
 
-    # -- Lua's doors --------------------------------------------------------------------------------------
+    # -- Lua's backends --------------------------------------------------------------------------------------
 
     def lua_line(self, line: int, is_count: bool) -> object:
         return self.on_line(i64(int(line)), is_count)
@@ -117,7 +117,7 @@ class ScriptDebugger(LuaDebugger):
             lines = [b"*%d\r\n" % len(self.said)]
             lines += [b"+" + line + b"\r\n" for line in self.said]
             self.said = []
-            self.door.write(b"".join(lines))
+            self.backend.write(b"".join(lines))
 
     def source_line(self, number: i64) -> bytes:
         """A line of the script with its marks."""
@@ -165,7 +165,7 @@ class ScriptDebugger(LuaDebugger):
         """Answer requests until one lets the script run on, or needs Lua."""
         while True:
             self.send()
-            argv = self.door.read()
+            argv = self.backend.read()
             if argv is None:
                 self.breakpoints = []
                 return (b"abort", GONE) if is_endless else None
@@ -320,13 +320,13 @@ def debug_script(
     scripts: Scripts, caller: Client, argv: list[bytes], keys_count: i64, read_only: bool
 ) -> None:
     """Scripts.run() as a session of the debugger."""
-    door = scripts.doors.debugger
-    if not door.begin(caller, caller.debug_mode == DEBUG_APART):
+    backend = scripts.backends.debugger
+    if not backend.begin(caller, caller.debug_mode == DEBUG_APART):
         caller.propagate_nothing()
         return
     out = caller.reply.out
     mark: i64 = len(out)
-    debugger = ScriptDebugger(scripts, door, argv[1])
+    debugger = ScriptDebugger(scripts, backend, argv[1])
     try:
         script = scripts.load(argv[1], True)
         scripts.debugger = debugger
@@ -346,4 +346,4 @@ def debug_script(
     debugger.send()
     reply = out.getvalue()[mark:]
     out.truncate(mark)
-    door.end(reply)
+    backend.end(reply)

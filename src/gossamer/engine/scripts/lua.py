@@ -28,9 +28,9 @@ FIRST_WORD: Final = 3  # of a command that runs a script: where keys and argumen
 WORDS_MAX: Final = 4000  # more keys and arguments are handed over as a table: Lua's stack for C holds 8000
 NO_ROOM: Final = b"-ERR not enough memory\r\n"
 COLLECTIONS_MAX: Final = 12
-RUN_SCRIPT: Final = 1  # runners of lua_door.c
+RUN_SCRIPT: Final = 1  # runners of lua_bridge.c
 RUN_FUNCTION: Final = 2
-LOAD_DOOR: Final = b"return package.loadlib(..., 'gossamer_lua_door')"
+LOAD_BRIDGE: Final = b"return package.loadlib(..., 'gossamer_lua_door')"
 LIBRARIES: Final = ("bit", "cjson", "cmsgpack", "math", "struct")
 
 # What LuaHost.tick answers: 0, or the number of the text in VERDICTS with which the script ends.
@@ -72,7 +72,7 @@ class LuaFunction:
 
     def __init__(self, made: Any) -> None:
         self.made: Any = made  # lupa's object, which keeps it alive
-        self.number: Any = None  # its number in lua_door.c, once it has run
+        self.number: Any = None  # its number in lua_bridge.c, once it has run
 
 
 class LuaHost:
@@ -208,8 +208,8 @@ class LuaWorld:
             self.run_source("lua51")
         replies = self.run_source("replies")
         bounds = self.run_source("bounds", *self.run_source("patterns"), self.run_source("conversions"))
-        self.door: Any = None
-        entrance = self.build_door(luajit)
+        self.bridge: Any = None
+        entrance = self.build_bridge(luajit)
         made = self.run_source(
             "sandbox",
             *replies,
@@ -247,19 +247,19 @@ class LuaWorld:
     def run_source(self, name: str, *arguments: object) -> Any:
         return self.runtime.execute(source_of(name), *arguments, name=b"@gossamer")
 
-    def build_door(self, luajit: Any) -> Any:
+    def build_bridge(self, luajit: Any) -> Any:
         """Open the fast path in C, if it was built and lupa's library fits; return what the sandbox gets."""
         nothing = (False, False, False, False, False)
         try:
-            from gossamer.engine.scripts import lua_door
+            from gossamer.engine.scripts import lua_bridge
         except ImportError:
             return nothing
-        if luajit is None or not lua_door.find_api(luajit.__file__):
+        if luajit is None or not lua_bridge.find_api(luajit.__file__):
             return nothing
-        opener = self.runtime.execute(LOAD_DOOR, lua_door.__file__.encode())
+        opener = self.runtime.execute(LOAD_BRIDGE, lua_bridge.__file__.encode())
         if isinstance(opener, tuple):
             return nothing
-        self.door = lua_door.Door(
+        self.bridge = lua_bridge.Bridge(
             self.runtime,
             self.host.command,
             self.host.command_of,
@@ -267,7 +267,7 @@ class LuaWorld:
             MEMORY_MAX_BYTES // 1024,
             self.host.may_use_signals(),
         )
-        return self.door.open(opener)
+        return self.bridge.open(opener)
 
     def compile(self, body: bytes) -> LuaFunction:
         """The function of a script; raises ScriptError with Lua's text."""
@@ -328,12 +328,12 @@ class LuaWorld:
     ) -> bool:
         result: Any
         try:
-            if self.door is None:
+            if self.bridge is None:
                 result = self.run_by_lupa(runner, function, keys_count, argv, reply.protocol)
             else:
                 if function.number is None:
                     function.number = self.number_of(function.made)
-                result = self.door.run(runner, function.number, reply.protocol, keys_count, argv)
+                result = self.bridge.run(runner, function.number, reply.protocol, keys_count, argv)
         except self.error_type as error:  # no error of the script: memory, or the C stack
             text = str(error) or "not enough memory"
             reply.error(b"ERR " + text.encode("utf-8", "replace"))
@@ -373,14 +373,14 @@ class LuaWorld:
             self.watch_again()
             return
         chunk = self.runtime.compile(source_of("debugger"), name=b"@gossamer")
-        doors = (
+        backends = (
             session.lua_line,
             session.lua_told,
             session.lua_source_line,
             session.note_text,
             session.on_breakpoint,
         )
-        self.open_debugger(chunk, *doors)
+        self.open_debugger(chunk, *backends)
 
     def close(self) -> None:
         """Let the runtime end as soon as nothing refers to a function of it."""

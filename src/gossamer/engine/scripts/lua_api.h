@@ -1,4 +1,4 @@
-/* What lua_door.c and lua_watch.h use of Lua's C API. lupa ships no header; the names are looked up in its library. */
+/* What lua_bridge.c and lua_watch.h use of Lua's C API. lupa ships no header; the names are looked up in its library. */
 #ifndef LUA_API_H
 #define LUA_API_H
 

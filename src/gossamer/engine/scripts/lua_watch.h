@@ -1,4 +1,4 @@
-/* The watch over a script that runs: who calls it is lua_door.c, what it calls is on_watch() of sandbox.lua.
+/* The watch over a script that runs: who calls it is lua_bridge.c, what it calls is on_watch() of sandbox.lua.
  *
  * A hook for each so many instructions costs Lua a third of its speed, on every instruction. So there is none until a
  * script has run for some milliseconds: then a timer of the thread's CPU time sends the thread a signal, as a profiler
@@ -19,14 +19,14 @@
 
 #include "lua_api.h"
 
-/* What sandbox.lua hands over, by its place in the door's table; and the way back to the door. */
+/* What sandbox.lua hands over, by its place in the bridge's table; and the way back to the bridge. */
 enum { RUN_SCRIPT = 1, RUN_FUNCTION, FUNCTIONS, DECODE, LOOK, BOX };
 
 enum { LOOK_EVERY_NS = 5000000, IDLE_MAX = 20, INSTRUCTIONS = 20000 };
 
 typedef struct {
     lua_State *state; /* NULL while nothing runs */
-    int table;        /* the door's */
+    int table;        /* the bridge's */
 } Running;
 
 typedef struct {

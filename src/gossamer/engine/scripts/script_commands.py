@@ -102,7 +102,7 @@ def script_debug(client: Caller, argv: list[bytes]) -> None:
     mode = DEBUG_MODES.get(argv[2].lower())
     if mode is None:
         raise CommandError(b"ERR Use SCRIPT DEBUG YES/SYNC/NO")
-    refusal = client.engine.doors.debugger.refusal(client) if mode != DEBUG_OFF else None
+    refusal = client.engine.backends.debugger.refusal(client) if mode != DEBUG_OFF else None
     if refusal is not None:
         raise CommandError(refusal)
     client.debug_mode = mode

@@ -27,7 +27,6 @@ from gossamer.engine.access.users import Acl
 from gossamer.engine.calls import Calls
 from gossamer.engine.client import GATE_ACL, GATE_TRACKING, Client, Turn
 from gossamer.engine.debug.settings import DebugSettings
-from gossamer.engine.doors import Doors
 from gossamer.engine.gates import (
     GATE_BUSY,
     GATE_DISK_ERROR,
@@ -38,6 +37,7 @@ from gossamer.engine.gates import (
     GATE_STALE,
     Gates,
 )
+from gossamer.engine.interfaces import Backends
 from gossamer.engine.lookup import CommandTable
 from gossamer.engine.scripts.lua import (
     FUNCTION_KILLED,
@@ -154,7 +154,7 @@ class EngineLuaHost(LuaHost):
         return argv if isinstance(argv, bytes) else self.command(argv)
 
     def answer_bug(self, bug: Exception) -> bytes:
-        self.scripts.doors.log.bug("redis.call", bug)
+        self.scripts.backends.log.bug("redis.call", bug)
         return b"-ERR internal error in a command called from script\r\n"
 
     def call(self, *arguments: object) -> object:
@@ -172,7 +172,7 @@ class EngineLuaHost(LuaHost):
                 return spelled, False, begins[0], begins[1]
             return False if spelled == text else spelled
         except Exception as bug:
-            self.scripts.doors.log.bug("compiling a script", bug)
+            self.scripts.backends.log.bug("compiling a script", bug)
             return False, b"internal error"
 
     def may_use_signals(self) -> bool:
@@ -185,14 +185,14 @@ class EngineLuaHost(LuaHost):
         try:
             return self.scripts.check_acl(arguments)
         except Exception as bug:
-            self.scripts.doors.log.bug("redis.acl_check_cmd", bug)
+            self.scripts.backends.log.bug("redis.acl_check_cmd", bug)
             return b":0\r\n"
 
     def log(self, level: int, text: bytes) -> None:
         try:
-            self.scripts.doors.log.write(level, text.decode("utf-8", "replace"))
+            self.scripts.backends.log.write(level, text.decode("utf-8", "replace"))
         except Exception as bug:
-            self.scripts.doors.log.bug("redis.log", bug)
+            self.scripts.backends.log.bug("redis.log", bug)
 
     def sha1(self, text: bytes) -> bytes:
         return sha1_of(text)
@@ -201,7 +201,7 @@ class EngineLuaHost(LuaHost):
         try:
             return int(self.scripts.tick())
         except Exception as bug:
-            self.scripts.doors.log.bug("a script's watch", bug)
+            self.scripts.backends.log.bug("a script's watch", bug)
             return 0
 
     def set_protocol(self, version: int) -> None:
@@ -233,7 +233,7 @@ class Scripts:
         self.calls: Calls = calls
         self.gates: Gates = calls.gates
         self.turn: Turn = calls.turn
-        self.doors: Doors = calls.doors
+        self.backends: Backends = calls.backends
         self.limits: Limits = client.limits
         self.commands: CommandTable = commands
         self.acl: Acl = acl
@@ -375,10 +375,10 @@ class Scripts:
     def look_at_state(self, running: ScriptRun) -> None:
         """Raise CommandError if the state of the server does not let a client run such a script."""
         flags = running.flags
-        if self.doors.cluster is not None and flags & NO_CLUSTER:
+        if self.backends.cluster is not None and flags & NO_CLUSTER:
             raise CommandError(b"ERR Can not run script on cluster, 'no-cluster' flag is set.")
         does: i64 = command_flags(flags)
-        if self.gates.closed & GATE_MEMORY and not self.doors.hooks.free_memory():
+        if self.gates.closed & GATE_MEMORY and not self.backends.hooks.free_memory():
             if does & DENYOOM:
                 raise CommandError(OOM_SCRIPT)
             running.out_of_memory = flags & ALLOW_OOM == 0
@@ -469,11 +469,11 @@ class Scripts:
         if running.flags & NO_WRITES and (flags & WRITE or command.name in REPLICATED_READS):
             return READ_ONLY
         if command.needs_replica_support and not running.caller.brings_own_data:
-            unsupported = self.doors.replication.refusal(command, argv)
+            unsupported = self.backends.replication.refusal(command, argv)
             if unsupported is not None:
                 return b"-" + unsupported + b"\r\n"
         if self.gates.closed == 0 and not running.out_of_memory and not running.caller.gate & GATE_ACL:
-            if self.doors.cluster is None:
+            if self.backends.cluster is None:
                 return b""  # neither the server's state nor the user's rights forbid it
         if not running.caller.brings_own_data:
             refusal = self.refusal_by_state(running, flags)
@@ -482,8 +482,8 @@ class Scripts:
             if refusal is not None:
                 return b"-" + refusal + b"\r\n"
         denied = refusal_in_script(self.acl, running.caller, command, argv, self.client.db.index, True)
-        if denied is None and self.doors.cluster is not None and not running.caller.brings_own_data:
-            denied = self.doors.cluster.refusal(self.client, command, argv)
+        if denied is None and self.backends.cluster is not None and not running.caller.brings_own_data:
+            denied = self.backends.cluster.refusal(self.client, command, argv)
         if denied is not None:
             return b"-" + denied + b"\r\n"
         return b""
@@ -496,7 +496,7 @@ class Scripts:
         if against & GATE_READ_ONLY:
             return READ_ONLY_REPLICA
         if against & GATE_DISK_ERROR:
-            refusal = self.doors.hooks.disk_error()
+            refusal = self.backends.hooks.disk_error()
             if refusal is not None:
                 return refusal
         if against & GATE_GUARDED:
@@ -538,7 +538,7 @@ class Scripts:
             return 0
         if not running.is_slow:
             now_us: i64 = self.turn.clock.now_us()
-            self.doors.hooks.show_life(now_us)
+            self.backends.hooks.show_life(now_us)
             elapsed_us: i64 = now_us - running.started_us
             if self.real_clock is not None:
                 real_us: i64 = self.real_clock.now_us()
@@ -549,11 +549,11 @@ class Scripts:
                 return 0
             running.is_slow = True
             self.gates.set(GATE_BUSY, True)
-            self.doors.log.notice(
+            self.backends.log.notice(
                 f"Slow script detected: still in execution after {elapsed_us // 1000} milliseconds. "
                 "You can try killing the script using the SCRIPT KILL command."
             )
-        if not self.doors.hooks.serve_others():
+        if not self.backends.hooks.serve_others():
             running.killed = True
         if not running.killed:
             return 0

@@ -1,6 +1,6 @@
 """This server as a node of a cluster: the machine of cluster/, driven with sockets, clock, file and replication.
 
-Owns the wiring. Decides nothing: each call of the door goes to the part that does it.
+Owns the wiring. Decides nothing: each call of the backend goes to the part that does it.
 
 Invariant: nodes.conf is durable when save() returns.
 """
@@ -17,15 +17,15 @@ from mypy_extensions import i64
 from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.base.errors import ConfigError
 from gossamer.cluster import left_keys, stepping_down
-from gossamer.cluster.doors import ClusterDoor
+from gossamer.cluster.interfaces import ClusterBackend
 from gossamer.cluster.machine import TICKS_A_SECOND, Cluster
 from gossamer.cluster.nodes import Link, Node, State, new_myself
 from gossamer.cluster.nodes_file import file_text, open_slots_text, read_open_slots
 from gossamer.cluster.routing import Router
 from gossamer.cluster.wire import Message
 from gossamer.config.config import Config
-from gossamer.engine.doors import Facts, WriteFeed
 from gossamer.engine.engine import Engine
+from gossamer.engine.interfaces import Facts, WriteFeed
 from gossamer.engine.pausing import BY_FAILOVER
 from gossamer.replication.primary_link import NO_PRIMARY, PrimaryLink
 from gossamer.server.cluster.bus import Bus, BusConnection
@@ -47,10 +47,10 @@ PORT_MAX: Final = 65535
 
 
 @final
-class SystemClusterDoor(ClusterDoor):
+class SystemClusterBackend(ClusterBackend):
     """Lets the parts of this server do what the machine asks for.
 
-    It is large because the door that it implements is.
+    It is large because the backend that it implements is.
     """
 
     def __init__(self, node: ClusterNode) -> None:
@@ -90,7 +90,7 @@ class SystemClusterDoor(ClusterDoor):
         node = self.node
         link = node.replication
         if node.is_loaded and (link.state == NO_PRIMARY or link.host != ip or link.port != port):
-            node.engine.doors.role.follow(ip, port)
+            node.engine.backends.role.follow(ip, port)
 
     def primary_moved(self, ip: bytes, port: i64) -> None:
         link = self.node.replication
@@ -101,7 +101,7 @@ class SystemClusterDoor(ClusterDoor):
         link.guard.is_reassigned = was_reassigned
 
     def promote(self) -> None:
-        self.node.engine.doors.role.promote()
+        self.node.engine.backends.role.promote()
 
     def follows_somebody(self) -> bool:
         return not self.node.is_loaded or self.node.replication.state != NO_PRIMARY
@@ -110,7 +110,7 @@ class SystemClusterDoor(ClusterDoor):
         replication = self.node.replication
         if replication.state != NO_PRIMARY and not replication.has_data:
             return 0
-        return self.node.engine.doors.replication.offset()
+        return self.node.engine.backends.replication.offset()
 
     def has_diverged(self) -> bool:
         return self.node.replication.health.is_unfit()
@@ -242,18 +242,18 @@ class ClusterNode:
         self.shown_us: i64 = 0  # when PINGs were last answered within a script
         self.is_loaded = False  # the data set was loaded at the start
         self.state: State = new_state(loop.host, self.now_ms()) if state is None else state
-        self.machine = Cluster(self.state, SystemClusterDoor(self), log)
+        self.machine = Cluster(self.state, SystemClusterBackend(self), log)
         self.router = Router(self.machine.core, engine)
         self.export_links = SystemExportLinks(engine, loop, config, self.router)
         self.flush_watch = FlushWatch(self)
         self.stream_watch = left_keys.StreamWatch(self.machine.core, engine.effects)
         self.router.slot_jobs.links = self.export_links
         self.bus = Bus(engine, loop, log, self.machine, self.router)
-        engine.doors.cluster = self.router
+        engine.backends.cluster = self.router
         engine.mode = b"cluster"
         engine.keyspace.keep_by_slot()
         engine.tracking.by_slot = {}
-        engine.doors.fact_sources.append(self.add_facts)
+        engine.backends.fact_sources.append(self.add_facts)
         self.follow_config()
         self.machine.start(self.now_ms())
 
@@ -380,7 +380,11 @@ class ClusterNode:
         changed = False
         for slot in range(SLOT_COUNT):
             owner = state.owners[slot]
-            if not state.is_stray(slot) or slot in state.importing or not self.machine.door.holds_keys(slot):
+            if (
+                not state.is_stray(slot)
+                or slot in state.importing
+                or not self.machine.backend.holds_keys(slot)
+            ):
                 continue
             changed = True
             if owner is None:
@@ -486,7 +490,7 @@ class ClusterNode:
         connections = self.bus.connections
         jobs = self.router.slot_jobs
         sources = [job.client for job in jobs.jobs if job.client is not None]
-        facts[b"mem_cluster_slot_import"] = sum([source.door.input_bytes() for source in sources])
+        facts[b"mem_cluster_slot_import"] = sum([source.transport.input_bytes() for source in sources])
         facts[b"mem_cluster_slot_export"] = sum(
             [each.connection.unsent.size for each in self.export_links.exports]
         )

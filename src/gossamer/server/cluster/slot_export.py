@@ -30,8 +30,8 @@ from gossamer.config.config import Config
 from gossamer.datatypes.module_values import ModuleValue
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
-from gossamer.engine.doors import HEARS_AOF, HEARS_REPLICAS, WriteFeed
 from gossamer.engine.engine import Engine
+from gossamer.engine.interfaces import HEARS_AOF, HEARS_REPLICAS, WriteFeed
 from gossamer.persistence.aof_content import write_value_commands
 from gossamer.rdb.payload import dump
 from gossamer.rdb.streams import is_ambiguous_stream

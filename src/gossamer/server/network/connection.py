@@ -23,7 +23,7 @@ from gossamer.engine.client import (
     GATE_REPLY,
     REPLY_ON,
     Client,
-    ClientDoor,
+    ClientTransport,
     is_blocked,
 )
 from gossamer.engine.engine import Engine
@@ -88,7 +88,7 @@ def is_closed(connection: "Connection") -> bool:
 
 
 @final
-class ConnectionDoor(ClientDoor):
+class ConnectionTransport(ClientTransport):
     """The engine's way to a connection."""
 
     def __init__(self, connection: "Connection") -> None:
@@ -142,7 +142,7 @@ class Connection(ClientEndpoint):
         self.closed: bool = False
         self.processing: bool = False
         self.read_was_full: bool = False
-        client.door = ConnectionDoor(self)
+        client.transport = ConnectionTransport(self)
         client.reply.set_limit(self.may_buffer)
 
     def on_readable(self) -> None:
@@ -240,7 +240,7 @@ class Connection(ClientEndpoint):
                 if reply.attached_bytes != 0:
                     self.gather()
                     if self.gathered_bytes > self.loop.gather_bytes:
-                        engine.doors.hooks.before_flush()
+                        engine.backends.hooks.before_flush()
                         self.flush()
                 if client.gate != 0 or is_blocked(client) or is_closed(self):
                     if is_closed(self) or client.close_after_reply or is_blocked(client):
@@ -251,7 +251,8 @@ class Connection(ClientEndpoint):
                         self.drop_over_limit()
                         break
                     if i64(len(reply.out)) > EARLY_FLUSH_BYTES:
-                        engine.doors.hooks.before_flush()  # no reply leaves before what it promises is durable
+                        # no reply leaves before what it promises is durable
+                        engine.backends.hooks.before_flush()
                         self.flush()
                     if is_closed(self):
                         break
@@ -478,7 +479,7 @@ class Connection(ClientEndpoint):
         self.unsent.clear()
         self.client.reply.set_limit(None)
         self.client.reply.start_discarding()
-        self.client.door = ClientDoor()  # no cycle may stay: the collector is off
+        self.client.transport = ClientTransport()  # no cycle may stay: the collector is off
         self.socket.close()
 
 

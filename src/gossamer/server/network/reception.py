@@ -11,8 +11,8 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import ConfigError, TlsConfigError
 from gossamer.config.config import Config
-from gossamer.engine.doors import Facts
 from gossamer.engine.engine import Engine
+from gossamer.engine.interfaces import Facts
 from gossamer.server.log import Log
 from gossamer.server.loop import EARLY_FLUSH_BYTES, GATHER_BYTES, Loop
 from gossamer.server.network.certificate_reload import CertificateReload

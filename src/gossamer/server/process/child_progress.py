@@ -11,7 +11,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.clock import Clock
-from gossamer.engine.doors import Facts
+from gossamer.engine.interfaces import Facts
 from gossamer.server.process.children import unshared_bytes
 
 FIELDS: Final = struct.Struct(

@@ -19,7 +19,7 @@ class TimedProcesses(Processes):
         self.engine: Engine = engine
         self.inner: Processes = inner
         self.progress: ChildProgress = ChildProgress(engine.clock)
-        engine.doors.fact_sources.append(self.progress.add_facts)
+        engine.backends.fact_sources.append(self.progress.add_facts)
 
     def own_id(self) -> i64:
         return self.inner.own_id()
@@ -31,7 +31,7 @@ class TimedProcesses(Processes):
         process_id: i64 = self.inner.fork(job)
         self.note_child(True)
         if self.engine.debug.stops_after_fork:
-            self.engine.doors.log.notice(
+            self.engine.backends.log.notice(
                 "The process stops until somebody continues it (DEBUG PAUSE-AFTER-FORK)."
             )
             os.kill(os.getpid(), signal.SIGSTOP)

@@ -69,7 +69,7 @@ class SentinelInfo:
         wanted = [word.lower() for word in words]
         if not wanted or any([word in ALL_SECTIONS for word in wanted]):
             wanted = list(SECTIONS)
-        facts = self.engine.doors.facts()
+        facts = self.engine.backends.facts()
         parts: list[bytes] = []
         for name in SECTIONS:
             if name not in wanted:

@@ -18,8 +18,8 @@ from gossamer.base.outgoing import OutgoingHandler
 from gossamer.config.config import Config
 from gossamer.resp.reply_reader import NOTHING, ReplyReader
 from gossamer.resp.requests import request_bytes
-from gossamer.sentinel.doors import Reply
 from gossamer.sentinel.instances import MESSAGES, Connection, Request
+from gossamer.sentinel.interfaces import Reply
 from gossamer.sentinel.machine import Sentinel
 from gossamer.server.log import Log
 from gossamer.server.loop import Loop

@@ -15,8 +15,8 @@ from collections.abc import Callable
 from typing import Final
 
 from gossamer.base.event_log import LOG_DEBUG, LOG_WARNING
-from gossamer.sentinel.doors import ScriptJob
 from gossamer.sentinel.instances import Timings
+from gossamer.sentinel.interfaces import ScriptJob
 
 QUEUE_MAX: Final = 256
 RUNNING_MAX: Final = 16

@@ -18,8 +18,8 @@ from gossamer.engine.access.managing import start_users
 from gossamer.engine.client import Client
 from gossamer.engine.config_commands import EngineSettings, rename_commands
 from gossamer.engine.cron import Cron
-from gossamer.engine.doors import EngineHooks
 from gossamer.engine.engine import Engine
+from gossamer.engine.interfaces import EngineHooks
 from gossamer.engine.memory import MemoryAccount
 from gossamer.engine.observation.info import EngineFacts
 from gossamer.sentinel.config import SentinelConfig
@@ -31,8 +31,8 @@ from gossamer.server.log import Log
 from gossamer.server.loop import Loop, LoopHooks
 from gossamer.server.network.listening import Listening
 from gossamer.server.network.reception import Reception
+from gossamer.server.sentinel.backend import SystemSentinelBackend
 from gossamer.server.sentinel.commands import sentinel_commands
-from gossamer.server.sentinel.door import SystemSentinelDoor
 from gossamer.server.sentinel.links import SentinelLinks
 from gossamer.server.sentinel.scripts import SentinelScripts
 
@@ -42,7 +42,7 @@ AFTER_BUG_MS: Final = 1000
 
 @final
 class SentinelLoopHooks(LoopHooks):
-    """The loop's door to the Sentinel."""
+    """The loop's backend to the Sentinel."""
 
     def __init__(self, server: "SentinelServer") -> None:
         self.server: SentinelServer = server
@@ -56,7 +56,7 @@ class SentinelLoopHooks(LoopHooks):
 
 @final
 class SentinelEngineHooks(EngineHooks):
-    """The engine's door to the Sentinel."""
+    """The engine's backend to the Sentinel."""
 
     def __init__(self, server: "SentinelServer") -> None:
         self.server: SentinelServer = server
@@ -90,8 +90,8 @@ class SentinelServer:
         self.engine: Engine = Engine(self.clock, limits, Random64(seed), DATABASES)
         self.engine.mode = b"sentinel"
         EngineSettings(self.engine, config).connect()
-        self.engine.doors.hooks = SentinelEngineHooks(self)
-        self.engine.doors.log = log
+        self.engine.backends.hooks = SentinelEngineHooks(self)
+        self.engine.backends.log = log
         self.loop: Loop = Loop(self.engine, SentinelLoopHooks(self), host)
         self.memory: MemoryAccount = MemoryAccount(self.engine)
         self.cron: Cron = Cron(self.engine, config, self.memory)
@@ -101,11 +101,13 @@ class SentinelServer:
         self.listening: Listening = Listening(config, self.loop, log, self.reception.welcome)
         self.links: SentinelLinks = SentinelLinks(self.loop, config, log, self.now_ms)
         self.scripts: SentinelScripts = SentinelScripts(lines.state.timings, self.announce, self.now_ms)
-        self.door: SystemSentinelDoor = SystemSentinelDoor(self.engine, self.links, self.scripts, log)
-        self.machine: Sentinel = Sentinel(lines.state, self.door, log)
+        self.backend: SystemSentinelBackend = SystemSentinelBackend(
+            self.engine, self.links, self.scripts, log
+        )
+        self.machine: Sentinel = Sentinel(lines.state, self.backend, log)
         self.links.machine = self.machine
         lines.state.port = self.announced_port()
-        lines.load(self.door, self.door.is_executable, self.now_ms(), config.compat)
+        lines.load(self.backend, self.backend.is_executable, self.now_ms(), config.compat)
         self.engine.add_commands(sentinel_commands(self.engine, self.machine, self.now_ms))
         start_users(self.engine, config)
         rename_commands(self.engine, config)
@@ -128,7 +130,7 @@ class SentinelServer:
         """Open every listening socket; raises ListenError."""
         self.listening.open()
         facts = ProcessFacts(self.memory, self.listening.listeners, self.config.settings.port, self.run_id)
-        self.engine.doors.fact_sources = [EngineFacts(self.engine).add_facts, facts.add_facts]
+        self.engine.backends.fact_sources = [EngineFacts(self.engine).add_facts, facts.add_facts]
 
     def start(self) -> None:
         """Begin to watch, driven by the loop; raises OSError if the file cannot be written."""
@@ -169,6 +171,6 @@ class SentinelServer:
             self.machine.save()
         self.links.close_all()
         for client in list(self.engine.clients.values()):
-            client.door.flush()
-            client.door.close()
+            client.transport.flush()
+            client.transport.close()
         self.loop.poller.close()

@@ -20,7 +20,7 @@ local decode, encode, -- of replies.lua
   memory_max_bytes, verdicts, -- texts by the numbers that host_tick answers
   host_source, host_call, host_call_many, host_call_joined, host_log, host_sha1, host_tick, host_acl, host_setresp, host_set_repl, host_register,
   constants, for_functions,
-  door_call, door_pcall, door_encode, breathe, door = ... -- of lua_door.c; false where that was not built
+  bridge_call, bridge_pcall, bridge_encode, breathe, bridge = ... -- of lua_bridge.c; false where that was not built
 local error, next, pcall, rawget, rawset, select, setmetatable, tonumber, tostring, type, xpcall =
   error, next, pcall, rawget, rawset, select, setmetatable, tonumber, tostring, type, xpcall
 local setfenv, loadstring, getinfo, sethook = setfenv, loadstring, debug.getinfo, debug.sethook
@@ -354,10 +354,10 @@ local function raise(bytes)
   error({ err = sub(bytes, 2, -3), ignore_error_stats_update = true })
 end
 
--- More arguments than this do not fit on the stack beside what the host's door puts there: it gets them in a table.
+-- More arguments than this do not fit on the stack beside what the host's bridge puts there: it gets them in a table.
 local ARGUMENTS_MAX = 7900
 
--- The door for single arguments takes longer for each the more there are: beyond these few they go as one text.
+-- The bridge for single arguments takes longer for each the more there are: beyond these few they go as one text.
 local SINGLE_MAX = 12
 
 local function call_with_many(count, ...)
@@ -422,8 +422,8 @@ local debugger -- of debugger.lua, while a session lasts
 local server = { LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3 }
 server.REPL_NONE, server.REPL_AOF, server.REPL_SLAVE, server.REPL_REPLICA, server.REPL_ALL = 0, 1, 2, 2, 3
 
-server.call = door_call or call
-server.pcall = door_pcall or protected_call
+server.call = bridge_call or call
+server.pcall = bridge_pcall or protected_call
 
 local function checked(bytes) -- of the host's smaller functions
   if byte(bytes, 1) == 45 then
@@ -595,7 +595,7 @@ local function answer(protocol, ok, value)
     if kind == "string" or kind == "number" or value == nil then
       return value
     end
-    local plain = door_encode and script_protocol == 2 and door_encode(value, protocol)
+    local plain = bridge_encode and script_protocol == 2 and bridge_encode(value, protocol)
     if plain then
       return true, plain
     end
@@ -670,7 +670,7 @@ local function run_function_with(f, protocol, keys_count, ...)
   return run_function(f, protocol, divided(keys_count, ...))
 end
 
--- The door in C knows a function by its number, as long as the host holds it.
+-- The bridge in C knows a function by its number, as long as the host holds it.
 local functions, functions_count = setmetatable({}, { __mode = "v" }), 0
 local function number_of(f)
   functions_count = functions_count + 1
@@ -694,13 +694,13 @@ local function on_watch()
 end
 bounds.check = on_watch
 
--- The door in C has a watch of its own over what it runs.
-if door then
-  door[1], door[2], door[3], door[4], door[5] = run_script, run_function, functions, decode, on_watch
+-- The bridge in C has a watch of its own over what it runs.
+if bridge then
+  bridge[1], bridge[2], bridge[3], bridge[4], bridge[5] = run_script, run_function, functions, decode, on_watch
 end
 
 local function watch()
-  if door then
+  if bridge then
     sethook()
   else
     sethook(on_watch, "", INSTRUCTIONS)
@@ -835,7 +835,7 @@ local function compile_script(body)
   return nil, problem
 end
 
--- Let a session of the debugger (its chunk, and the host's doors for it) take the place of the watch, or end it.
+-- Let a session of the debugger (its chunk, and the host's bridges for it) take the place of the watch, or end it.
 local getlocal = debug.getlocal
 local function open_debugger(chunk, ...)
   debugger = nil

@@ -10,11 +10,11 @@ from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.event_log import EventLog
 from gossamer.engine.client import Client
-from gossamer.engine.cluster_door import ClusterDoor
+from gossamer.engine.cluster_door import ClusterRouting
 from gossamer.engine.migration_door import MigrationTargets
-from gossamer.engine.replication_door import ReplicationDoor, RoleDoor
-from gossamer.engine.scripts.debugger_door import DebuggerDoor
-from gossamer.engine.snapshot_door import SnapshotDoor, no_rewrite
+from gossamer.engine.replication_door import ReplicationBackend, RoleBackend
+from gossamer.engine.scripts.debugger_backend import DebuggerBackend
+from gossamer.engine.snapshot_door import SnapshotBackend, no_rewrite
 
 Facts = dict[bytes, bytes | int]  # the values of INFO's fields, by name
 
@@ -113,7 +113,7 @@ class EngineHooks:
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class DurabilityDoor:
+class DurabilityBackend:
     """How far the append only file is; this one has none."""
 
     def is_on(self) -> bool:
@@ -130,24 +130,24 @@ class DurabilityDoor:
 
 
 @final
-class Doors:
-    """What the layers above do for one engine. Whoever implements a door puts it here, in place of the one that does
+class Backends:
+    """What the layers above do for one engine. Whoever implements a backend puts it here, in place of the one that does
     nothing."""
 
     def __init__(self) -> None:
         self.log: EventLog = EventLog()
         self.hooks: EngineHooks = EngineHooks()
         self.fact_sources: list[Callable[[Facts], None]] = []  # each adds the fields of INFO that it knows
-        self.snapshots: SnapshotDoor = SnapshotDoor()
+        self.snapshots: SnapshotBackend = SnapshotBackend()
         self.request_rewrite: Callable[[bool], bool] = no_rewrite
         # The error for a write (client, request, flags) that a nearly full disk has no room for.
         self.space_refusal: Callable[[Client, list[bytes], int], bytes | None] | None = None
-        self.durability: DurabilityDoor = DurabilityDoor()
-        self.replication: ReplicationDoor = ReplicationDoor()
-        self.role: RoleDoor = RoleDoor()
-        self.cluster: ClusterDoor | None = None  # in a node of a cluster
+        self.durability: DurabilityBackend = DurabilityBackend()
+        self.replication: ReplicationBackend = ReplicationBackend()
+        self.role: RoleBackend = RoleBackend()
+        self.cluster: ClusterRouting | None = None  # in a node of a cluster
         self.migration_targets: MigrationTargets = MigrationTargets()
-        self.debugger: DebuggerDoor = DebuggerDoor()
+        self.debugger: DebuggerBackend = DebuggerBackend()
 
     def facts(self) -> Facts:
         """The values of all fields of INFO."""

@@ -33,7 +33,7 @@ def watched_engine(serve: Callable[[], bool] = lambda: True) -> Engine:
 
 
 def test_a_compiled_install_has_the_quick_way():
-    assert (new_engine().scripts.world().door is not None) == build.compiled()
+    assert (new_engine().scripts.world().bridge is not None) == build.compiled()
 
 
 @pytest.mark.parametrize(

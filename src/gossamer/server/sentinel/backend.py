@@ -9,8 +9,8 @@ import time
 
 from gossamer.config.file import rewrite
 from gossamer.engine.engine import Engine
-from gossamer.sentinel.doors import ScriptJob, SentinelDoor
 from gossamer.sentinel.instances import Connection, Request
+from gossamer.sentinel.interfaces import ScriptJob, SentinelBackend
 from gossamer.server.log import Log
 from gossamer.server.sentinel.links import SentinelLinks
 from gossamer.server.sentinel.names import Names
@@ -19,8 +19,8 @@ from gossamer.server.sentinel.scripts import SentinelScripts
 SIMULATED_FAILURE_STATUS = 99
 
 
-class SystemSentinelDoor(SentinelDoor):
-    """The door of a running process."""
+class SystemSentinelBackend(SentinelBackend):
+    """The backend of a running process."""
 
     def __init__(self, engine: Engine, links: SentinelLinks, scripts: SentinelScripts, log: Log) -> None:
         self.engine = engine

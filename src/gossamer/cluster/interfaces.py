@@ -11,7 +11,7 @@ with the time.
     on_lost(link, now_ms)               a link could not be made, or is gone; no more calls about it follow
     settle(now_ms)                      before the loop waits: do the work that the calls above left for later
 
-`now_ms` never goes back. No method of the door calls the machine.
+`now_ms` never goes back. No method of the backend calls the machine.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from gossamer.cluster.wire import Message
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class ClusterDoor:
+class ClusterBackend:
     """Links and messages, the file, the data set, replication.
 
     It is large because it is everything that the machine asks of the world, for the server and for the simulator.

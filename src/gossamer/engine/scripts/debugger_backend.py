@@ -9,7 +9,7 @@ from gossamer.engine.client import Client
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class DebuggerDoor:
+class DebuggerBackend:
     """One session at a time."""
 
     def refusal(self, client: Client) -> bytes | None:

@@ -1,4 +1,4 @@
-"""The configuration's door to the file system: reads files, expands includes, replaces a file durably."""
+"""The configuration's backend to the file system: reads files, expands includes, replaces a file durably."""
 
 import os
 import sys
@@ -7,7 +7,7 @@ from mypy_extensions import mypyc_attr
 
 from gossamer.base.disk import Disk
 from gossamer.base.durable import replace_file
-from gossamer.config.config import Config, ConfigDoor
+from gossamer.config.config import Config, ConfigBackend
 from gossamer.config.file import UnreadableFile
 from gossamer.server.embedded_directory import AOF_DIRECTORY, AOF_PREFIX, DURABLE, SNAPSHOT, EmbeddedDirectory
 from gossamer.server.storage import SystemDisk
@@ -20,12 +20,12 @@ def embedded_directory(config: Config) -> EmbeddedDirectory | None:
         return None
     if not settings.appendonly and settings.dbfilename != SNAPSHOT.encode():
         return None
-    directory = EmbeddedDirectory(os.fsdecode(config.door.current_directory()))
+    directory = EmbeddedDirectory(os.fsdecode(config.backend.current_directory()))
     return directory if directory.exists() else None
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class FileSystemDoor(ConfigDoor):
+class FileSystemBackend(ConfigBackend):
     """The real files and standard input of this process."""
 
     def __init__(self, disk: Disk | None = None) -> None:

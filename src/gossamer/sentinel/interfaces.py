@@ -36,7 +36,7 @@ class ScriptJob:
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class SentinelDoor:
+class SentinelBackend:
     """Only `resolve` and `save` may block for long. No method calls the machine before it has returned."""
 
     def open(self, connection: Connection) -> None:

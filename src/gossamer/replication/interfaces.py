@@ -62,7 +62,7 @@ class Surroundings:
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class LinkDoor:
+class LinkBackend:
     """The server around a link: its connection, and what it does with a snapshot."""
 
     def connect(self, host: bytes, port: i64) -> None:

@@ -1,4 +1,4 @@
-"""lua_door.c, which setup.py builds with the compiled modules."""
+"""lua_bridge.c, which setup.py builds with the compiled modules."""
 
 from collections.abc import Callable
 from typing import Any
@@ -6,7 +6,7 @@ from typing import Any
 def find_api(path: str) -> bool:
     """Take the C API of Lua from a shared library that is loaded; whether it is there."""
 
-class Door:
+class Bridge:
     """Between one runtime and the engine."""
 
     def __init__(
@@ -19,7 +19,7 @@ class Door:
         may_signal: bool,
     ) -> None: ...
     def open(self, opener: Callable[[], Any]) -> Any:
-        """Call the opener, which is `gossamer_lua_door` of this file as the runtime loaded it."""
+        """Call the opener, which is `gossamer_lua_bridge` of this file as the runtime loaded it."""
 
     def run(self, runner: int, function: int, protocol: int, keys_count: int, argv: list[bytes]) -> Any:
         """Run a function with the keys and arguments that begin at argv[3]: what its runner answers."""

@@ -5,7 +5,7 @@
  * lua/sandbox.lua is what both lead into.
  *
  * Invariants: whatever may end with an error of Lua's runs inside a call that Lua protects, and holds nothing then that
- * would be lost (replies belong to the door until they are copied, and the GIL is given back before); no Python object
+ * would be lost (replies belong to the bridge until they are copied, and the GIL is given back before); no Python object
  * gets into Lua; no error of Lua's passes a frame of Python's.
  */
 #define _GNU_SOURCE
@@ -31,16 +31,16 @@ typedef struct {
     size_t size, room;
     const char *null;       /* as the caller's protocol has it */
     PyObject *known[KNOWN]; /* words that came first of late */
-    lua_State *state;       /* NULL until the door is open */
-    void **box;             /* the way back for redis.call; empty when the door is gone */
+    lua_State *state;       /* NULL until the bridge is open */
+    void **box;             /* the way back for redis.call; empty when the bridge is gone */
     int table;              /* the reference to what sandbox.lua hands over */
     int may_signal;         /* the watch may install its signal handler */
     int most_kb;            /* of memory that Lua may use */
     int running;            /* so many of its scripts, one within another: the GIL is held */
-} Door;
+} Bridge;
 
-static Door *opening; /* while open_door() runs */
-static Door *latest;  /* that ran a script: the one of a command, mostly */
+static Bridge *opening; /* while open_bridge() runs */
+static Bridge *latest;  /* that ran a script: the one of a command, mostly */
 
 /* -- from Lua to the engine ------------------------------------------------------------------------------------- */
 
@@ -56,11 +56,11 @@ static void make_room(lua_State *L, int most_kb)
 }
 
 /* The name of a command or its key: one object for all calls, so that its hash is known. */
-static PyObject *word_of(Door *door, const char *text, size_t size)
+static PyObject *word_of(Bridge *bridge, const char *text, size_t size)
 {
     if (size == 0 || size > WORD_MAX)
         return PyBytes_FromStringAndSize(text, (Py_ssize_t)size);
-    PyObject **place = &door->known[(size * 5 + (unsigned char)text[0] * 3 + (unsigned char)text[size - 1]) % KNOWN];
+    PyObject **place = &bridge->known[(size * 5 + (unsigned char)text[0] * 3 + (unsigned char)text[size - 1]) % KNOWN];
     PyObject *word = *place;
     if (word == NULL || (size_t)PyBytes_GET_SIZE(word) != size || memcmp(PyBytes_AS_STRING(word), text, size) != 0) {
         word = PyBytes_FromStringAndSize(text, (Py_ssize_t)size);
@@ -127,10 +127,10 @@ static PyObject *values_from(lua_State *L, int first, int count)
 }
 
 /* The reply to the command in the `count` values on the stack. */
-static PyObject *ask(lua_State *L, Door *door, int count)
+static PyObject *ask(lua_State *L, Bridge *bridge, int count)
 {
-    PyObject *words = door->words;
-    door->words = NULL;
+    PyObject *words = bridge->words;
+    bridge->words = NULL;
     if (words != NULL && PyList_GET_SIZE(words) != count)
         Py_CLEAR(words);
     if (words == NULL && (words = PyList_New(count)) == NULL)
@@ -142,7 +142,7 @@ static PyObject *ask(lua_State *L, Door *door, int count)
         if (type == TYPE_STRING) {
             size_t size;
             const char *text = lua.tolstring(L, i + 1, &size);
-            word = i < 2 ? word_of(door, text, size) : PyBytes_FromStringAndSize(text, (Py_ssize_t)size);
+            word = i < 2 ? word_of(bridge, text, size) : PyBytes_FromStringAndSize(text, (Py_ssize_t)size);
         } else if (type == TYPE_NUMBER && is_whole(lua.tonumber(L, i + 1))) {
             char buffer[DIGITS_MAX], *digits = digits_of((long long)lua.tonumber(L, i + 1), buffer);
             word = PyBytes_FromStringAndSize(digits, buffer + DIGITS_MAX - digits);
@@ -159,9 +159,9 @@ static PyObject *ask(lua_State *L, Door *door, int count)
     }
     PyObject *reply = NULL;
     if (i == count && count > 0) {
-        reply = PyObject_CallOneArg(door->command, words);
+        reply = PyObject_CallOneArg(bridge->command, words);
         if (Py_REFCNT(words) == 1)
-            Py_XSETREF(door->words, words);
+            Py_XSETREF(bridge->words, words);
         else
             Py_DECREF(words);
         return reply;
@@ -169,7 +169,7 @@ static PyObject *ask(lua_State *L, Door *door, int count)
     Py_DECREF(words);
     PyObject *values = values_from(L, 1, count);
     if (values != NULL) {
-        reply = PyObject_CallOneArg(door->other, values);
+        reply = PyObject_CallOneArg(bridge->other, values);
         Py_DECREF(values);
     }
     return reply;
@@ -248,20 +248,20 @@ static void push_reply(lua_State *L, const char *text, size_t size)
 static int command(lua_State *L, int raises)
 {
     static const char bug[] = "-ERR internal error in a command called from script\r\n";
-    Door *door = latest;
-    if (door == NULL || door->state != L || door->running == 0) /* another engine's, or a coroutine */
-        door = *(Door **)lua.touserdata(L, FIRST_UPVALUE);
-    if (door == NULL)
+    Bridge *bridge = latest;
+    if (bridge == NULL || bridge->state != L || bridge->running == 0) /* another engine's, or a coroutine */
+        bridge = *(Bridge **)lua.touserdata(L, FIRST_UPVALUE);
+    if (bridge == NULL)
         return 0;
-    make_room(L, door->most_kb);
-    int has_gil = door->running > 0;
+    make_room(L, bridge->most_kb);
+    int has_gil = bridge->running > 0;
     PyGILState_STATE gil = has_gil ? PyGILState_LOCKED : PyGILState_Ensure();
-    PyObject *reply = ask(L, door, lua.gettop(L));
+    PyObject *reply = ask(L, bridge, lua.gettop(L));
     if (reply == NULL)
-        PyErr_WriteUnraisable(door->command);
+        PyErr_WriteUnraisable(bridge->command);
     else if (!PyBytes_Check(reply) || PyBytes_GET_SIZE(reply) < 3)
         Py_CLEAR(reply);
-    Py_XSETREF(door->reply, reply);
+    Py_XSETREF(bridge->reply, reply);
     if (!has_gil)
         PyGILState_Release(gil);
     const char *text = reply == NULL ? bug : PyBytes_AS_STRING(reply);
@@ -285,40 +285,40 @@ static int redis_pcall(lua_State *L)
 
 enum { LINE_MAX_BYTES = DIGITS_MAX + 3, TEXT_KEPT = 65536 };
 
-static int add(Door *door, const char *text, size_t size)
+static int add(Bridge *bridge, const char *text, size_t size)
 {
-    if (door->room - door->size < size) {
-        size_t room = (door->size + size) * 2 + 256;
-        char *larger = realloc(door->text, room);
+    if (bridge->room - bridge->size < size) {
+        size_t room = (bridge->size + size) * 2 + 256;
+        char *larger = realloc(bridge->text, room);
         if (larger == NULL)
             return 0;
-        door->text = larger;
-        door->room = room;
+        bridge->text = larger;
+        bridge->room = room;
     }
-    memcpy(door->text + door->size, text, size);
-    door->size += size;
+    memcpy(bridge->text + bridge->size, text, size);
+    bridge->size += size;
     return 1;
 }
 
-static int add_line(Door *door, char mark, long long number)
+static int add_line(Bridge *bridge, char mark, long long number)
 {
     char line[LINE_MAX_BYTES];
     char *end = line + 1 + DIGITS_MAX;
     char *at = digits_of(number, line + 1);
     *--at = mark;
     memcpy(end, "\r\n", 2);
-    return add(door, at, (size_t)(end + 2 - at));
+    return add(bridge, at, (size_t)(end + 2 - at));
 }
 
-static int add_string(Door *door, lua_State *L, int place)
+static int add_string(Bridge *bridge, lua_State *L, int place)
 {
     size_t size;
     const char *text = lua.tolstring(L, place, &size);
-    return add_line(door, '$', (long long)size) && add(door, text, size) && add(door, "\r\n", 2);
+    return add_line(bridge, '$', (long long)size) && add(bridge, text, size) && add(bridge, "\r\n", 2);
 }
 
 /* Append the reply for a table of one field, whose name and value are on top of the stack: the text of a status. */
-static int add_status(Door *door, lua_State *L)
+static int add_status(Bridge *bridge, lua_State *L)
 {
     size_t size;
     if (lua.type(L, -2) != TYPE_STRING || lua.type(L, -1) != TYPE_STRING)
@@ -327,7 +327,7 @@ static int add_status(Door *door, lua_State *L)
     if (size != 2 || memcmp(name, "ok", 2) != 0)
         return 0;
     const char *text = lua.tolstring(L, -1, &size);
-    if (strcspn(text, "\r\n") != size || !add(door, "+", 1) || !add(door, text, size) || !add(door, "\r\n", 2))
+    if (strcspn(text, "\r\n") != size || !add(bridge, "+", 1) || !add(bridge, text, size) || !add(bridge, "\r\n", 2))
         return 0;
     lua.settop(L, -2);
     return !lua.next(L, -2);
@@ -335,17 +335,17 @@ static int add_status(Door *door, lua_State *L)
 
 /* Append the reply for the value on top of the stack, if it is plain: strings, numbers, false, true, and arrays of them.
  * Whatever is special is left to replies.lua. */
-static int add_value(Door *door, lua_State *L, int depth)
+static int add_value(Bridge *bridge, lua_State *L, int depth)
 {
     switch (lua.type(L, -1)) {
     case TYPE_STRING:
-        return add_string(door, L, -1);
+        return add_string(bridge, L, -1);
     case TYPE_NUMBER: {
         double number = lua.tonumber(L, -1);
-        return number > -1e15 && number < 1e15 && add_line(door, ':', (long long)number);
+        return number > -1e15 && number < 1e15 && add_line(bridge, ':', (long long)number);
     }
     case TYPE_BOOLEAN:
-        return lua.toboolean(L, -1) ? add(door, ":1\r\n", 4) : add(door, door->null, strlen(door->null));
+        return lua.toboolean(L, -1) ? add(bridge, ":1\r\n", 4) : add(bridge, bridge->null, strlen(bridge->null));
     case TYPE_TABLE:
         break;
     default:
@@ -356,11 +356,11 @@ static int add_value(Door *door, lua_State *L, int depth)
     size_t count = lua.objlen(L, -1), i = 0;
     lua.pushnil(L);
     if (count == 0 && lua.next(L, -2))
-        return add_status(door, L);
-    if (!add_line(door, '*', (long long)count))
+        return add_status(bridge, L);
+    if (!add_line(bridge, '*', (long long)count))
         return 0;
     while (count > 0 && lua.next(L, -2)) {
-        if (lua.type(L, -2) != TYPE_NUMBER || lua.tonumber(L, -2) != (double)++i || !add_value(door, L, depth + 1))
+        if (lua.type(L, -2) != TYPE_NUMBER || lua.tonumber(L, -2) != (double)++i || !add_value(bridge, L, depth + 1))
             return 0;
         lua.settop(L, -2);
     }
@@ -370,19 +370,19 @@ static int add_value(Door *door, lua_State *L, int depth)
 /* encode(value, protocol): the reply for a plain value of a script that sees RESP 2, or nothing. */
 static int encode(lua_State *L)
 {
-    Door *door = *(Door **)lua.touserdata(L, FIRST_UPVALUE);
-    if (door == NULL)
+    Bridge *bridge = *(Bridge **)lua.touserdata(L, FIRST_UPVALUE);
+    if (bridge == NULL)
         return 0;
-    door->null = lua.tonumber(L, 2) == 3 ? "_\r\n" : "$-1\r\n";
-    door->size = 0;
+    bridge->null = lua.tonumber(L, 2) == 3 ? "_\r\n" : "$-1\r\n";
+    bridge->size = 0;
     lua.settop(L, 1);
-    if (!add_value(door, L, 0))
+    if (!add_value(bridge, L, 0))
         return 0;
-    lua.pushlstring(L, door->text, door->size);
-    if (door->room > TEXT_KEPT) {
-        free(door->text);
-        door->text = NULL;
-        door->room = 0;
+    lua.pushlstring(L, bridge->text, bridge->size);
+    if (bridge->room > TEXT_KEPT) {
+        free(bridge->text);
+        bridge->text = NULL;
+        bridge->room = 0;
     }
     return 1;
 }
@@ -390,7 +390,7 @@ static int encode(lua_State *L)
 /* -- from the engine to Lua ------------------------------------------------------------------------------------- */
 
 typedef struct {
-    Door *door;
+    Bridge *bridge;
     PyObject *words; /* keys and arguments follow the first three */
     PyObject *result;
     Py_ssize_t keys_count;
@@ -414,8 +414,8 @@ static int run_job(lua_State *L)
     Py_ssize_t count = PyList_GET_SIZE(job->words), wanted = 0;
     for (Py_ssize_t i = FIRST_WORD; i < count; i++)
         wanted += PyBytes_GET_SIZE(PyList_GET_ITEM(job->words, i)) + 64;
-    make_room(L, job->door->most_kb - (int)(wanted / 1024));
-    lua.rawgeti(L, REGISTRY, job->door->table);
+    make_room(L, job->bridge->most_kb - (int)(wanted / 1024));
+    lua.rawgeti(L, REGISTRY, job->bridge->table);
     lua.rawgeti(L, 2, FUNCTIONS);
     lua.rawgeti(L, 2, job->runner);
     lua.rawgeti(L, 3, job->function);
@@ -429,47 +429,47 @@ static int run_job(lua_State *L)
 }
 
 /* run(runner, function, protocol, keys_count, argv), see lua_door.pyi */
-static PyObject *door_run(Door *door, PyObject *const *arguments, Py_ssize_t count)
+static PyObject *bridge_run(Bridge *bridge, PyObject *const *arguments, Py_ssize_t count)
 {
     if (count != 5 || !PyList_CheckExact(arguments[4])) {
         PyErr_SetString(PyExc_TypeError, "run() takes four numbers and a list");
         return NULL;
     }
-    Job job = {.door = door, .words = arguments[4]};
+    Job job = {.bridge = bridge, .words = arguments[4]};
     job.runner = (int)PyLong_AsLong(arguments[0]);
     job.function = (int)PyLong_AsLong(arguments[1]);
     job.protocol = (int)PyLong_AsLong(arguments[2]);
     job.keys_count = PyLong_AsSsize_t(arguments[3]);
     if (PyErr_Occurred())
         return NULL;
-    if (door->state == NULL || job.keys_count < 0 || job.keys_count > PyList_GET_SIZE(job.words) - FIRST_WORD) {
-        PyErr_SetString(PyExc_ValueError, "the door is closed, or there are fewer keys than that");
+    if (bridge->state == NULL || job.keys_count < 0 || job.keys_count > PyList_GET_SIZE(job.words) - FIRST_WORD) {
+        PyErr_SetString(PyExc_ValueError, "the bridge is closed, or there are fewer keys than that");
         return NULL;
     }
-    lua_State *L = door->state;
+    lua_State *L = bridge->state;
     int top = lua.gettop(L);
-    Running outer = begin_watch(L, door->table, door->may_signal);
-    latest = door;
-    door->running++;
+    Running outer = begin_watch(L, bridge->table, bridge->may_signal);
+    latest = bridge;
+    bridge->running++;
     int status = lua.cpcall(L, run_job, &job);
-    door->running--;
+    bridge->running--;
     watch.running = outer;
     if (status != 0) {
         size_t size = 0;
         const char *text = lua.type(L, -1) == TYPE_STRING ? lua.tolstring(L, -1, &size) : "";
         PyObject *message = PyUnicode_DecodeUTF8(text, (Py_ssize_t)size, "replace");
         if (message != NULL)
-            PyErr_SetObject(door->error_type, message);
+            PyErr_SetObject(bridge->error_type, message);
         Py_XDECREF(message);
         Py_CLEAR(job.result);
     }
     lua.settop(L, top);
-    Py_CLEAR(door->reply);
-    Py_CLEAR(door->words);
+    Py_CLEAR(bridge->reply);
+    Py_CLEAR(bridge->words);
     return job.result;
 }
 
-/* -- making a door ---------------------------------------------------------------------------------------------- */
+/* -- making a bridge ---------------------------------------------------------------------------------------------- */
 
 /* Other threads of the process get their turn while a script runs. */
 static int breathe(lua_State *L)
@@ -488,15 +488,15 @@ static void push_function(lua_State *L, lua_CFunction function)
 }
 
 /* What Lua's package.loadlib finds here: answers the functions for sandbox.lua, and the table that it is to fill. */
-__attribute__((visibility("default"))) int gossamer_lua_door(lua_State *L)
+__attribute__((visibility("default"))) int gossamer_lua_bridge(lua_State *L)
 {
-    Door *door = opening;
-    if (door == NULL || door->state != NULL)
+    Bridge *bridge = opening;
+    if (bridge == NULL || bridge->state != NULL)
         return 0;
     lua.settop(L, 0);
     lua.createtable(L, BOX, 0);
     void **box = lua.newuserdata(L, sizeof(void *));
-    *box = door;
+    *box = bridge;
     lua.pushvalue(L, 2);
     lua.rawseti(L, 1, BOX);
     push_function(L, redis_call);
@@ -505,70 +505,70 @@ __attribute__((visibility("default"))) int gossamer_lua_door(lua_State *L)
     push_function(L, breathe);
     lua.pushvalue(L, 1);
     lua.pushvalue(L, 1);
-    door->table = lua.ref(L, REGISTRY);
-    door->box = box;
-    door->state = L;
+    bridge->table = lua.ref(L, REGISTRY);
+    bridge->box = box;
+    bridge->state = L;
     return 5;
 }
 
-static PyObject *door_open(Door *door, PyObject *opener)
+static PyObject *bridge_open(Bridge *bridge, PyObject *opener)
 {
-    opening = door;
+    opening = bridge;
     PyObject *made = PyObject_CallNoArgs(opener);
     opening = NULL;
     return made;
 }
 
-static PyObject *door_new(PyTypeObject *type, PyObject *arguments, PyObject *named)
+static PyObject *bridge_new(PyTypeObject *type, PyObject *arguments, PyObject *named)
 {
     PyObject *runtime, *command, *other, *error_type;
     int most_kb, may_signal;
     if (!PyArg_ParseTuple(arguments, "OOOOip", &runtime, &command, &other, &error_type, &most_kb, &may_signal))
         return NULL;
-    Door *door = (Door *)type->tp_alloc(type, 0);
-    if (door != NULL) {
-        door->runtime = Py_NewRef(runtime);
-        door->command = Py_NewRef(command);
-        door->other = Py_NewRef(other);
-        door->error_type = Py_NewRef(error_type);
-        door->most_kb = most_kb;
-        door->may_signal = may_signal;
+    Bridge *bridge = (Bridge *)type->tp_alloc(type, 0);
+    if (bridge != NULL) {
+        bridge->runtime = Py_NewRef(runtime);
+        bridge->command = Py_NewRef(command);
+        bridge->other = Py_NewRef(other);
+        bridge->error_type = Py_NewRef(error_type);
+        bridge->most_kb = most_kb;
+        bridge->may_signal = may_signal;
     }
-    return (PyObject *)door;
+    return (PyObject *)bridge;
 }
 
-static void door_dealloc(Door *door)
+static void bridge_dealloc(Bridge *bridge)
 {
-    if (door->box != NULL)
-        *door->box = NULL;
-    if (latest == door)
+    if (bridge->box != NULL)
+        *bridge->box = NULL;
+    if (latest == bridge)
         latest = NULL;
     for (int i = 0; i < KNOWN; i++)
-        Py_CLEAR(door->known[i]);
-    Py_CLEAR(door->reply);
-    Py_CLEAR(door->words);
-    free(door->text);
-    Py_CLEAR(door->command);
-    Py_CLEAR(door->other);
-    Py_CLEAR(door->error_type);
-    Py_CLEAR(door->runtime);
-    Py_TYPE(door)->tp_free((PyObject *)door);
+        Py_CLEAR(bridge->known[i]);
+    Py_CLEAR(bridge->reply);
+    Py_CLEAR(bridge->words);
+    free(bridge->text);
+    Py_CLEAR(bridge->command);
+    Py_CLEAR(bridge->other);
+    Py_CLEAR(bridge->error_type);
+    Py_CLEAR(bridge->runtime);
+    Py_TYPE(bridge)->tp_free((PyObject *)bridge);
 }
 
-static PyMethodDef door_methods[] = {
-    {"run", (PyCFunction)(void (*)(void))door_run, METH_FASTCALL, NULL},
-    {"open", (PyCFunction)door_open, METH_O, NULL},
+static PyMethodDef bridge_methods[] = {
+    {"run", (PyCFunction)(void (*)(void))bridge_run, METH_FASTCALL, NULL},
+    {"open", (PyCFunction)bridge_open, METH_O, NULL},
     {NULL, NULL, 0, NULL},
 };
 
-static PyTypeObject door_type = {
+static PyTypeObject bridge_type = {
     PyVarObject_HEAD_INIT(NULL, 0)
-    .tp_name = "gossamer.engine.scripts.lua_door.Door",
-    .tp_basicsize = sizeof(Door),
+    .tp_name = "gossamer.engine.scripts.lua_bridge.Door",
+    .tp_basicsize = sizeof(Bridge),
     .tp_flags = Py_TPFLAGS_DEFAULT,
-    .tp_new = door_new,
-    .tp_dealloc = (destructor)door_dealloc,
-    .tp_methods = door_methods,
+    .tp_new = bridge_new,
+    .tp_dealloc = (destructor)bridge_dealloc,
+    .tp_methods = bridge_methods,
     .tp_doc = "Between one runtime and the engine.",
 };
 
@@ -597,20 +597,20 @@ static PyMethodDef functions[] = {
 
 static struct PyModuleDef definition = {
     PyModuleDef_HEAD_INIT,
-    .m_name = "gossamer.engine.scripts.lua_door",
+    .m_name = "gossamer.engine.scripts.lua_bridge",
     .m_doc = "The quick way between scripts and the engine.",
     .m_size = -1,
     .m_methods = functions,
 };
 
-PyMODINIT_FUNC PyInit_lua_door(void)
+PyMODINIT_FUNC PyInit_lua_bridge(void)
 {
-    if (PyType_Ready(&door_type) < 0)
+    if (PyType_Ready(&bridge_type) < 0)
         return NULL;
     if (!prepare_watch())
         return PyErr_SetFromErrno(PyExc_OSError);
     PyObject *module = PyModule_Create(&definition);
-    if (module != NULL && PyModule_AddObjectRef(module, "Door", (PyObject *)&door_type) < 0)
+    if (module != NULL && PyModule_AddObjectRef(module, "Bridge", (PyObject *)&bridge_type) < 0)
         Py_CLEAR(module);
     return module;
 }
