@@ -26,7 +26,7 @@ PATIENCE_S = 300.0
 DIRECTIVES = ("--repl-diskless-sync-delay", "0", "--repl-backlog-size", "64mb")
 
 
-def facts(server: BenchmarkServer) -> dict[str, str]:
+def info_fields(server: BenchmarkServer) -> dict[str, str]:
     with server.client(timeout_s=60.0) as client:
         text: bytes = client.call("INFO", "replication").plain()
     return dict(line.split(":", 1) for line in text.decode().splitlines() if ":" in line)
@@ -36,9 +36,9 @@ def wait_for_replica(primary: BenchmarkServer, replica: BenchmarkServer) -> None
     """Until it has everything."""
     deadline = time.monotonic() + PATIENCE_S
     while time.monotonic() < deadline:
-        below = facts(replica)
+        below = info_fields(replica)
         is_up = below.get("master_link_status") == "up"
-        if is_up and below["slave_repl_offset"] == facts(primary)["master_repl_offset"]:
+        if is_up and below["slave_repl_offset"] == info_fields(primary)["master_repl_offset"]:
             return
         time.sleep(0.002)
     raise RuntimeError(f"the replica of {primary.name} does not catch up")

@@ -63,8 +63,8 @@ def rewrite(worker: WireClient, pinger: WireClient) -> float:
     return longest_wait_ms(
         pinger,
         lambda: (
-            b"aof_rewrite_in_progress:0" in (facts := persistence_of(worker))
-            and b"aof_rewrite_scheduled:0" in facts
+            b"aof_rewrite_in_progress:0" in (info_fields := persistence_of(worker))
+            and b"aof_rewrite_scheduled:0" in info_fields
         ),
     )
 

@@ -19,7 +19,7 @@ from typing import Any
 
 from gossamer.cli.main import main as gossamer
 from gossamer.ops.files.rdb_text import backslashed
-from support.data_set import stream_facts, value_of
+from support.data_set import stream_stats, value_of
 from support.servers import ServerAbsent, ServerProcess
 from support.wire import Argument, WireClient
 
@@ -164,7 +164,7 @@ class Content:
         expiry = ttl if ttl < 0 else round((time.time() * 1000 + ttl - EPOCH_MS) / STEP_MS)
         if kind == b"stream":
             value = client.call("XRANGE", key, "-", "+").plain()
-            self.streams[database, key] = stream_facts(
+            self.streams[database, key] = stream_stats(
                 client.call("XINFO", "STREAM", key, "FULL", "COUNT", 0)
             )
         else:

@@ -21,7 +21,7 @@ from support.wire import Reply, parse_one
 pytestmark = pytest.mark.peers
 
 
-def facts(reply: Reply) -> dict[str, Any]:
+def info_fields(reply: Reply) -> dict[str, Any]:
     """The documentation without its prose: summary, cost and the wording of the history."""
     items = reply.items()
     found: dict[str, Any] = {}
@@ -32,7 +32,7 @@ def facts(reply: Reply) -> dict[str, Any]:
         elif name == "history":
             found[name] = (value.kind, [entry.plain()[0] for entry in value.items()])
         elif name == "arguments":
-            found[name] = [(each.kind, {**facts(each), "summary": None}) for each in value.items()]
+            found[name] = [(each.kind, {**info_fields(each), "summary": None}) for each in value.items()]
         elif name != "subcommands":
             found[name] = value.raw
     return found
@@ -68,9 +68,9 @@ def test_the_documentation_states_the_real_facts(compat: str, protocol: int, ser
         writer = ReplyWriter()
         writer.protocol = protocol
         write_docs(writer, name.encode(), [], BY_NAME[compat])
-        ours = facts(parse_one(writer.out.getvalue()))
-        if ours != facts(docs):
-            wrong[name] = (ours, facts(docs))
+        ours = info_fields(parse_one(writer.out.getvalue()))
+        if ours != info_fields(docs):
+            wrong[name] = (ours, info_fields(docs))
     assert not wrong
 
 

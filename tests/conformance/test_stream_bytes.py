@@ -118,5 +118,7 @@ def test_the_commands_of_a_stream_build_it_anew_on_the_real_server(compat: str, 
             assert not theirs.control().call(*argv).is_error, argv
         for question in (["XRANGE", "s", "-", "+"], ["XINFO", "GROUPS", "s"], ["XPENDING", "s", "readers"]):
             assert control.call(*question).raw == theirs.control().call(*question).raw
-        facts = [target.control().call("XINFO", "STREAM", "s").plain()[6:12] for target in (ours, theirs)]
-        assert facts[0] == facts[1]
+        info_fields = [
+            target.control().call("XINFO", "STREAM", "s").plain()[6:12] for target in (ours, theirs)
+        ]
+        assert info_fields[0] == info_fields[1]

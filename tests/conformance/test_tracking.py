@@ -96,8 +96,10 @@ def test_the_table_keeps_to_its_limit_and_info_counts_it(compat: str) -> None:
         while not replies or replies[-1].raw != b"+PONG\r\n":
             replies.append(reader.read())
         forgotten = sum(reply.is_push for reply in replies)
-        facts = [line for line in other.call("INFO").plain().split(b"\r\n") if line.startswith(b"tracking_")]
-        return [forgotten, facts]
+        info_fields = [
+            line for line in other.call("INFO").plain().split(b"\r\n") if line.startswith(b"tracking_")
+        ]
+        return [forgotten, info_fields]
 
     on_both(compat, scene)
 

@@ -3,13 +3,13 @@
 import pytest
 
 from gossamer.base.compat import COMPATS, REDIS_70, REDIS_72, REDIS_74, REDIS_80, VALKEY_80, Compat
-from gossamer.engine.observation.info import EngineFacts
+from gossamer.engine.observation.info import EngineInfo
 from support.engines import EngineClient, new_client
 
 
 def client_as(compat: Compat) -> EngineClient:
     client = new_client(compat)
-    client.engine.backends.fact_sources.append(EngineFacts(client.engine).add_facts)
+    client.engine.backends.info_sources.append(EngineInfo(client.engine).add_info_fields)
     return client
 
 

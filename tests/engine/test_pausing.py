@@ -6,7 +6,7 @@ import pytest
 
 from gossamer.base.clock import ManualClock
 from gossamer.engine.engine import Caller
-from gossamer.engine.observation.info import EngineFacts
+from gossamer.engine.observation.info import EngineInfo
 from support.engines import new_engine
 from support.fakes import Tape
 
@@ -51,9 +51,9 @@ def test_who_waits_for_the_end_of_a_pause_counts_as_blocked() -> None:
     client, other = engine.new_client(), engine.new_client()
     call(client, "CLIENT", "PAUSE", "100000", "WRITE")
     assert call(other, "SET", "k", "v") == b""
-    facts: dict[bytes, bytes | int] = {}
-    EngineFacts(engine).add_facts(facts)
-    assert facts[b"blocked_clients"] == 1
+    info_fields: dict[bytes, bytes | int] = {}
+    EngineInfo(engine).add_info_fields(info_fields)
+    assert info_fields[b"blocked_clients"] == 1
     call(client, "CLIENT", "UNPAUSE")
     assert other.reply.out.getvalue() == b"+OK\r\n"
 

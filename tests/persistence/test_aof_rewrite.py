@@ -14,7 +14,7 @@ from gossamer.engine.debug.digest import keyspace_digest
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import EngineHooks
 from gossamer.persistence.aof_rewrite import ON
-from gossamer.persistence.facts import PersistenceFacts
+from gossamer.persistence.info import PersistenceInfo
 from gossamer.persistence.persistence import Persistence
 from gossamer.server.command_table import all_commands
 from gossamer.server.log import NOTHING, Log
@@ -61,7 +61,7 @@ class Host:
             self.engine, config, log, self.disk, self.processes, self.background, give_up
         )
         self.engine.backends.hooks = Hooks(self)
-        self.engine.backends.fact_sources.append(PersistenceFacts(self.persistence).add_facts)
+        self.engine.backends.info_sources.append(PersistenceInfo(self.persistence).add_info_fields)
         self.config = config
         self.persistence.begin_loading()
         if loads_at_once:

@@ -19,17 +19,17 @@ def start(directory: Path, *arguments: str) -> ServerProcess:
     return ServerProcess("gossamer", arguments, directory=directory)
 
 
-def facts(client: WireClient) -> bytes:
+def info_fields(client: WireClient) -> bytes:
     return client.call("INFO", "persistence").raw
 
 
 def turn_on(client: WireClient) -> None:
     assert client.call("CONFIG", "SET", "appendonly", "yes").raw == b"+OK\r\n"
     wait_until(
-        lambda: b"aof_rewrite_in_progress:0\r\naof_rewrite_scheduled:0" in facts(client),
+        lambda: b"aof_rewrite_in_progress:0\r\naof_rewrite_scheduled:0" in info_fields(client),
         what="the first rewrite",
     )
-    assert b"aof_last_bgrewrite_status:ok" in facts(client)
+    assert b"aof_last_bgrewrite_status:ok" in info_fields(client)
 
 
 def save_and_end(server: ServerProcess, client: WireClient) -> None:
@@ -156,7 +156,7 @@ def test_a_background_save_can_be_cancelled(tmp_path: Path) -> None:
         client.pipeline([("SET", "k", "v"), ("BGSAVE",)])
         assert client.call("BGSAVE", "CANCEL").value == b"Background saving cancelled"
         assert client.call("BGSAVE", "CANCEL").is_error
-        assert b"rdb_last_bgsave_status:ok" in facts(client) and not list(tmp_path.glob("*.rdb"))
+        assert b"rdb_last_bgsave_status:ok" in info_fields(client) and not list(tmp_path.glob("*.rdb"))
 
 
 def test_a_safe_shutdown_is_refused_while_the_node_owns_slots(tmp_path: Path) -> None:

@@ -25,8 +25,8 @@ def persistence(client: WireClient) -> dict[str, str]:
 
 
 def rewritten(client: WireClient) -> bool:
-    facts = persistence(client)
-    return facts["aof_rewrite_in_progress"] == "0" and facts["aof_rewrite_scheduled"] == "0"
+    info_fields = persistence(client)
+    return info_fields["aof_rewrite_in_progress"] == "0" and info_fields["aof_rewrite_scheduled"] == "0"
 
 
 def test_a_killed_server_has_every_write_that_it_answered(tmp_path: Path) -> None:

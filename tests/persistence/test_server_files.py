@@ -144,8 +144,8 @@ def test_a_replica_of_a_cluster_leaves_it_to_its_primary_what_has_expired() -> N
         replica.start()
         with replica.client() as client:
             wait_until(lambda: client.call("PING").raw == b"+PONG\r\n")
-            facts = client.call("INFO", "persistence").raw
-        assert b"rdb_last_load_keys_expired:0\r\nrdb_last_load_keys_loaded:1\r\n" in facts
+            info_fields = client.call("INFO", "persistence").raw
+        assert b"rdb_last_load_keys_expired:0\r\nrdb_last_load_keys_loaded:1\r\n" in info_fields
 
 
 @pytest.mark.parametrize("kind", ["gossamer", "redis-server"])

@@ -10,7 +10,7 @@ from librt.strings import BytesWriter
 from gossamer.base.limits import Limits
 from gossamer.ops.files.rdb_report import Report
 from gossamer.rdb.input import Input
-from gossamer.rdb.measure import ENCODINGS, KINDS, Facts, FactsVisitor, Measurer
+from gossamer.rdb.measure import ENCODINGS, KINDS, KeyStats, KeyStatsVisitor, Measurer
 from gossamer.rdb.memory import RadixTree, allocated, table_slots
 from gossamer.rdb.memory_table import write_time
 from gossamer.rdb.reader import KeyAttributes, Reader, Visitor
@@ -20,23 +20,23 @@ from support.servers import ServerProcess
 from support.wire import WireClient
 
 
-class Sizes(FactsVisitor):
+class Sizes(KeyStatsVisitor):
     def __init__(self) -> None:
         self.keys: dict[bytes, tuple[str, str, int, int, int]] = {}
         self.total = 0
 
-    def on_facts(self, key: bytes, facts: Facts, attributes: KeyAttributes) -> None:
+    def on_key_stats(self, key: bytes, stats: KeyStats, attributes: KeyAttributes) -> None:
         self.keys[key] = (
-            KINDS[facts.kind].decode(),
-            ENCODINGS[facts.encoding].decode(),
-            facts.elements,
-            facts.largest,
-            facts.memory_bytes,
+            KINDS[stats.kind].decode(),
+            ENCODINGS[stats.encoding].decode(),
+            stats.elements,
+            stats.largest,
+            stats.memory_bytes,
         )
-        self.total += facts.memory_bytes + facts.unseen_bytes
+        self.total += stats.memory_bytes + stats.unseen_bytes
 
 
-def measure(data: bytes, visitor: FactsVisitor, for_valkey: bool, in_detail: bool = True) -> None:
+def measure(data: bytes, visitor: KeyStatsVisitor, for_valkey: bool, in_detail: bool = True) -> None:
     measurer = Measurer(visitor, for_valkey, in_detail)
     measurer.is_valkey_file = data.startswith(b"VALKEY")
     Reader(Input(data), Visitor(), Limits(), True, measurer).read_all()

@@ -379,16 +379,16 @@ def test_a_load_is_told_of_and_not_disturbed(nodes: Nodes, kind: str, known: boo
     name = b"async_loading" if known else b"loading"
     replica.call("REPLICAOF", "127.0.0.1", str(primary.server.port))
     wait_until(lambda: replica.info("persistence")[name] == b"1", 20, "the load")
-    facts = replica.info("persistence")
-    assert b"loading_loaded_bytes" in facts and b"loading_total_bytes" in facts
-    assert facts[b"loading" if known else b"async_loading"] == b"0"
+    info_fields = replica.info("persistence")
+    assert b"loading_loaded_bytes" in info_fields and b"loading_total_bytes" in info_fields
+    assert info_fields[b"loading" if known else b"async_loading"] == b"0"
     read = str(replica.client.call("GET", "old"))
     assert ("LOADING" in read) != known
     assert "LOADING" in str(replica.client.call("CONFIG", "SET", "appendonly", "yes"))
     replica.call("CONFIG", "SET", "key-load-delay", "0")
     replica.await_link()
-    facts = replica.info("persistence")
-    assert (facts[b"loading"], facts[b"async_loading"]) == (b"0", b"0")
+    info_fields = replica.info("persistence")
+    assert (info_fields[b"loading"], info_fields[b"async_loading"]) == (b"0", b"0")
     agree(primary, replica)
 
 

@@ -268,15 +268,15 @@ def test_what_lagging_replicas_hold_is_told_and_statistics_begin_anew(house: Hou
     backlog.size_bytes = 100
     held = int(house.replicas.stream.offset() - backlog.first + 1)
     assert held > 100
-    facts: dict[bytes, bytes | int] = {}
-    house.replicas.add_facts(facts)
-    assert facts[b"mem_total_replication_buffers"] == held
-    assert facts[b"mem_clients_slaves"] == held - 100
-    assert facts[b"mem_replication_backlog"] == 100
-    assert facts[b"sync_full"] == 1
+    info_fields: dict[bytes, bytes | int] = {}
+    house.replicas.add_info_fields(info_fields)
+    assert info_fields[b"mem_total_replication_buffers"] == held
+    assert info_fields[b"mem_clients_slaves"] == held - 100
+    assert info_fields[b"mem_replication_backlog"] == 100
+    assert info_fields[b"sync_full"] == 1
     house.engine.statistics.reset()
-    house.replicas.add_facts(facts)
-    assert facts[b"sync_full"] == 0
+    house.replicas.add_info_fields(info_fields)
+    assert info_fields[b"sync_full"] == 0
 
 
 @pytest.mark.parametrize("is_quick", [True, False])

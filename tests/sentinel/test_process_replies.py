@@ -142,12 +142,12 @@ def normal(entry: list[Any]) -> list[Any]:
 def test_the_documentation_states_the_same_facts_in_other_words(pair: SentinelGroup) -> None:
     ours, theirs = (documented(reply) for reply in both(pair, "COMMAND", "DOCS"))
     assert sorted(ours) == sorted(theirs)
-    for name, facts in theirs.items():
+    for name, info_fields in theirs.items():
         mine = ours[name]
-        assert mine.pop("summary").rstrip(".").lower() != facts.pop("summary").rstrip(".").lower()
+        assert mine.pop("summary").rstrip(".").lower() != info_fields.pop("summary").rstrip(".").lower()
         for prose in ("complexity", "history"):
-            assert bool(mine.pop(prose, None)) == bool(facts.pop(prose, None)), name
-        assert mine == facts, name
+            assert bool(mine.pop(prose, None)) == bool(info_fields.pop(prose, None)), name
+        assert mine == info_fields, name
 
 
 def documented(reply: Any) -> dict[str, dict[str, Any]]:

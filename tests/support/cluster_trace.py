@@ -44,8 +44,8 @@ class Trace:
         self.events = events
 
     def save(self, path: Path) -> None:
-        facts = json.dumps([self.before, self.after]).encode()
-        parts = [struct.pack(">I", len(facts)), facts]
+        info_fields = json.dumps([self.before, self.after]).encode()
+        parts = [struct.pack(">I", len(info_fields)), info_fields]
         for event in self.events:
             head = (event.at_ms, event.link, event.node, event.kind, len(event.packet))
             parts += [HEAD.pack(*head), event.packet]

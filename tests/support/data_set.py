@@ -114,15 +114,15 @@ def value_of(client: WireClient, key: bytes, kind: bytes) -> Any:
     assert kind == b"stream"
     return [
         client.call("XRANGE", key, "-", "+").plain(),
-        stream_facts(client.call("XINFO", "STREAM", key, "FULL")),
+        stream_stats(client.call("XINFO", "STREAM", key, "FULL")),
     ]
 
 
-def stream_facts(full: Reply) -> dict[bytes, Any]:
+def stream_stats(full: Reply) -> dict[bytes, Any]:
     """XINFO STREAM without what may differ: how it is stored, and when a consumer was seen."""
-    facts = fields_of(full.plain())
+    info_fields = fields_of(full.plain())
     groups = []
-    for plain in facts.pop(b"groups"):
+    for plain in info_fields.pop(b"groups"):
         group = fields_of(plain)
         group[b"pending"] = [[row[0], row[1], row[3]] for row in group[b"pending"]]
         group[b"consumers"] = sorted(
@@ -131,7 +131,7 @@ def stream_facts(full: Reply) -> dict[bytes, Any]:
         )
         groups.append(group)
     stored = (b"radix-tree-keys", b"radix-tree-nodes", b"entries")
-    return {**{name: value for name, value in facts.items() if name not in stored}, b"groups": groups}
+    return {**{name: value for name, value in info_fields.items() if name not in stored}, b"groups": groups}
 
 
 def fields_of(flat: list[Any]) -> dict[bytes, Any]:

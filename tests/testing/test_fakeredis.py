@@ -117,8 +117,8 @@ def observed(client: redis.Redis) -> list[object]:
     info = client.info("all")
     counts = ("total_commands_processed", "keyspace_misses", "connected_clients", "number_of_cached_scripts")
     settings = {**client.config_get("*"), "dir": ""}
-    facts = [client.info("keyspace"), client.client_id(), client.acl_list(), client.acl_log(), settings]
-    return [*facts, client.pubsub_channels(), client.set("a", 1), *(info[name] for name in counts)]
+    info_fields = [client.info("keyspace"), client.client_id(), client.acl_list(), client.acl_log(), settings]
+    return [*info_fields, client.pubsub_channels(), client.set("a", 1), *(info[name] for name in counts)]
 
 
 @pytest.mark.parametrize(

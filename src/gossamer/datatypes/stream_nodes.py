@@ -386,7 +386,7 @@ class _NodeChecker:
 
 
 @final
-class NodeFacts:
+class NodeStats:
     """What check_node found: how many entries are live, the ids of the first and the last of them."""
 
     def __init__(self, live: i64, first_id: bytes, last_id: bytes) -> None:
@@ -395,7 +395,7 @@ class NodeFacts:
         self.last_id: bytes = last_id
 
 
-def check_node(node_id: bytes, node: bytes, offset: i64) -> NodeFacts:
+def check_node(node_id: bytes, node: bytes, offset: i64) -> NodeStats:
     """Raise CorruptError unless a node's listpack is sound; both ids are empty in a node without live entries.
 
     The listpack's own structure must have been checked.
@@ -411,7 +411,7 @@ def check_node(node_id: bytes, node: bytes, offset: i64) -> NodeFacts:
         raise checker.fail("Stream node has no end of its master entry")
     base_milliseconds = id_milliseconds(node_id)
     base_sequence = id_sequence(node_id)
-    facts = NodeFacts(0, b"", b"")
+    stats = NodeStats(0, b"", b"")
     deleted: i64 = 0
     while checker.position < checker.end:
         flags = checker.integer()
@@ -423,12 +423,12 @@ def check_node(node_id: bytes, node: bytes, offset: i64) -> NodeFacts:
             deleted += 1
         else:
             stream_id = make_id(milliseconds, sequence)
-            if stream_id <= facts.last_id or stream_id < node_id:
+            if stream_id <= stats.last_id or stream_id < node_id:
                 raise checker.fail("Stream entries are out of order")
-            if facts.live == 0:
-                facts.first_id = stream_id
-            facts.last_id = stream_id
-            facts.live += 1
+            if stats.live == 0:
+                stats.first_id = stream_id
+            stats.last_id = stream_id
+            stats.live += 1
         elements: i64 = 3 + field_count
         if flags & ENTRY_SAME_FIELDS:
             checker.skip(field_count)
@@ -438,8 +438,8 @@ def check_node(node_id: bytes, node: bytes, offset: i64) -> NodeFacts:
             checker.skip(2 * pairs)
         if checker.integer() != elements:
             raise checker.fail("Stream entry states a wrong number of elements")
-    if facts.live + deleted == 0:
+    if stats.live + deleted == 0:
         raise checker.fail("Stream node has no entries")
-    if facts.live != stated_live or deleted != stated_deleted:
+    if stats.live != stated_live or deleted != stated_deleted:
         raise checker.fail("Stream node states another count than it has")
-    return facts
+    return stats

@@ -16,7 +16,7 @@ from gossamer.engine.replication_door import ReplicationBackend, RoleBackend
 from gossamer.engine.scripts.debugger_backend import DebuggerBackend
 from gossamer.engine.snapshot_door import SnapshotBackend, no_rewrite
 
-Facts = dict[bytes, bytes | int]  # the values of INFO's fields, by name
+InfoFields = dict[bytes, bytes | int]  # the values of INFO's fields, by name
 
 HEARS_AOF: Final = 1  # the values of redis.REPL_AOF and REPL_REPLICA
 HEARS_REPLICAS: Final = 2
@@ -137,7 +137,8 @@ class Backends:
     def __init__(self) -> None:
         self.log: EventLog = EventLog()
         self.hooks: EngineHooks = EngineHooks()
-        self.fact_sources: list[Callable[[Facts], None]] = []  # each adds the fields of INFO that it knows
+        # each adds the fields of INFO that it knows
+        self.info_sources: list[Callable[[InfoFields], None]] = []
         self.snapshots: SnapshotBackend = SnapshotBackend()
         self.request_rewrite: Callable[[bool], bool] = no_rewrite
         # The error for a write (client, request, flags) that a nearly full disk has no room for.
@@ -149,9 +150,9 @@ class Backends:
         self.migration_targets: MigrationTargets = MigrationTargets()
         self.debugger: DebuggerBackend = DebuggerBackend()
 
-    def facts(self) -> Facts:
+    def info_fields(self) -> InfoFields:
         """The values of all fields of INFO."""
-        facts: Facts = {}
-        for add_facts in self.fact_sources:
-            add_facts(facts)
-        return facts
+        info_fields: InfoFields = {}
+        for add_info_fields in self.info_sources:
+            add_info_fields(info_fields)
+        return info_fields

@@ -18,7 +18,7 @@ from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
 from gossamer.rdb.elements import ElementReader, ElementVisitor
 from gossamer.rdb.input import Input
-from gossamer.rdb.measure import KIND_LIST, Facts, FactsVisitor, Measurer
+from gossamer.rdb.measure import KIND_LIST, KeyStats, KeyStatsVisitor, Measurer
 from gossamer.rdb.modules import decoded_module
 from gossamer.rdb.reader import KeyAttributes, Passer
 from gossamer.rdb.registry import MODULE_TYPE
@@ -104,13 +104,13 @@ class KeyRecords(Passer):
             self.measurer.take(source, key, attributes)
         part = (i64(hash(key)) & _MASK) % self.parts
         writer = self.writers[part]
-        facts = self.measurer.facts
+        stats = self.measurer.stats
         write_i32_le(writer, i32(attributes.db_index))
         write_i32_le(writer, i32(len(key)))
-        writer.append(u8(facts.kind))
-        write_i64_le(writer, facts.memory_bytes)
+        writer.append(u8(stats.kind))
+        write_i64_le(writer, stats.memory_bytes)
         write_i64_le(writer, attributes.expire_at_ms)
-        write_i64_le(writer, facts.elements)
+        write_i64_le(writer, stats.elements)
         write_i64_le(writer, self.fingerprint.sum)
         writer.write(key)
         if len(writer) >= FLUSH_BYTES:
@@ -125,10 +125,10 @@ class KeyRecords(Passer):
 
 
 @final
-class _Keeper(FactsVisitor):
+class _Keeper(KeyStatsVisitor):
     """Does nothing: the measurer needs a visitor, but the facts are read from the measurer directly."""
 
-    def on_facts(self, key: bytes, facts: Facts, attributes: KeyAttributes) -> None:
+    def on_key_stats(self, key: bytes, stats: KeyStats, attributes: KeyAttributes) -> None:
         pass
 
 

@@ -1,6 +1,6 @@
 """The type, encoding and memory of each key, found without building its value.
 
-Owns the pass over each type. Must not know who asks: a `FactsVisitor` is told of each key. The sizes are those of a
+Owns the pass over each type. Must not know who asks: a `KeyStatsVisitor` is told of each key. The sizes are those of a
 server that has loaded the file with the default limits of packed values (`memory.py`), so a hash that stands as a
 table in the file counts as packed where the server would pack it.
 """
@@ -105,7 +105,7 @@ EXPIRES_ENTRY_BYTES: Final = 32
 
 
 @final
-class Facts:
+class KeyStats:
     """What is known of a key; one object, filled anew for each."""
 
     def __init__(self) -> None:
@@ -118,11 +118,11 @@ class Facts:
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class FactsVisitor:
+class KeyStatsVisitor:
     """Is told of each key that was measured."""
 
-    def on_facts(self, key: bytes, facts: Facts, attributes: KeyAttributes) -> None:
-        """`facts` and `attributes` are used again for the next key."""
+    def on_key_stats(self, key: bytes, stats: KeyStats, attributes: KeyAttributes) -> None:
+        """`stats` and `attributes` are used again for the next key."""
 
 
 @final
@@ -172,14 +172,14 @@ class Measurer(Passer):
     """
 
     def __init__(
-        self, visitor: FactsVisitor, is_valkey: bool, in_detail: bool, keys: KeyFilter | None = None
+        self, visitor: KeyStatsVisitor, is_valkey: bool, in_detail: bool, keys: KeyFilter | None = None
     ) -> None:
-        self.visitor: FactsVisitor = visitor
+        self.visitor: KeyStatsVisitor = visitor
         self.is_valkey: bool = is_valkey
         self.is_valkey_file: bool = False
         self.in_detail: bool = in_detail
         self.keys: KeyFilter | None = keys
-        self.facts: Facts = Facts()
+        self.stats: KeyStats = KeyStats()
         self.scan: PackedScan = PackedScan()
 
     def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
@@ -188,78 +188,78 @@ class Measurer(Passer):
         if keys is not None and not keys.takes(key, attributes):
             skip_value(source, value_type, self.is_valkey_file)
             return
-        facts = self.facts
-        facts.unseen_bytes = 0 if self.is_valkey else DICT_ENTRY_UNSEEN_BYTES
+        stats = self.stats
+        stats.unseen_bytes = 0 if self.is_valkey else DICT_ENTRY_UNSEEN_BYTES
         if attributes.expire_at_ms != -1:
-            facts.unseen_bytes += EXPIRES_ENTRY_BYTES
+            stats.unseen_bytes += EXPIRES_ENTRY_BYTES
         if value_type == TYPE_STRING:
-            self._string(source, facts)
+            self._string(source, stats)
         else:
-            self._other(source, facts, value_type)
-        facts.memory_bytes += entry_bytes(len(key), self.is_valkey)
+            self._other(source, stats, value_type)
+        stats.memory_bytes += entry_bytes(len(key), self.is_valkey)
         attributes.size_bytes = source.offset() - attributes.offset
-        self.visitor.on_facts(key, facts, attributes)
+        self.visitor.on_key_stats(key, stats, attributes)
 
-    def _string(self, source: Input, facts: Facts) -> None:
-        facts.kind = KIND_STRING
+    def _string(self, source: Input, stats: KeyStats) -> None:
+        stats.kind = KIND_STRING
         is_number = source.next_is_number()
         size = source.pass_string()
         if not is_number and 0 < size <= LONGEST_INTEGER and source.ends_with_digit():
             is_number = is_int64(source.last_passed(size))
-        facts.elements = size
-        facts.largest = size
-        facts.encoding = ENCODING_INT if is_number else ENCODING_STRING
-        facts.memory_bytes = OBJECT_BYTES if is_number else string_value_bytes(size)
+        stats.elements = size
+        stats.largest = size
+        stats.encoding = ENCODING_INT if is_number else ENCODING_STRING
+        stats.memory_bytes = OBJECT_BYTES if is_number else string_value_bytes(size)
 
-    def _other(self, source: Input, facts: Facts, value_type: i64) -> None:
-        facts.kind = kind_of(value_type)
-        facts.largest = 0
-        if facts.kind == KIND_HASH:
-            self._hash(source, facts, value_type)
-        elif facts.kind == KIND_ZSET:
-            self._zset(source, facts, value_type)
-        elif facts.kind == KIND_SET:
-            self._set(source, facts, value_type)
-        elif facts.kind == KIND_LIST:
-            self._list(source, facts, value_type)
-        elif facts.kind == KIND_STREAM:
-            _stream(source, facts, value_type, self.is_valkey)
-        elif facts.kind != KIND_MODULE:
-            self._decoded(source, facts, value_type)
+    def _other(self, source: Input, stats: KeyStats, value_type: i64) -> None:
+        stats.kind = kind_of(value_type)
+        stats.largest = 0
+        if stats.kind == KIND_HASH:
+            self._hash(source, stats, value_type)
+        elif stats.kind == KIND_ZSET:
+            self._zset(source, stats, value_type)
+        elif stats.kind == KIND_SET:
+            self._set(source, stats, value_type)
+        elif stats.kind == KIND_LIST:
+            self._list(source, stats, value_type)
+        elif stats.kind == KIND_STREAM:
+            _stream(source, stats, value_type, self.is_valkey)
+        elif stats.kind != KIND_MODULE:
+            self._decoded(source, stats, value_type)
         else:
             start = source.offset()
             skip_module(source)
-            facts.encoding = ENCODING_MODULE
-            facts.elements = 1
-            facts.memory_bytes = OBJECT_BYTES + source.offset() - start
+            stats.encoding = ENCODING_MODULE
+            stats.elements = 1
+            stats.memory_bytes = OBJECT_BYTES + source.offset() - start
 
-    def _decoded(self, source: Input, facts: Facts, type_byte: i64) -> None:
+    def _decoded(self, source: Input, stats: KeyStats, type_byte: i64) -> None:
         """A type without a model of its own here: it is built, and estimated as its size in the file."""
         start = source.offset()
         value_type = type_at(source, type_byte, self.is_valkey_file)
         value = value_type.read(source, type_byte, self.is_valkey_file, Limits())
         assert not isinstance(value, bytes)
-        facts.encoding = ENCODING_MODULE + facts.kind - KIND_MODULE
-        facts.elements = value.length()
-        facts.memory_bytes = OBJECT_BYTES + source.offset() - start
+        stats.encoding = ENCODING_MODULE + stats.kind - KIND_MODULE
+        stats.elements = value.length()
+        stats.memory_bytes = OBJECT_BYTES + source.offset() - start
         if self.in_detail:
             for text in value_type.pairs(value)[1::2]:
-                facts.largest = max(facts.largest, i64(len(text)))
+                stats.largest = max(stats.largest, i64(len(text)))
 
     # -- values of a table's form, element by element -------------------------------------------------------
 
-    def _hash(self, source: Input, facts: Facts, value_type: i64) -> None:
+    def _hash(self, source: Input, stats: KeyStats, value_type: i64) -> None:
         if value_type == TYPE_HASH_ZIPLIST or value_type == TYPE_HASH_LISTPACK:
-            self._packed(source, facts, value_type == TYPE_HASH_ZIPLIST, 2, HASH_MAX_PACKED)
+            self._packed(source, stats, value_type == TYPE_HASH_ZIPLIST, 2, HASH_MAX_PACKED)
             return
         if value_type == TYPE_HASH_ZIPMAP:
             self.scan.of_elements(zipmap_entries(source.string(), source.offset()))
-            self._scanned(facts, 2, HASH_MAX_PACKED)
+            self._scanned(stats, 2, HASH_MAX_PACKED)
             return
         if value_type == TYPE_HASH_LISTPACK_EX or value_type == TYPE_HASH_LISTPACK_EX_PRE_GA:
             if value_type == TYPE_HASH_LISTPACK_EX:
                 source.int64()
-            self._packed(source, facts, False, 3, HASH_MAX_PACKED)
+            self._packed(source, stats, False, 3, HASH_MAX_PACKED)
             return
         expires = value_type != TYPE_HASH
         if value_type == TYPE_HASH_METADATA:
@@ -287,21 +287,21 @@ class Measurer(Passer):
                     first_large = count - rest
                 largest = first
             rest -= 1
-        facts.elements = count
-        facts.largest = largest
+        stats.elements = count
+        stats.largest = largest
         if count <= HASH_MAX_PACKED and largest <= ELEMENT_MAX_PACKED and not expires:
-            facts.encoding = ENCODING_LISTPACK
-            facts.memory_bytes = OBJECT_BYTES + allocated(packed)
+            stats.encoding = ENCODING_LISTPACK
+            stats.memory_bytes = OBJECT_BYTES + allocated(packed)
         else:
-            facts.encoding = ENCODING_HASHTABLE
-            facts.memory_bytes = hashtable_bytes(count, texts)
+            stats.encoding = ENCODING_HASHTABLE
+            stats.memory_bytes = hashtable_bytes(count, texts)
             if count <= HASH_MAX_PACKED and not expires:
-                facts.memory_bytes += spare_slots(count, first_large) * POINTER_BYTES
-            facts.unseen_bytes += count * DICT_ENTRY_UNSEEN_BYTES
+                stats.memory_bytes += spare_slots(count, first_large) * POINTER_BYTES
+            stats.unseen_bytes += count * DICT_ENTRY_UNSEEN_BYTES
 
-    def _zset(self, source: Input, facts: Facts, value_type: i64) -> None:
+    def _zset(self, source: Input, stats: KeyStats, value_type: i64) -> None:
         if value_type == TYPE_ZSET_ZIPLIST or value_type == TYPE_ZSET_LISTPACK:
-            self._packed(source, facts, value_type == TYPE_ZSET_ZIPLIST, 2, ZSET_MAX_PACKED)
+            self._packed(source, stats, value_type == TYPE_ZSET_ZIPLIST, 2, ZSET_MAX_PACKED)
             return
         count = source.count(2)
         rest = count
@@ -322,22 +322,22 @@ class Measurer(Passer):
                     source.skip(digits)
                     packed += digits + 2
             rest -= 1
-        facts.elements = count
-        facts.largest = largest
+        stats.elements = count
+        stats.largest = largest
         if count <= ZSET_MAX_PACKED and largest <= ELEMENT_MAX_PACKED:
-            facts.encoding = ENCODING_LISTPACK
-            facts.memory_bytes = OBJECT_BYTES + allocated(packed)
+            stats.encoding = ENCODING_LISTPACK
+            stats.memory_bytes = OBJECT_BYTES + allocated(packed)
         else:
-            facts.encoding = ENCODING_SKIPLIST
-            facts.memory_bytes = skiplist_bytes(count, texts)
-            facts.unseen_bytes += count * DICT_ENTRY_UNSEEN_BYTES
+            stats.encoding = ENCODING_SKIPLIST
+            stats.memory_bytes = skiplist_bytes(count, texts)
+            stats.unseen_bytes += count * DICT_ENTRY_UNSEEN_BYTES
 
-    def _set(self, source: Input, facts: Facts, value_type: i64) -> None:
+    def _set(self, source: Input, stats: KeyStats, value_type: i64) -> None:
         if value_type == TYPE_SET_LISTPACK:
-            self._packed(source, facts, False, 1, SET_MAX_PACKED)
+            self._packed(source, stats, False, 1, SET_MAX_PACKED)
             return
         if value_type == TYPE_SET_INTSET:
-            self._intset(source, facts)
+            self._intset(source, stats)
             return
         count = source.count(1)
         rest = count
@@ -354,47 +354,47 @@ class Measurer(Passer):
             if number_bytes > 0:
                 number_bytes = _number_bytes(source, size, number_bytes)
             rest -= 1
-        facts.elements = count
-        facts.largest = largest
+        stats.elements = count
+        stats.largest = largest
         if number_bytes > 0 and count <= SET_MAX_INTSET:
-            facts.encoding = ENCODING_INTSET
-            facts.memory_bytes = OBJECT_BYTES + allocated(count * number_bytes + 8)
+            stats.encoding = ENCODING_INTSET
+            stats.memory_bytes = OBJECT_BYTES + allocated(count * number_bytes + 8)
         elif self.is_valkey and count <= SET_MAX_PACKED and largest <= ELEMENT_MAX_PACKED:
-            facts.encoding = ENCODING_LISTPACK
-            facts.memory_bytes = OBJECT_BYTES + allocated(packed)
+            stats.encoding = ENCODING_LISTPACK
+            stats.memory_bytes = OBJECT_BYTES + allocated(packed)
         else:
-            self._set_table(facts, texts)
+            self._set_table(stats, texts)
 
-    def _set_table(self, facts: Facts, texts: i64) -> None:
-        facts.encoding = ENCODING_HASHTABLE
-        facts.memory_bytes = set_bytes(facts.elements, texts, self.is_valkey)
+    def _set_table(self, stats: KeyStats, texts: i64) -> None:
+        stats.encoding = ENCODING_HASHTABLE
+        stats.memory_bytes = set_bytes(stats.elements, texts, self.is_valkey)
         if not self.is_valkey:
-            facts.unseen_bytes += facts.elements * DICT_ENTRY_UNSEEN_BYTES
+            stats.unseen_bytes += stats.elements * DICT_ENTRY_UNSEEN_BYTES
 
-    def _intset(self, source: Input, facts: Facts) -> None:
+    def _intset(self, source: Input, stats: KeyStats) -> None:
         """Width of a member u32 | count u32 | members."""
         packed = source.string()
         size: i64 = len(packed)
         width: i64 = packed[0] if size >= 8 else 0
         if width != 2 and width != 4 and width != 8:
             raise source.fail("intset has a header that is none")
-        facts.elements = (size - 8) // width
+        stats.elements = (size - 8) // width
         if self.in_detail:
             position: i64 = 8
             while position < size:
                 value = int.from_bytes(packed[position : position + width], "little", signed=True)
                 digits: i64 = len(str(value))
-                if digits > facts.largest:
-                    facts.largest = digits
+                if digits > stats.largest:
+                    stats.largest = digits
                 position += width
-        facts.encoding = ENCODING_INTSET
-        facts.memory_bytes = OBJECT_BYTES + allocated(size)
-        if facts.elements > SET_MAX_INTSET:
-            self._set_table(facts, facts.elements * text_bytes(10))
+        stats.encoding = ENCODING_INTSET
+        stats.memory_bytes = OBJECT_BYTES + allocated(size)
+        if stats.elements > SET_MAX_INTSET:
+            self._set_table(stats, stats.elements * text_bytes(10))
 
     # -- packed values --------------------------------------------------------------------------------------
 
-    def _packed(self, source: Input, facts: Facts, is_ziplist: bool, stride: i64, limit: i64) -> None:
+    def _packed(self, source: Input, stats: KeyStats, is_ziplist: bool, stride: i64, limit: i64) -> None:
         """A value that is one listpack or ziplist, with `stride` elements for each of its items."""
         scan = self.scan
         if is_ziplist:
@@ -404,35 +404,35 @@ class Measurer(Passer):
             scan.of_listpack(source, source.listpack())
         else:
             scan.of_head(source)
-        self._scanned(facts, stride, limit)
+        self._scanned(stats, stride, limit)
 
-    def _scanned(self, facts: Facts, stride: i64, limit: i64) -> None:
+    def _scanned(self, stats: KeyStats, stride: i64, limit: i64) -> None:
         scan = self.scan
-        facts.elements = scan.count // stride
-        facts.largest = scan.largest
-        facts.encoding = ENCODING_LISTPACK
-        facts.memory_bytes = OBJECT_BYTES + allocated(scan.size)
-        if facts.elements <= limit:
+        stats.elements = scan.count // stride
+        stats.largest = scan.largest
+        stats.encoding = ENCODING_LISTPACK
+        stats.memory_bytes = OBJECT_BYTES + allocated(scan.size)
+        if stats.elements <= limit:
             return
         # The server unpacks this value. Here the length of an element is estimated from the whole size.
         texts = scan.count * text_bytes((scan.size - 7) // scan.count - 2)
-        if facts.kind == KIND_SET:
-            self._set_table(facts, texts)
-        elif facts.kind == KIND_ZSET:
-            facts.encoding = ENCODING_SKIPLIST
-            facts.memory_bytes = skiplist_bytes(facts.elements, texts // 2)
+        if stats.kind == KIND_SET:
+            self._set_table(stats, texts)
+        elif stats.kind == KIND_ZSET:
+            stats.encoding = ENCODING_SKIPLIST
+            stats.memory_bytes = skiplist_bytes(stats.elements, texts // 2)
         else:
-            facts.encoding = ENCODING_HASHTABLE
-            facts.memory_bytes = hashtable_bytes(facts.elements, texts)
+            stats.encoding = ENCODING_HASHTABLE
+            stats.memory_bytes = hashtable_bytes(stats.elements, texts)
 
-    def _list(self, source: Input, facts: Facts, value_type: i64) -> None:
+    def _list(self, source: Input, stats: KeyStats, value_type: i64) -> None:
         scan = self.scan
-        facts.elements = 0
+        stats.elements = 0
         memory = OBJECT_BYTES + QUICKLIST_BYTES
         nodes: i64 = 1
         if value_type == TYPE_LIST:
-            nodes = self._plain_list(source, facts)
-            memory += facts.memory_bytes
+            nodes = self._plain_list(source, stats)
+            memory += stats.memory_bytes
         else:
             if value_type != TYPE_LIST_ZIPLIST:
                 nodes = source.count(1)
@@ -450,30 +450,30 @@ class Measurer(Passer):
                     scan.of_listpack(source, source.listpack())
                 else:
                     scan.of_head(source)
-                facts.elements += scan.count
-                if facts.largest < scan.largest:
-                    facts.largest = scan.largest
+                stats.elements += scan.count
+                if stats.largest < scan.largest:
+                    stats.largest = scan.largest
                 memory += QUICKLIST_NODE_BYTES + allocated(scan.size)
                 rest -= 1
             if nodes == 1 and self.is_valkey and scan.size <= LIST_NODE_MAX_BYTES:
                 memory -= QUICKLIST_BYTES + QUICKLIST_NODE_BYTES
-                facts.encoding = ENCODING_LISTPACK
-                facts.memory_bytes = memory
+                stats.encoding = ENCODING_LISTPACK
+                stats.memory_bytes = memory
                 return
-        facts.encoding = ENCODING_QUICKLIST
-        facts.memory_bytes = memory
+        stats.encoding = ENCODING_QUICKLIST
+        stats.memory_bytes = memory
 
-    def _plain_list(self, source: Input, facts: Facts) -> i64:
+    def _plain_list(self, source: Input, stats: KeyStats) -> i64:
         """A list of strings: the server fills nodes of 8 KiB with them."""
         rest = source.count(1)
-        facts.elements = rest
+        stats.elements = rest
         nodes: i64 = 0
         size: i64 = LIST_NODE_MAX_BYTES + 1
         memory: i64 = 0
         while rest > 0:
             length = source.pass_string()
-            if facts.largest < length:
-                facts.largest = length
+            if stats.largest < length:
+                stats.largest = length
             packed = element_bytes(length, source.number_bytes)
             if size + packed > LIST_NODE_MAX_BYTES:
                 if nodes > 0:
@@ -482,7 +482,7 @@ class Measurer(Passer):
                 size = 7
             size += packed
             rest -= 1
-        facts.memory_bytes = memory + (QUICKLIST_NODE_BYTES + allocated(size) if nodes > 0 else i64(0))
+        stats.memory_bytes = memory + (QUICKLIST_NODE_BYTES + allocated(size) if nodes > 0 else i64(0))
         return nodes
 
 
@@ -502,7 +502,7 @@ def _number_bytes(source: Input, size: i64, least: i64) -> i64:
 # -- streams ------------------------------------------------------------------------------------------------
 
 
-def _stream(source: Input, facts: Facts, value_type: i64, is_valkey: bool) -> None:
+def _stream(source: Input, stats: KeyStats, value_type: i64, is_valkey: bool) -> None:
     tree = RadixTree()
     nodes = source.count(2)
     memory = OBJECT_BYTES + STREAM_BYTES
@@ -510,11 +510,11 @@ def _stream(source: Input, facts: Facts, value_type: i64, is_valkey: bool) -> No
         tree.add(source.string())
         size = source.pass_string()
         memory += allocated(size)
-        if facts.largest < size:
-            facts.largest = size
+        if stats.largest < size:
+            stats.largest = size
         nodes -= 1
     memory += tree.bytes_taken()
-    facts.elements = source.length()
+    stats.elements = source.length()
     numbers: i64 = 2 if value_type == TYPE_STREAM_LISTPACKS else 7
     while numbers > 0:
         source.unsigned()
@@ -525,8 +525,8 @@ def _stream(source: Input, facts: Facts, value_type: i64, is_valkey: bool) -> No
         skip_released(source, value_type)
         groups -= 1
     read_producers(source, value_type)
-    facts.encoding = ENCODING_STREAM
-    facts.memory_bytes = memory
+    stats.encoding = ENCODING_STREAM
+    stats.memory_bytes = memory
 
 
 def _group(source: Input, value_type: i64, consumer_bytes: i64) -> i64:

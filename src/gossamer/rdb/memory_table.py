@@ -14,7 +14,7 @@ from librt.strings import BytesWriter
 from mypy_extensions import i64, u8
 
 from gossamer.base.numbers import write_decimal
-from gossamer.rdb.measure import ENCODINGS, KINDS, Facts, FactsVisitor
+from gossamer.rdb.measure import ENCODINGS, KINDS, KeyStats, KeyStatsVisitor
 from gossamer.rdb.reader import KeyAttributes
 
 HEADER: Final = b"database,type,key,size_in_bytes,encoding,num_elements,len_largest_element,expiry\n"
@@ -88,7 +88,7 @@ def is_plain(key: bytes) -> bool:
 
 
 @final
-class MemoryTable(FactsVisitor):
+class MemoryTable(KeyStatsVisitor):
     """Writes the lines into `sink`. With `largest` only that many, the largest first, at the end."""
 
     def __init__(
@@ -107,12 +107,12 @@ class MemoryTable(FactsVisitor):
         self.writer: BytesWriter = BytesWriter()
         self.writer.write(HEADER)
 
-    def on_facts(self, key: bytes, facts: Facts, attributes: KeyAttributes) -> None:
-        size = facts.memory_bytes
+    def on_key_stats(self, key: bytes, stats: KeyStats, attributes: KeyAttributes) -> None:
+        size = stats.memory_bytes
         if size < self.least_bytes:
             return
         if self.largest == 0:
-            self._line(self.writer, key, facts, attributes)
+            self._line(self.writer, key, stats, attributes)
             if len(self.writer) >= FLUSH_BYTES:
                 self.sink(self.writer.getvalue())
                 self.writer = BytesWriter()
@@ -120,7 +120,7 @@ class MemoryTable(FactsVisitor):
         if len(self.heap) >= self.largest and size <= self.heap[0][0]:
             return
         writer = BytesWriter()
-        self._line(writer, key, facts, attributes)
+        self._line(writer, key, stats, attributes)
         self.lines += 1
         # Of keys with equal sizes the first in the file comes first.
         entry = (int(size), -int(self.lines), writer.getvalue())
@@ -129,20 +129,20 @@ class MemoryTable(FactsVisitor):
         else:
             heapq.heapreplace(self.heap, entry)
 
-    def _line(self, writer: BytesWriter, key: bytes, facts: Facts, attributes: KeyAttributes) -> None:
+    def _line(self, writer: BytesWriter, key: bytes, stats: KeyStats, attributes: KeyAttributes) -> None:
         write_decimal(writer, attributes.db_index)
         writer.append(u8(_COMMA))
-        writer.write(KINDS[facts.kind])
+        writer.write(KINDS[stats.kind])
         writer.append(u8(_COMMA))
         writer.write(key if is_plain(key) else self.spell(key))
         writer.append(u8(_COMMA))
-        write_decimal(writer, facts.memory_bytes)
+        write_decimal(writer, stats.memory_bytes)
         writer.append(u8(_COMMA))
-        writer.write(ENCODINGS[facts.encoding])
+        writer.write(ENCODINGS[stats.encoding])
         writer.append(u8(_COMMA))
-        write_decimal(writer, facts.elements)
+        write_decimal(writer, stats.elements)
         writer.append(u8(_COMMA))
-        write_decimal(writer, facts.largest)
+        write_decimal(writer, stats.largest)
         writer.append(u8(_COMMA))
         if attributes.expire_at_ms != -1:
             write_time(writer, attributes.expire_at_ms)

@@ -125,14 +125,14 @@ def _read_nodes(source: Input, stream: Stream) -> None:
         offset = source.offset()
         node = source.listpack()
         listpack.validate(node, offset)
-        facts = check_node(node_id, node, offset)
+        stats = check_node(node_id, node, offset)
         if stream.entry_count > 0 and node_id <= stream.top_id:
             raise source.fail("Stream entries are out of order")
-        if facts.live > 0:
+        if stats.live > 0:
             if stream.entry_count == 0:
-                stream.first_id = facts.first_id
-            stream.top_id = facts.last_id
-        stream.entry_count += facts.live
+                stream.first_id = stats.first_id
+            stream.top_id = stats.last_id
+        stream.entry_count += stats.live
         stream.append_node(node_id, node)
         nodes -= 1
 

@@ -14,7 +14,7 @@ from librt.vecs import vec
 from mypy_extensions import i64
 
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
-from gossamer.rdb.measure import ENCODINGS, KINDS, Facts, FactsVisitor
+from gossamer.rdb.measure import ENCODINGS, KINDS, KeyStats, KeyStatsVisitor
 from gossamer.rdb.reader import KeyAttributes
 
 PREFIXES_MAX: Final = 20000
@@ -47,10 +47,10 @@ class Tally:
         self.expiring: i64 = 0
         self.elements: i64 = 0
 
-    def add(self, facts: Facts, is_expiring: bool) -> None:
+    def add(self, stats: KeyStats, is_expiring: bool) -> None:
         self.keys += 1
-        self.memory_bytes += facts.memory_bytes
-        self.elements += facts.elements
+        self.memory_bytes += stats.memory_bytes
+        self.elements += stats.elements
         if is_expiring:
             self.expiring += 1
 
@@ -119,7 +119,7 @@ def prefix_above(prefix: bytes, classes: bytes) -> bytes:
 
 
 @final
-class Summary(FactsVisitor):
+class Summary(KeyStatsVisitor):
     """Sums up the keys that it is told of."""
 
     def __init__(self, now_ms: int, separators: bytes, largest: int) -> None:
@@ -140,23 +140,23 @@ class Summary(FactsVisitor):
         self.heaps: list[list[tuple[int, bytes, list[int]]]] = [[] for _ in KINDS]
         self.thresholds: vec[i64] = vec[i64]([0] * len(KINDS))
 
-    def on_facts(self, key: bytes, facts: Facts, attributes: KeyAttributes) -> None:
-        memory = facts.memory_bytes
+    def on_key_stats(self, key: bytes, stats: KeyStats, attributes: KeyAttributes) -> None:
+        memory = stats.memory_bytes
         expire_at_ms = attributes.expire_at_ms
         is_expiring: bool = expire_at_ms != -1
-        self.total.add(facts, is_expiring)
-        self.unseen_bytes += facts.unseen_bytes
-        self.forms[facts.kind * len(ENCODINGS) + facts.encoding].add(facts, is_expiring)
-        self.lives[self._life(expire_at_ms)].add(facts, is_expiring)
+        self.total.add(stats, is_expiring)
+        self.unseen_bytes += stats.unseen_bytes
+        self.forms[stats.kind * len(ENCODINGS) + stats.encoding].add(stats, is_expiring)
+        self.lives[self._life(expire_at_ms)].add(stats, is_expiring)
         power: i64 = 0
         size = memory
         while size > 1 and power < SIZES - 1:
             size >>= 1
             power += 1
-        self.sizes[power].add(facts, is_expiring)
+        self.sizes[power].add(stats, is_expiring)
         if attributes.db_index != self.database_index:
             self._select(attributes.db_index)
-        self.database.add(facts, is_expiring)
+        self.database.add(stats, is_expiring)
         slot = key_slot(key)
         self.slot_keys[slot] += 1
         self.slot_bytes[slot] += memory
@@ -164,9 +164,9 @@ class Summary(FactsVisitor):
         tally = self.prefixes.get(prefix)
         if tally is None:
             tally = self._new_prefix(prefix)
-        tally.add(facts, is_expiring)
-        if memory > self.thresholds[facts.kind]:
-            self._keep(key, facts, attributes)
+        tally.add(stats, is_expiring)
+        if memory > self.thresholds[stats.kind]:
+            self._keep(key, stats, attributes)
 
     def _life(self, expire_at_ms: i64) -> i64:
         """The group: 0 never expires, 1 expired; 2 to 7 in an hour, day, week, 30 days, year, or later."""
@@ -214,22 +214,22 @@ class Summary(FactsVisitor):
             else:
                 found.take(tally)
 
-    def _keep(self, key: bytes, facts: Facts, attributes: KeyAttributes) -> None:
+    def _keep(self, key: bytes, stats: KeyStats, attributes: KeyAttributes) -> None:
         """Keep a key that is one of the largest of its type."""
-        heap = self.heaps[facts.kind]
+        heap = self.heaps[stats.kind]
         row = [
             int(attributes.db_index),
-            int(facts.encoding),
-            int(facts.elements),
+            int(stats.encoding),
+            int(stats.elements),
             int(attributes.expire_at_ms),
         ]
-        entry = (int(facts.memory_bytes), key[:KEY_MAX_BYTES], row)
+        entry = (int(stats.memory_bytes), key[:KEY_MAX_BYTES], row)
         if len(heap) < self.largest:
             heapq.heappush(heap, entry)
         elif heap:
             heapq.heapreplace(heap, entry)
         if len(heap) >= self.largest:
-            self.thresholds[facts.kind] = heap[0][0] if heap else 1 << 62
+            self.thresholds[stats.kind] = heap[0][0] if heap else 1 << 62
 
     def export(self) -> dict[str, object]:
         """Everything as plain lists and dictionaries, which can go to another process and be added up there."""

@@ -10,7 +10,7 @@ from mypy_extensions import i64
 
 from gossamer.base.disk import Disk
 from gossamer.engine.engine import Engine
-from gossamer.engine.interfaces import Facts
+from gossamer.engine.interfaces import InfoFields
 from gossamer.persistence.replay_errors import printable
 
 FIRST_PAUSE_US: Final = 500_000
@@ -100,14 +100,14 @@ class ReplicaHealth:
         if now_us - self.retry_at_us > LONGEST_PAUSE_US:
             self.reset_pause()
 
-    def add_facts(self, facts: Facts) -> None:
+    def add_info_fields(self, info_fields: InfoFields) -> None:
         if self.divergence:
-            facts[b"replica_diverged"] = 1
-            facts[b"replica_diverged_reason"] = _info_text(self.divergence)
+            info_fields[b"replica_diverged"] = 1
+            info_fields[b"replica_diverged_reason"] = _info_text(self.divergence)
         if self.sync_error:
-            facts[b"master_sync_last_error"] = _info_text(self.sync_error)
+            info_fields[b"master_sync_last_error"] = _info_text(self.sync_error)
         if self.is_unfit():
-            facts[b"slave_priority"] = 0  # no Sentinel promotes such a replica
+            info_fields[b"slave_priority"] = 0  # no Sentinel promotes such a replica
 
 
 def _info_text(text: str) -> bytes:

@@ -17,7 +17,7 @@ from gossamer.base.event_log import EventLog
 from gossamer.engine.client import ClientTransport
 from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_READ_ONLY, GATE_STALE
-from gossamer.engine.interfaces import Facts
+from gossamer.engine.interfaces import InfoFields
 from gossamer.replication.health import ReplicaHealth
 from gossamer.replication.incoming_stream import IncomingStream, WriteFailed
 from gossamer.replication.interfaces import LinkBackend
@@ -554,37 +554,39 @@ class PrimaryLink:
 
     # -- what others see ----------------------------------------------------------------------------------
 
-    def add_facts(self, facts: Facts) -> None:
+    def add_info_fields(self, info_fields: InfoFields) -> None:
         """INFO replication of a replica."""
-        facts[b"total_net_repl_input_bytes"] = self.received_bytes
+        info_fields[b"total_net_repl_input_bytes"] = self.received_bytes
         if self.state == NO_PRIMARY:
             return
         now_us = self.engine.turn.now_us
         up = self.state == CONNECTED
         offset = self.replicas.stream.offset()
         syncing = self.state in (TRANSFER, LOADING)
-        facts[b"role"] = b"slave"
-        facts[b"master_host"] = self.host
-        facts[b"master_port"] = self.port
-        facts[b"master_link_status"] = b"up" if up else b"down"
-        facts[b"master_last_io_seconds_ago"] = (now_us - self.heard_us) // 1_000_000 if up else -1
-        facts[b"master_sync_in_progress"] = 1 if syncing else 0
-        facts[b"slave_read_repl_offset"] = self.incoming.read_offset() if up else offset
-        facts[b"slave_repl_offset"] = offset
+        info_fields[b"role"] = b"slave"
+        info_fields[b"master_host"] = self.host
+        info_fields[b"master_port"] = self.port
+        info_fields[b"master_link_status"] = b"up" if up else b"down"
+        info_fields[b"master_last_io_seconds_ago"] = (now_us - self.heard_us) // 1_000_000 if up else -1
+        info_fields[b"master_sync_in_progress"] = 1 if syncing else 0
+        info_fields[b"slave_read_repl_offset"] = self.incoming.read_offset() if up else offset
+        info_fields[b"slave_repl_offset"] = offset
         if syncing:
             total = max(self.snapshot_bytes, 0)
-            facts[b"master_sync_total_bytes"] = total
-            facts[b"master_sync_read_bytes"] = self.taken_bytes
-            facts[b"master_sync_left_bytes"] = total - self.taken_bytes
-            facts[b"master_sync_perc"] = b"%.2f" % (
+            info_fields[b"master_sync_total_bytes"] = total
+            info_fields[b"master_sync_read_bytes"] = self.taken_bytes
+            info_fields[b"master_sync_left_bytes"] = total - self.taken_bytes
+            info_fields[b"master_sync_perc"] = b"%.2f" % (
                 100 * int(self.taken_bytes) / int(total) if total else 0.0
             )
-            facts[b"master_sync_last_io_seconds_ago"] = (now_us - self.heard_us) // 1_000_000
+            info_fields[b"master_sync_last_io_seconds_ago"] = (now_us - self.heard_us) // 1_000_000
         if not up:
-            facts[b"master_link_down_since_seconds"] = max(0, (now_us - self.down_since_us) // 1_000_000)
+            info_fields[b"master_link_down_since_seconds"] = max(
+                0, (now_us - self.down_since_us) // 1_000_000
+            )
         config = self.engine.config
-        facts[b"slave_priority"] = config.settings.replica_priority
-        facts[b"slave_read_only"] = 1 if config.settings.replica_read_only else 0
-        facts[b"replica_announced"] = 1 if config.settings.replica_announced else 0
-        self.guard.add_facts(facts, up)
-        self.health.add_facts(facts)
+        info_fields[b"slave_priority"] = config.settings.replica_priority
+        info_fields[b"slave_read_only"] = 1 if config.settings.replica_read_only else 0
+        info_fields[b"replica_announced"] = 1 if config.settings.replica_announced else 0
+        self.guard.add_info_fields(info_fields, up)
+        self.health.add_info_fields(info_fields)

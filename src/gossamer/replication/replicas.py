@@ -20,7 +20,7 @@ from gossamer.config.config import bounded
 from gossamer.engine.client import GATE_REPLY, Client
 from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_REPLICAS
-from gossamer.engine.interfaces import Facts
+from gossamer.engine.interfaces import InfoFields
 from gossamer.engine.pausing import BY_MIGRATION
 from gossamer.engine.replication_door import ReplicationBackend
 from gossamer.replication.capabilities import Capabilities, explanation
@@ -457,33 +457,33 @@ class Replicas(ReplicationBackend):
 
     # -- what others see ----------------------------------------------------------------------------------
 
-    def add_facts(self, facts: Facts) -> None:
+    def add_info_fields(self, info_fields: InfoFields) -> None:
         stream = self.stream
         attached = self.attached()
-        facts[b"connected_slaves"] = len(attached)
+        info_fields[b"connected_slaves"] = len(attached)
         if (
             self.engine.config.settings.min_replicas_to_write
             and self.engine.config.settings.min_replicas_max_lag
         ):
-            facts[b"min_slaves_good_slaves"] = self.count_good()
+            info_fields[b"min_slaves_good_slaves"] = self.count_good()
         for number, replica in enumerate(attached):
-            facts[b"slave%d" % number] = self.describe(replica)
-        facts[b"master_replid"] = stream.replication_id
-        facts[b"master_replid2"] = stream.second_id
-        facts[b"master_repl_offset"] = stream.offset()
-        facts[b"second_repl_offset"] = stream.second_offset
-        facts[b"sync_full"] = self.engine.statistics.sync_full
-        facts[b"sync_partial_ok"] = self.engine.statistics.sync_partial
-        facts[b"sync_partial_err"] = self.engine.statistics.sync_partial_refused
+            info_fields[b"slave%d" % number] = self.describe(replica)
+        info_fields[b"master_replid"] = stream.replication_id
+        info_fields[b"master_replid2"] = stream.second_id
+        info_fields[b"master_repl_offset"] = stream.offset()
+        info_fields[b"second_repl_offset"] = stream.second_offset
+        info_fields[b"sync_full"] = self.engine.statistics.sync_full
+        info_fields[b"sync_partial_ok"] = self.engine.statistics.sync_partial
+        info_fields[b"sync_partial_err"] = self.engine.statistics.sync_partial_refused
         if stream.backlog is not None:
-            facts[b"repl_backlog_active"] = 1
-            facts[b"repl_backlog_first_byte_offset"] = stream.backlog.first
+            info_fields[b"repl_backlog_active"] = 1
+            info_fields[b"repl_backlog_first_byte_offset"] = stream.backlog.first
             held: i64 = stream.offset() - stream.backlog.first + 1
-            facts[b"repl_backlog_histlen"] = held
+            info_fields[b"repl_backlog_histlen"] = held
             beyond: i64 = held - stream.backlog.size_bytes if attached else 0
-            facts[b"mem_total_replication_buffers"] = held
-            facts[b"mem_clients_slaves"] = max(0, beyond)
-            facts[b"mem_replication_backlog"] = held - max(0, beyond)
+            info_fields[b"mem_total_replication_buffers"] = held
+            info_fields[b"mem_clients_slaves"] = max(0, beyond)
+            info_fields[b"mem_replication_backlog"] = held - max(0, beyond)
 
     def describe(self, replica: Replica) -> bytes:
         lag: i64 = 0

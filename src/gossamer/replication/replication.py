@@ -14,8 +14,8 @@ from gossamer.config.config import REPLICA
 from gossamer.engine.client_text import closing_text
 from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_ASYNC_LOADING, GATE_LOADING
-from gossamer.engine.interfaces import Facts
-from gossamer.persistence.facts import add_loading_facts
+from gossamer.engine.interfaces import InfoFields
+from gossamer.persistence.info import add_loading_info_fields
 from gossamer.persistence.persistence import Persistence
 from gossamer.replication.file_guard import FileGuard
 from gossamer.replication.incoming_snapshot import IncomingSnapshot
@@ -52,7 +52,7 @@ class Replication:
             nobody  # whom a node of a cluster replicates
         )
         engine.backends.replication = self.replicas
-        engine.backends.fact_sources.append(self.add_facts)
+        engine.backends.info_sources.append(self.add_info_fields)
         persistence.snapshots.content.find_replication_aux = self.history_aux
         persistence.when_loaded.append(self.begin)
         for name in ("replica-read-only", "replica-serve-stale-data"):
@@ -209,17 +209,17 @@ class Replication:
         self.sync.close()
         self.transfers.close()
 
-    def add_facts(self, facts: Facts) -> None:
+    def add_info_fields(self, info_fields: InfoFields) -> None:
         """The fields of INFO about replication."""
-        self.replicas.add_facts(facts)
-        facts[b"master_failover_state"] = self.role.failover.name()
-        self.replicas.safe_start.add_facts(facts)
-        self.link.add_facts(facts)
+        self.replicas.add_info_fields(info_fields)
+        info_fields[b"master_failover_state"] = self.role.failover.name()
+        self.replicas.safe_start.add_info_fields(info_fields)
+        self.link.add_info_fields(info_fields)
         sync = self.sync
         if sync.loading is not None:
             beside = self.engine.gates.closed & GATE_ASYNC_LOADING
-            facts[b"async_loading" if beside else b"loading"] = 1
-            add_loading_facts(facts, sync.loading, self.persistence)
+            info_fields[b"async_loading" if beside else b"loading"] = 1
+            add_loading_info_fields(info_fields, sync.loading, self.persistence)
 
 
 def nobody() -> tuple[bytes, i64] | None:

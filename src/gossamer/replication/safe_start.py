@@ -22,7 +22,7 @@ from gossamer.base.errors import CommandError
 from gossamer.base.event_log import EventLog
 from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_GUARDED, GATE_LOADING, GATE_OUTDATED
-from gossamer.engine.interfaces import Facts
+from gossamer.engine.interfaces import InfoFields
 from gossamer.engine.pausing import BY_SAFE_START
 from gossamer.replication.history import REASSIGNED, History, decode, encode, sync_objection
 from gossamer.replication.position import OFFSET_MAX, is_replication_id
@@ -251,9 +251,9 @@ class SafeStart:
         self.refused = {}
         self.enter(False, False)
 
-    def add_facts(self, facts: Facts) -> None:
+    def add_info_fields(self, info_fields: InfoFields) -> None:
         if self.engine.config.settings.safe_start_guard and not self.engine.is_replica:
             state = b"conflict" if self.refused else b"serving"
-            facts[b"safe_start_state"] = (
+            info_fields[b"safe_start_state"] = (
                 b"outdated" if self.holding else b"waiting" if self.waiting else state
             )

@@ -16,7 +16,7 @@ from gossamer.base.event_log import EventLog
 from gossamer.config.config import Config
 from gossamer.engine.client import Client
 from gossamer.engine.engine import Engine
-from gossamer.engine.interfaces import Facts
+from gossamer.engine.interfaces import InfoFields
 from gossamer.engine.pausing import BY_SHUTDOWN
 from gossamer.persistence.persistence import Persistence
 from gossamer.replication.replica import ONLINE, STATE_NAMES, Replica
@@ -47,7 +47,7 @@ class Shutdown:
         self.until_ms: i64 = 0
         self.save: bool | None = None  # None: as the save points say
         self.force: bool = False
-        engine.backends.fact_sources.append(self.add_facts)
+        engine.backends.info_sources.append(self.add_info_fields)
 
     def request_end(self, save: bool | None, now: bool, force: bool) -> bytes | None:
         """Begin a shutdown, or join the one that waits; `now` ends the waiting. Returns the error if it failed."""
@@ -141,10 +141,12 @@ class Shutdown:
             f"{len(counted) - len(lagging)} of {len(counted)} replicas are in sync when shutting down."
         )
 
-    def add_facts(self, facts: Facts) -> None:
+    def add_info_fields(self, info_fields: InfoFields) -> None:
         """INFO's share of a shutdown that waits."""
         if self.waits:
-            facts[b"shutdown_in_milliseconds"] = int(max(0, self.until_ms - self.engine.turn.now_us // 1000))
+            info_fields[b"shutdown_in_milliseconds"] = int(
+                max(0, self.until_ms - self.engine.turn.now_us // 1000)
+            )
 
 
 def asked_for_it(client: Client) -> bool:

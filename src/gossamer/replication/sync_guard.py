@@ -12,7 +12,7 @@ from mypy_extensions import i64
 
 from gossamer.base.copies import BEHIND, Copy, relation
 from gossamer.engine.engine import Engine
-from gossamer.engine.interfaces import Facts
+from gossamer.engine.interfaces import InfoFields
 from gossamer.replication.history import COPY_OPTION, REASSIGNED, History, decode, encode, sync_objection
 from gossamer.replication.position import NO_OFFSET, is_replication_id, offset_of
 from gossamer.replication.safe_start import LATER, OUTDATED
@@ -145,16 +145,16 @@ class SyncGuard:
         self.reset()
         self.history.unchanged = None
 
-    def add_facts(self, facts: Facts, is_up: bool) -> None:
+    def add_info_fields(self, info_fields: InfoFields, is_up: bool) -> None:
         if is_up or not self.is_on():
             return
         if self.refusal:
-            facts[b"master_sync_refused"] = self.refusal.replace(", ", "; ").replace(",", "").encode()
+            info_fields[b"master_sync_refused"] = self.refusal.replace(", ", "; ").replace(",", "").encode()
             # Sentinels skip a replica whose link is down for long, because the primary would be far ahead of it.
-            facts[b"master_link_down_since_seconds"] = (
+            info_fields[b"master_link_down_since_seconds"] = (
                 self.engine.turn.now_us - self.refused_us
             ) // 1_000_000
         elif self.primary_is_outdated or (
             self.engine.keyspace.size() == 0 and self.history.held().offset == 0
         ):
-            facts[b"slave_priority"] = 0  # Sentinels compare offsets, even those of different histories
+            info_fields[b"slave_priority"] = 0  # Sentinels compare offsets, even those of different histories

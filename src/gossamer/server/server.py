@@ -22,17 +22,17 @@ from gossamer.engine.engine import Engine
 from gossamer.engine.gates import GATE_BUSY, GATE_LOADING
 from gossamer.engine.interfaces import EngineHooks
 from gossamer.engine.memory import MemoryAccount
-from gossamer.engine.observation.info import EngineFacts
+from gossamer.engine.observation.info import EngineInfo
 from gossamer.keyspace.eviction import Evictor
-from gossamer.persistence.facts import PersistenceFacts
+from gossamer.persistence.info import PersistenceInfo
 from gossamer.persistence.persistence import LoadingFailed, Persistence
 from gossamer.replication.failover import WAITS_FOR_SYNC
 from gossamer.replication.replication import Replication
 from gossamer.replication.shutdown import Shutdown
 from gossamer.server.assembly import assemble_engine
 from gossamer.server.clock import SystemClock, SystemDelay
-from gossamer.server.facts import ProcessFacts
 from gossamer.server.host import Host
+from gossamer.server.info import ProcessInfo
 from gossamer.server.log import Log
 from gossamer.server.loop import Loop, LoopHooks
 from gossamer.server.network.listening import Listening
@@ -179,13 +179,13 @@ class Server:
             self.host.new_background(),
             self.host.give_up,
         )
-        self.engine.backends.fact_sources.append(PersistenceFacts(self.persistence).add_facts)
+        self.engine.backends.info_sources.append(PersistenceInfo(self.persistence).add_info_fields)
         self.persistence.call_soon = self.call_soon
         self.cron: Cron = Cron(self.engine, config, self.memory)
         self.reception: Reception = Reception(self.engine, self.loop, config, log)
         self.cron.is_over_output_limit = self.reception.output_limits.note
         self.listening: Listening = Listening(config, self.loop, log, self.reception.welcome)
-        self.facts: ProcessFacts | None = None  # since it listens
+        self.info_fields: ProcessInfo | None = None  # since it listens
         self.launch: Launch | None = None  # of a server that is a process of its own
         self.tell_supervisor: Callable[[str], bool] = nobody
         self.when_closed: list[Callable[[], None]] = []
@@ -214,9 +214,9 @@ class Server:
         self.cron.tasks.append(self.debugger.on_cron)
         self.migration_targets: SocketTargets = SocketTargets(config, self.engine.state.rng)
         self.engine.backends.migration_targets = self.migration_targets
-        self.engine.backends.fact_sources.append(self.migration_targets.add_facts)
+        self.engine.backends.info_sources.append(self.migration_targets.add_info_fields)
         self.cron.tasks.append(self.migration_targets.on_cron)
-        self.engine.backends.fact_sources.append(self.reception.add_facts)
+        self.engine.backends.info_sources.append(self.reception.add_info_fields)
         self.reception.follow_config()
         for name in ("oom-score-adj", "oom-score-adj-values"):
             config.on_change(name, self.oom_score.apply)
@@ -227,12 +227,14 @@ class Server:
     def listen(self) -> None:
         """Open every listening socket; raises ListenError."""
         self.listening.open()
-        facts = ProcessFacts(self.memory, self.listening.listeners, self.config.settings.port, self.run_id)
-        self.facts = facts
-        self.engine.backends.fact_sources = [
-            EngineFacts(self.engine).add_facts,
-            facts.add_facts,
-            *self.engine.backends.fact_sources,
+        info_fields = ProcessInfo(
+            self.memory, self.listening.listeners, self.config.settings.port, self.run_id
+        )
+        self.info_fields = info_fields
+        self.engine.backends.info_sources = [
+            EngineInfo(self.engine).add_info_fields,
+            info_fields.add_info_fields,
+            *self.engine.backends.info_sources,
         ]
         if self.cluster is not None:
             self.cluster.start()

@@ -148,10 +148,10 @@ class SentinelGroup(Topology):
                 return False
         for sentinel in running:
             told = sentinel.execute("SENTINEL", "MASTER", self.service)
-            facts = dict(zip(told[::2], told[1::2], strict=True))
-            if int(facts[b"num-other-sentinels"]) < len(running) - 1:
+            info_fields = dict(zip(told[::2], told[1::2], strict=True))
+            if int(info_fields[b"num-other-sentinels"]) < len(running) - 1:
                 return False
-            if int(facts[b"num-slaves"]) < len(servers) - 1:
+            if int(info_fields[b"num-slaves"]) < len(servers) - 1:
                 return False
         return True
 

@@ -56,7 +56,7 @@ def bring(word: object, server: ServerProcess, **options: Any) -> Ledger | None:
 def data_of(server: ServerProcess) -> dict[tuple[int, bytes], Any]:
     """Types and values; when keys expire is another matter."""
     with server.client() as client:
-        return {key: facts[:2] for key, facts in content(client).items()}
+        return {key: info_fields[:2] for key, info_fields in content(client).items()}
 
 
 @pytest.fixture(scope="module")

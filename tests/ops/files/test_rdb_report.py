@@ -71,14 +71,14 @@ def test_processes_that_share_a_file_find_what_one_finds(capfd, monkeypatch):
 
 def test_very_many_prefixes_are_counted_to_those_above(monkeypatch):
     from gossamer.rdb import summary
-    from gossamer.rdb.measure import Facts
+    from gossamer.rdb.measure import KeyStats
     from gossamer.rdb.reader import KeyAttributes
 
     sums = summary.Summary(0, b":", 3)
-    facts = Facts()
+    stats = KeyStats()
     for number in range(summary.PREFIXES_MAX + 5000):
-        facts.memory_bytes = number
-        sums.on_facts(b"a:x%dy:k" % number, facts, KeyAttributes())
+        stats.memory_bytes = number
+        sums.on_key_stats(b"a:x%dy:k" % number, stats, KeyAttributes())
     prefixes = sums.export()["prefixes"]
     assert isinstance(prefixes, dict)
     assert len(prefixes) <= summary.PREFIXES_MAX

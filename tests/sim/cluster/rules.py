@@ -64,8 +64,8 @@ class Rules(Observer):
                 self.broken("winners", f"n{process.index} and n{self.winners[epoch]} win epoch {epoch}")
 
     def on_message(self, process: Process, message: Message) -> None:
-        facts = (process.world.now, process.index, message.kind, message.config_epoch, message.offset)
-        self.trace = crc32(b"%d %d %d %d %d" % facts, self.trace)
+        info_fields = (process.world.now, process.index, message.kind, message.config_epoch, message.offset)
+        self.trace = crc32(b"%d %d %d %d %d" % info_fields, self.trace)
         told = self.epochs.get(process.index, 0)
         if message.current_epoch < told:
             self.broken("epochs", f"n{process.index} goes back from epoch {told} to {message.current_epoch}")

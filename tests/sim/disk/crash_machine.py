@@ -36,7 +36,7 @@ from gossamer.engine.config_commands import EngineSettings
 from gossamer.engine.debug.digest import keyspace_digest
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import EngineHooks
-from gossamer.persistence.facts import PersistenceFacts
+from gossamer.persistence.info import PersistenceInfo
 from gossamer.persistence.persistence import Persistence
 from gossamer.server.command_table import all_commands
 from sim.disk.disk_model import Image, ModelDisk
@@ -467,11 +467,11 @@ class Machine:
 
     # -- the append only file -----------------------------------------------------------------------------
 
-    def facts(self) -> dict[bytes, bytes | int]:
+    def info_fields(self) -> dict[bytes, bytes | int]:
         """What INFO persistence says."""
-        facts: dict[bytes, bytes | int] = {}
-        PersistenceFacts(self.persistence).add_facts(facts)
-        return facts
+        info_fields: dict[bytes, bytes | int] = {}
+        PersistenceInfo(self.persistence).add_info_fields(info_fields)
+        return info_fields
 
     def rewrite(self) -> None:
         self.rewrite_from = len(self.history) - 1
@@ -492,10 +492,10 @@ class Machine:
         """Whether a rewrite has come to its end: then its base is there whatever happens."""
         if self.rewrite_from < 0:
             return
-        facts = self.facts()
-        if facts[b"aof_rewrite_in_progress"] or facts[b"aof_rewrite_scheduled"]:
+        info_fields = self.info_fields()
+        if info_fields[b"aof_rewrite_in_progress"] or info_fields[b"aof_rewrite_scheduled"]:
             return
-        if facts[b"aof_last_bgrewrite_status"] == b"ok" and facts[b"aof_enabled"]:
+        if info_fields[b"aof_last_bgrewrite_status"] == b"ok" and info_fields[b"aof_enabled"]:
             self.switched = True
             self.floor = self.rewrite_from
             self.rewrite_from = -1

@@ -56,8 +56,8 @@ def parse_slots(client: Caller, session: HotKeys, arguments: list[bytes]) -> Non
 
 
 def process_cpu_ms(engine: Engine) -> list[int]:
-    facts = engine.backends.facts()
-    return [int(float(facts.get(name, 0)) * 1000) for name in (b"used_cpu_user", b"used_cpu_sys")]
+    info_fields = engine.backends.info_fields()
+    return [int(float(info_fields.get(name, 0)) * 1000) for name in (b"used_cpu_user", b"used_cpu_sys")]
 
 
 def hotkeys_start(client: Caller, argv: list[bytes]) -> None:

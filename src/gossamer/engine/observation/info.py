@@ -1,4 +1,4 @@
-"""INFO: the facts of all parts of the server, in Redis's sections and order."""
+"""INFO: the fields of all parts of the server, in Redis's sections and order."""
 
 from typing import Final
 
@@ -13,7 +13,7 @@ from gossamer.engine.access.users import (
     DENIED_KEY,
 )
 from gossamer.engine.engine import Caller, Engine
-from gossamer.engine.interfaces import Facts
+from gossamer.engine.interfaces import InfoFields
 from gossamer.engine.observation.info_fields import (
     DEFAULT,
     NOT_IN_ALL,
@@ -45,41 +45,41 @@ def ratio(part: float, whole: float) -> bytes:
     return f"{part / whole:.2f}".encode() if whole else b"0.00"
 
 
-class EngineFacts:
+class EngineInfo:
     """The fields that the engine itself knows."""
 
     def __init__(self, engine: Engine) -> None:
         self.engine = engine
 
-    def add_scripting(self, facts: Facts) -> None:
+    def add_scripting(self, info_fields: InfoFields) -> None:
         """Scripts and functions: how many, the runtimes in which they live, and what is kept of their sources."""
         scripts, functions = self.engine.scripts, self.engine.functions
         eval_bytes = scripts.memory_bytes()
         functions_bytes = functions.memory_bytes()
         sources_bytes = int(scripts.cached_bytes)
         library_bytes = sum([len(code) for code in functions.codes])
-        facts[b"used_memory_lua"] = facts[b"used_memory_vm_eval"] = eval_bytes
-        facts[b"used_memory_lua_human"] = human_bytes(eval_bytes)
-        facts[b"used_memory_scripts_eval"] = sources_bytes
-        facts[b"number_of_cached_scripts"] = len(scripts.known)
-        facts[b"number_of_functions"] = len(functions.functions)
-        facts[b"number_of_libraries"] = len(functions.libraries)
-        facts[b"used_memory_vm_functions"] = functions_bytes
-        facts[b"used_memory_vm_total"] = eval_bytes + functions_bytes
-        facts[b"used_memory_vm_total_human"] = human_bytes(eval_bytes + functions_bytes)
-        facts[b"used_memory_functions"] = library_bytes
-        facts[b"used_memory_scripts"] = sources_bytes + library_bytes
-        facts[b"used_memory_scripts_human"] = human_bytes(sources_bytes + library_bytes)
-        facts[b"evicted_scripts"] = scripts.evicted
+        info_fields[b"used_memory_lua"] = info_fields[b"used_memory_vm_eval"] = eval_bytes
+        info_fields[b"used_memory_lua_human"] = human_bytes(eval_bytes)
+        info_fields[b"used_memory_scripts_eval"] = sources_bytes
+        info_fields[b"number_of_cached_scripts"] = len(scripts.known)
+        info_fields[b"number_of_functions"] = len(functions.functions)
+        info_fields[b"number_of_libraries"] = len(functions.libraries)
+        info_fields[b"used_memory_vm_functions"] = functions_bytes
+        info_fields[b"used_memory_vm_total"] = eval_bytes + functions_bytes
+        info_fields[b"used_memory_vm_total_human"] = human_bytes(eval_bytes + functions_bytes)
+        info_fields[b"used_memory_functions"] = library_bytes
+        info_fields[b"used_memory_scripts"] = sources_bytes + library_bytes
+        info_fields[b"used_memory_scripts_human"] = human_bytes(sources_bytes + library_bytes)
+        info_fields[b"evicted_scripts"] = scripts.evicted
         vm_bytes, overhead = eval_bytes + functions_bytes, sources_bytes + library_bytes
         for name in (b"allocated", b"active", b"resident"):
-            facts[b"allocator_" + name + b"_lua"] = vm_bytes
-        facts[b"engines_total_used_memory"] = vm_bytes
-        facts[b"engines_total_memory_overhead"] = overhead
+            info_fields[b"allocator_" + name + b"_lua"] = vm_bytes
+        info_fields[b"engines_total_used_memory"] = vm_bytes
+        info_fields[b"engines_total_memory_overhead"] = overhead
         memory = b"used_memory=%d,memory_overhead=%d" % (vm_bytes, overhead)
-        facts[b"engine_0"] = b"name=LUA,module=built-in,abi_version=4," + memory
+        info_fields[b"engine_0"] = b"name=LUA,module=built-in,abi_version=4," + memory
 
-    def add_pause(self, facts: Facts) -> None:
+    def add_pause(self, info_fields: InfoFields) -> None:
         pausing = self.engine.pausing
         reason, left_ms = b"none", 0
         if pausing.is_on():
@@ -92,161 +92,171 @@ class EngineFacts:
             reason = (
                 b"failover_in_progress" if pausing.holders & BY_FAILOVER else b"slot_migration_in_progress"
             )
-        facts[b"paused_reason"] = reason
-        facts[b"paused_actions"] = (
+        info_fields[b"paused_reason"] = reason
+        info_fields[b"paused_actions"] = (
             b"all" if pausing.stops_everything() else b"write" if pausing.stops_writes() else b"none"
         )
-        facts[b"paused_timeout_milliseconds"] = left_ms
+        info_fields[b"paused_timeout_milliseconds"] = left_ms
 
-    def add_activity(self, facts: Facts) -> None:
+    def add_activity(self, info_fields: InfoFields) -> None:
         """Pipelines (commands per read), slow commands and hot keys."""
         engine = self.engine
         statistics = engine.statistics
         reads, commands = int(statistics.reads_processed), int(statistics.commands_processed)
         since_us = engine.turn.now_us - ACTIVE_CLIENT_US
-        facts[b"active_clients"] = sum(
+        info_fields[b"active_clients"] = sum(
             [1 for each in engine.clients.values() if each.last_interaction_us >= since_us]
         )
-        facts[b"io_thread_0"] = b"clients=%d,reads=%d,writes=%d" % (
+        info_fields[b"io_thread_0"] = b"clients=%d,reads=%d,writes=%d" % (
             len(engine.clients),
             reads,
             statistics.writes_processed,
         )
-        facts[b"total_client_processing_events"] = facts[b"avg_pipeline_length_cnt"] = reads
-        facts[b"avg_pipeline_length_sum"] = commands
-        facts[b"avg_pipeline_length"] = ratio(commands, reads)
+        info_fields[b"total_client_processing_events"] = info_fields[b"avg_pipeline_length_cnt"] = reads
+        info_fields[b"avg_pipeline_length_sum"] = commands
+        info_fields[b"avg_pipeline_length"] = ratio(commands, reads)
         slow = [(0, 0, 0), *engine.logs.slow_totals.values()]
-        facts[b"slowlog_commands_count"] = sum([totals[0] for totals in slow])
-        facts[b"slowlog_commands_time_ms_sum"] = ratio(sum([totals[1] for totals in slow]), 1000)
-        facts[b"slowlog_commands_time_ms_max"] = ratio(max([totals[2] for totals in slow]), 1000)
+        info_fields[b"slowlog_commands_count"] = sum([totals[0] for totals in slow])
+        info_fields[b"slowlog_commands_time_ms_sum"] = ratio(sum([totals[1] for totals in slow]), 1000)
+        info_fields[b"slowlog_commands_time_ms_max"] = ratio(max([totals[2] for totals in slow]), 1000)
         session = engine.logs.hot_keys
         if session is not None:
-            facts[b"hotkeys-tracking-active"] = 0 if session.stopped_ms else 1
-            facts[b"hotkeys-cmd-cpu-time"] = session.overhead_us // 1000
+            info_fields[b"hotkeys-tracking-active"] = 0 if session.stopped_ms else 1
+            info_fields[b"hotkeys-cmd-cpu-time"] = session.overhead_us // 1000
 
-    def add_loop(self, facts: Facts) -> None:
+    def add_loop(self, info_fields: InfoFields) -> None:
         """How busy the event loop is."""
         statistics = self.engine.statistics
         commands_us = sum(
             [int(command.total_us) for command in called_commands(self.engine.commands.by_name)]
         )
         cycles = statistics.cycles.rate()
-        facts[b"eventloop_cycles"] = statistics.loop_cycles
-        facts[b"eventloop_cycles_with_clients_processing"] = statistics.cycles_with_commands
-        facts[b"used_active_time_main_thread"] = f"{int(statistics.loop_us) / 1e6:.6f}".encode()
-        facts[b"eventloop_duration_sum"] = statistics.loop_us
-        facts[b"eventloop_duration_cmd_sum"] = max(0, commands_us - int(statistics.nested_us))
-        facts[b"instantaneous_eventloop_cycles_per_sec"] = cycles
-        facts[b"instantaneous_eventloop_duration_usec"] = statistics.cycles_us.rate() // max(1, cycles)
-        facts[b"eventloop_duration_aof_sum"] = statistics.aof_us
-        facts[b"eventloop_duration_cron_sum"] = statistics.timers_us
-        facts[b"eventloop_duration_max"] = statistics.longest_cycle_us
-        facts[b"eventloop_cmd_per_cycle_max"] = statistics.most_commands_in_cycle
+        info_fields[b"eventloop_cycles"] = statistics.loop_cycles
+        info_fields[b"eventloop_cycles_with_clients_processing"] = statistics.cycles_with_commands
+        info_fields[b"used_active_time_main_thread"] = f"{int(statistics.loop_us) / 1e6:.6f}".encode()
+        info_fields[b"eventloop_duration_sum"] = statistics.loop_us
+        info_fields[b"eventloop_duration_cmd_sum"] = max(0, commands_us - int(statistics.nested_us))
+        info_fields[b"instantaneous_eventloop_cycles_per_sec"] = cycles
+        info_fields[b"instantaneous_eventloop_duration_usec"] = statistics.cycles_us.rate() // max(1, cycles)
+        info_fields[b"eventloop_duration_aof_sum"] = statistics.aof_us
+        info_fields[b"eventloop_duration_cron_sum"] = statistics.timers_us
+        info_fields[b"eventloop_duration_max"] = statistics.longest_cycle_us
+        info_fields[b"eventloop_cmd_per_cycle_max"] = statistics.most_commands_in_cycle
 
-    def add_facts(self, facts: Facts) -> None:
+    def add_info_fields(self, info_fields: InfoFields) -> None:
         engine = self.engine
         statistics = engine.statistics
         compat = engine.limits.compat
         uptime_s = (engine.turn.now_us - statistics.started_us) // 1_000_000
-        facts[b"server_mode" if compat.says_valkey else b"redis_mode"] = engine.mode
-        facts[b"redis_version"] = compat.redis_version()
-        facts[b"server_name"] = compat.server
-        facts[b"valkey_version"] = compat.version
-        facts[b"server_time_usec"] = engine.turn.unix_us()
-        facts[b"uptime_in_seconds"] = uptime_s
-        facts[b"uptime_in_days"] = uptime_s // 86400
-        facts[b"lru_clock"] = (engine.turn.unix_us() // 1_000_000) & 0xFFFFFF
-        facts[b"hz"] = facts[b"clients_hz"] = facts[b"configured_hz"] = engine.config.settings.hz
-        facts[b"maxclients"] = engine.config.settings.maxclients
-        self.add_scripting(facts)
-        facts[b"config_file"] = engine.config.config_file
+        info_fields[b"server_mode" if compat.says_valkey else b"redis_mode"] = engine.mode
+        info_fields[b"redis_version"] = compat.redis_version()
+        info_fields[b"server_name"] = compat.server
+        info_fields[b"valkey_version"] = compat.version
+        info_fields[b"server_time_usec"] = engine.turn.unix_us()
+        info_fields[b"uptime_in_seconds"] = uptime_s
+        info_fields[b"uptime_in_days"] = uptime_s // 86400
+        info_fields[b"lru_clock"] = (engine.turn.unix_us() // 1_000_000) & 0xFFFFFF
+        info_fields[b"hz"] = info_fields[b"clients_hz"] = info_fields[b"configured_hz"] = (
+            engine.config.settings.hz
+        )
+        info_fields[b"maxclients"] = engine.config.settings.maxclients
+        self.add_scripting(info_fields)
+        info_fields[b"config_file"] = engine.config.config_file
         if engine.limits.compat.availability_zone:
-            facts[b"availability_zone"] = engine.config.settings.availability_zone
-        self.add_loop(facts)
-        self.add_pause(facts)
-        self.add_activity(facts)
-        self.add_counters(facts)
-        facts[b"connected_clients"] = len(engine.clients) - engine.backends.replication.count()
-        facts[b"blocked_clients"] = (
+            info_fields[b"availability_zone"] = engine.config.settings.availability_zone
+        self.add_loop(info_fields)
+        self.add_pause(info_fields)
+        self.add_activity(info_fields)
+        self.add_counters(info_fields)
+        info_fields[b"connected_clients"] = len(engine.clients) - engine.backends.replication.count()
+        info_fields[b"blocked_clients"] = (
             len(engine.waiting.rooms.clients) + len(engine.pausing.clients) + len(engine.pausing.released)
         )
-        facts[b"client_recent_max_input_buffer"] = max(
+        info_fields[b"client_recent_max_input_buffer"] = max(
             [int(statistics.input_buffer_peak), *statistics.input_buffer_peaks]
         )
-        facts[b"client_recent_max_output_buffer"] = max(
+        info_fields[b"client_recent_max_output_buffer"] = max(
             [int(statistics.output_buffer_peak), *statistics.output_buffer_peaks]
         )
-        facts[b"clients_in_timeout_table"] = sum(
+        info_fields[b"clients_in_timeout_table"] = sum(
             [1 for client in engine.waiting.rooms.clients.values() if client.blocked_until_ms]
         )
-        facts[b"pubsub_clients"] = sum([1 for client in engine.clients.values() if client.is_subscribed()])
-        facts[b"watching_clients"] = sum([1 for client in engine.clients.values() if client.watches])
-        facts[b"total_watched_keys"] = sum([len(room) for room in engine.watches.rooms])
-        facts[b"total_blocking_keys"] = engine.waiting.rooms.waiting_keys
-        facts[b"total_blocking_keys_on_nokey"] = engine.waiting.rooms.keys_awaited_to_go()
+        info_fields[b"pubsub_clients"] = sum(
+            [1 for client in engine.clients.values() if client.is_subscribed()]
+        )
+        info_fields[b"watching_clients"] = sum([1 for client in engine.clients.values() if client.watches])
+        info_fields[b"total_watched_keys"] = sum([len(room) for room in engine.watches.rooms])
+        info_fields[b"total_blocking_keys"] = engine.waiting.rooms.waiting_keys
+        info_fields[b"total_blocking_keys_on_nokey"] = engine.waiting.rooms.keys_awaited_to_go()
 
-    def add_counters(self, facts: Facts) -> None:
+    def add_counters(self, info_fields: InfoFields) -> None:
         engine = self.engine
         state, statistics, compat = engine.state, engine.statistics, engine.limits.compat
-        facts[b"rdb_changes_since_last_save"] = state.dirty
-        facts[b"total_connections_received"] = statistics.connections_received
-        facts[b"total_commands_processed"] = statistics.commands_processed
-        facts[b"instantaneous_ops_per_sec"] = statistics.operations.rate()
-        facts[b"total_net_input_bytes"] = statistics.input_bytes
-        facts[b"total_net_output_bytes"] = statistics.output_bytes
-        facts[b"instantaneous_input_kbps"] = ratio(statistics.input.rate(), 1024)
-        facts[b"instantaneous_output_kbps"] = ratio(statistics.output.rate(), 1024)
-        facts[b"rejected_connections"] = statistics.connections_rejected
-        facts[b"expired_keys"] = state.expired_keys
+        info_fields[b"rdb_changes_since_last_save"] = state.dirty
+        info_fields[b"total_connections_received"] = statistics.connections_received
+        info_fields[b"total_commands_processed"] = statistics.commands_processed
+        info_fields[b"instantaneous_ops_per_sec"] = statistics.operations.rate()
+        info_fields[b"total_net_input_bytes"] = statistics.input_bytes
+        info_fields[b"total_net_output_bytes"] = statistics.output_bytes
+        info_fields[b"instantaneous_input_kbps"] = ratio(statistics.input.rate(), 1024)
+        info_fields[b"instantaneous_output_kbps"] = ratio(statistics.output.rate(), 1024)
+        info_fields[b"rejected_connections"] = statistics.connections_rejected
+        info_fields[b"expired_keys"] = state.expired_keys
         if state.may_need_newer_rdb:
-            facts[b"gossamer_newer_data"] = 1
-        facts[b"slave_expires_tracked_keys"] = engine.own_expiring.count()
+            info_fields[b"gossamer_newer_data"] = 1
+        info_fields[b"slave_expires_tracked_keys"] = engine.own_expiring.count()
         if state.expired_fields > 0 or compat.expires_fields:
-            facts[b"expired_fields"] = facts[b"expired_subkeys"] = state.expired_fields
-        facts[b"expired_keys_active"] = state.expired_keys_active
-        facts[b"expired_subkeys_active"] = state.expired_fields_active
-        facts[b"expired_keys_with_volatile_items_stale_perc"] = f"{state.stale_hashes_percent:.2f}".encode()
-        facts[b"expired_stale_perc"] = f"{state.expired_stale_percent:.2f}".encode()
-        facts[b"expired_time_cap_reached_count"] = state.expired_time_cap_reached
-        facts[b"evicted_keys"] = state.evicted_keys
-        facts[b"active_defrag_running"] = state.defrag_share
-        facts[b"active_defrag_hits"] = state.defrag_hits
-        facts[b"active_defrag_misses"] = state.defrag_misses
-        facts[b"total_active_defrag_time"] = state.defrag_us // 1000
-        facts[b"dump_payload_sanitizations"] = state.payloads_sanitized
-        facts[b"evicted_clients"] = statistics.evicted_clients
-        facts[b"total_forks"] = statistics.forks
-        facts[b"latest_fork_usec"] = statistics.latest_fork_us
-        facts[b"lazyfree_pending_objects"] = state.lazyfree.pending()
-        facts[b"lazyfreed_objects"] = state.lazyfree.freed_objects
-        facts[b"keyspace_hits"] = state.hits
-        facts[b"keyspace_misses"] = state.misses
-        facts[b"pubsub_channels"] = len(engine.pubsub.channels)
-        facts[b"pubsub_patterns"] = len(engine.pubsub.patterns)
-        facts[b"pubsubshard_channels"] = len(engine.pubsub.shard_channels)
+            info_fields[b"expired_fields"] = info_fields[b"expired_subkeys"] = state.expired_fields
+        info_fields[b"expired_keys_active"] = state.expired_keys_active
+        info_fields[b"expired_subkeys_active"] = state.expired_fields_active
+        info_fields[b"expired_keys_with_volatile_items_stale_perc"] = (
+            f"{state.stale_hashes_percent:.2f}".encode()
+        )
+        info_fields[b"expired_stale_perc"] = f"{state.expired_stale_percent:.2f}".encode()
+        info_fields[b"expired_time_cap_reached_count"] = state.expired_time_cap_reached
+        info_fields[b"evicted_keys"] = state.evicted_keys
+        info_fields[b"active_defrag_running"] = state.defrag_share
+        info_fields[b"active_defrag_hits"] = state.defrag_hits
+        info_fields[b"active_defrag_misses"] = state.defrag_misses
+        info_fields[b"total_active_defrag_time"] = state.defrag_us // 1000
+        info_fields[b"dump_payload_sanitizations"] = state.payloads_sanitized
+        info_fields[b"evicted_clients"] = statistics.evicted_clients
+        info_fields[b"total_forks"] = statistics.forks
+        info_fields[b"latest_fork_usec"] = statistics.latest_fork_us
+        info_fields[b"lazyfree_pending_objects"] = state.lazyfree.pending()
+        info_fields[b"lazyfreed_objects"] = state.lazyfree.freed_objects
+        info_fields[b"keyspace_hits"] = state.hits
+        info_fields[b"keyspace_misses"] = state.misses
+        info_fields[b"pubsub_channels"] = len(engine.pubsub.channels)
+        info_fields[b"pubsub_patterns"] = len(engine.pubsub.patterns)
+        info_fields[b"pubsubshard_channels"] = len(engine.pubsub.shard_channels)
         tracking = engine.tracking
-        facts[b"tracking_clients"] = tracking.tracking_clients
-        facts[b"tracking_total_keys"] = len(tracking.table)
-        facts[b"tracking_total_items"] = tracking.items
-        facts[b"tracking_total_prefixes"] = len(tracking.prefixes)
+        info_fields[b"tracking_clients"] = tracking.tracking_clients
+        info_fields[b"tracking_total_keys"] = len(tracking.table)
+        info_fields[b"tracking_total_items"] = tracking.items
+        info_fields[b"tracking_total_prefixes"] = len(tracking.prefixes)
         denials = engine.acl.log.denials
-        facts[b"acl_access_denied_cmd"] = denials[DENIED_COMMAND]
-        facts[b"acl_access_denied_key"] = denials[DENIED_KEY]
-        facts[b"acl_access_denied_auth"] = denials[DENIED_AUTHENTICATION]
-        facts[b"acl_access_denied_channel"] = denials[DENIED_CHANNEL]
-        facts[b"acl_access_denied_db"] = denials[DENIED_DATABASE]
-        facts[b"acl_access_denied_tls_cert"] = denials[DENIED_CERTIFICATE]
-        facts[b"total_error_replies"] = statistics.error_replies
-        facts[b"total_reads_processed"] = statistics.reads_processed
-        facts[b"total_writes_processed"] = statistics.writes_processed
-        facts[b"client_query_buffer_limit_disconnections"] = statistics.query_buffer_limit_disconnections
-        facts[b"unexpected_error_replies"] = statistics.unexpected_error_replies
-        facts[b"client_output_buffer_limit_disconnections"] = statistics.output_buffer_limit_disconnections
-        facts[b"repl_backlog_size"] = engine.config.settings.repl_backlog_size
+        info_fields[b"acl_access_denied_cmd"] = denials[DENIED_COMMAND]
+        info_fields[b"acl_access_denied_key"] = denials[DENIED_KEY]
+        info_fields[b"acl_access_denied_auth"] = denials[DENIED_AUTHENTICATION]
+        info_fields[b"acl_access_denied_channel"] = denials[DENIED_CHANNEL]
+        info_fields[b"acl_access_denied_db"] = denials[DENIED_DATABASE]
+        info_fields[b"acl_access_denied_tls_cert"] = denials[DENIED_CERTIFICATE]
+        info_fields[b"total_error_replies"] = statistics.error_replies
+        info_fields[b"total_reads_processed"] = statistics.reads_processed
+        info_fields[b"total_writes_processed"] = statistics.writes_processed
+        info_fields[b"client_query_buffer_limit_disconnections"] = (
+            statistics.query_buffer_limit_disconnections
+        )
+        info_fields[b"unexpected_error_replies"] = statistics.unexpected_error_replies
+        info_fields[b"client_output_buffer_limit_disconnections"] = (
+            statistics.output_buffer_limit_disconnections
+        )
+        info_fields[b"repl_backlog_size"] = engine.config.settings.repl_backlog_size
         maxmemory = engine.config.settings.maxmemory
-        facts[b"maxmemory"] = maxmemory
-        facts[b"maxmemory_human"] = human_bytes(maxmemory)
-        facts[b"maxmemory_policy"] = engine.config.settings.maxmemory_policy
+        info_fields[b"maxmemory"] = maxmemory
+        info_fields[b"maxmemory_human"] = human_bytes(maxmemory)
+        info_fields[b"maxmemory_policy"] = engine.config.settings.maxmemory_policy
 
 
 def command_lines(engine: Engine) -> list[bytes]:
@@ -315,7 +325,7 @@ def keyspace_lines(engine: Engine) -> list[bytes]:
     return lines
 
 
-def section_lines(engine: Engine, section: bytes, facts: Facts) -> list[bytes]:
+def section_lines(engine: Engine, section: bytes, info_fields: InfoFields) -> list[bytes]:
     """The lines of one section, without its headline."""
     if section == b"commandstats":
         return command_lines(engine)
@@ -340,20 +350,20 @@ def section_lines(engine: Engine, section: bytes, facts: Facts) -> list[bytes]:
     lines: list[bytes] = []
     for field in fields_of(section, engine.limits.compat):
         if field.name == b"slave*":
-            lines += replica_lines(facts)
+            lines += replica_lines(info_fields)
             continue
-        value = facts.get(field.name, field.default)
+        value = info_fields.get(field.name, field.default)
         if value is not None:
             lines.append(field.name + b":" + (value if isinstance(value, bytes) else b"%d" % value))
     return lines
 
 
-def replica_lines(facts: Facts) -> list[bytes]:
+def replica_lines(info_fields: InfoFields) -> list[bytes]:
     """slave0, slave1 and so on, as many as there are."""
     lines: list[bytes] = []
     while True:
         name = b"slave%d" % len(lines)
-        text = facts.get(name)
+        text = info_fields.get(name)
         if not isinstance(text, bytes):
             return lines
         lines.append(name + b":" + text)
@@ -375,10 +385,10 @@ def wanted_sections(words: list[bytes], compat: Compat) -> list[bytes]:
 
 def info_text(engine: Engine, words: list[bytes]) -> bytes:
     """The whole answer of INFO."""
-    facts = engine.backends.facts()
+    info_fields = engine.backends.info_fields()
     parts: list[bytes] = []
     for section in wanted_sections(words, engine.limits.compat):
-        lines = section_lines(engine, section, facts)
+        lines = section_lines(engine, section, info_fields)
         title = TITLES.get(section, section.capitalize())
         parts.append(b"# " + title + b"\r\n" + b"".join([line + b"\r\n" for line in lines]))
     return b"\r\n".join(parts + module_sections(engine, [word.lower() for word in words]))

@@ -8,7 +8,7 @@ from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.commands.table import Command, KeySpec
 from gossamer.engine.engine import Caller
-from gossamer.engine.interfaces import Facts
+from gossamer.engine.interfaces import InfoFields
 from gossamer.resp.errors import SYNTAX
 
 
@@ -31,10 +31,10 @@ def memory_usage(client: Caller, argv: list[bytes]) -> None:
 
 def memory_stats(client: Caller, argv: list[bytes]) -> None:
     engine = client.engine
-    facts = engine.backends.facts()
+    info_fields = engine.backends.info_fields()
     has_hashtables: bool = engine.limits.compat.memory_stats_hashtables
     databases = [database for database in engine.keyspace.databases if database.size() > 0]
-    before, behind = memory_rows(facts, int(engine.keyspace.size()))
+    before, behind = memory_rows(info_fields, int(engine.keyspace.size()))
     before = [row for row in before if engine.limits.compat.has(ROW_MARKS.get(row[0], ""))]
     leading = len(before)
     if has_hashtables:
@@ -84,42 +84,42 @@ ROW_MARKS: Final = {
 MemoryRows = list[tuple[bytes, int | float]]
 
 
-def memory_rows(facts: Facts, keys: int) -> tuple[MemoryRows, MemoryRows]:
+def memory_rows(info_fields: InfoFields, keys: int) -> tuple[MemoryRows, MemoryRows]:
     """The figures of MEMORY STATS that stand before those of the databases, and those behind them."""
-    used = number(facts, b"used_memory")
-    peak = number(facts, b"used_memory_peak")
-    startup = number(facts, b"used_memory_startup")
-    resident = number(facts, b"used_memory_rss")
-    dataset = number(facts, b"used_memory_dataset")
+    used = number(info_fields, b"used_memory")
+    peak = number(info_fields, b"used_memory_peak")
+    startup = number(info_fields, b"used_memory_startup")
+    resident = number(info_fields, b"used_memory_rss")
+    dataset = number(info_fields, b"used_memory_dataset")
     before: MemoryRows = [
         (b"peak.allocated", peak),
         (b"total.allocated", used),
         (b"startup.allocated", startup),
-        (b"replication.backlog", number(facts, b"mem_replication_backlog")),
-        (b"replica.fullsync.buffer", number(facts, b"mem_replica_full_sync_buffer")),
-        (b"replicas.repl.buffer", number(facts, b"mem_replicas_repl_buffer")),
-        (b"clients.slaves", number(facts, b"mem_clients_slaves")),
-        (b"clients.normal", number(facts, b"mem_clients_normal")),
-        (b"clients.normal.shared", number(facts, b"mem_clients_normal_shared")),
-        (b"clients.normal.unshared", number(facts, b"mem_clients_normal_unshared")),
-        (b"cluster.links", number(facts, b"mem_cluster_links")),
-        (b"cluster.slot_import", number(facts, b"mem_cluster_slot_import")),
-        (b"cluster.slot_export", number(facts, b"mem_cluster_slot_export")),
-        (b"aof.buffer", number(facts, b"mem_aof_buffer")),
-        (b"lua.caches", number(facts, b"used_memory_scripts_eval")),
-        (b"functions.caches", number(facts, b"used_memory_functions")),
-        (b"script.VMs", number(facts, b"used_memory_vm_total")),
+        (b"replication.backlog", number(info_fields, b"mem_replication_backlog")),
+        (b"replica.fullsync.buffer", number(info_fields, b"mem_replica_full_sync_buffer")),
+        (b"replicas.repl.buffer", number(info_fields, b"mem_replicas_repl_buffer")),
+        (b"clients.slaves", number(info_fields, b"mem_clients_slaves")),
+        (b"clients.normal", number(info_fields, b"mem_clients_normal")),
+        (b"clients.normal.shared", number(info_fields, b"mem_clients_normal_shared")),
+        (b"clients.normal.unshared", number(info_fields, b"mem_clients_normal_unshared")),
+        (b"cluster.links", number(info_fields, b"mem_cluster_links")),
+        (b"cluster.slot_import", number(info_fields, b"mem_cluster_slot_import")),
+        (b"cluster.slot_export", number(info_fields, b"mem_cluster_slot_export")),
+        (b"aof.buffer", number(info_fields, b"mem_aof_buffer")),
+        (b"lua.caches", number(info_fields, b"used_memory_scripts_eval")),
+        (b"functions.caches", number(info_fields, b"used_memory_functions")),
+        (b"script.VMs", number(info_fields, b"used_memory_vm_total")),
     ]
     behind: MemoryRows = [
-        (b"overhead.total", number(facts, b"used_memory_overhead")),
+        (b"overhead.total", number(info_fields, b"used_memory_overhead")),
         (b"keys.count", keys),
         (b"keys.bytes-per-key", (used - startup) // keys if keys else 0),
         (b"dataset.bytes", dataset),
         (b"dataset.percentage", 100.0 * dataset / max(1, used - startup)),
         (b"peak.percentage", 100.0 * used / max(1, peak)),
-        (b"allocator.allocated", number(facts, b"allocator_allocated")),
-        (b"allocator.active", number(facts, b"allocator_active")),
-        (b"allocator.resident", number(facts, b"allocator_resident")),
+        (b"allocator.allocated", number(info_fields, b"allocator_allocated")),
+        (b"allocator.active", number(info_fields, b"allocator_active")),
+        (b"allocator.resident", number(info_fields, b"allocator_resident")),
         (b"allocator-fragmentation.ratio", 1.0),
         (b"allocator-fragmentation.bytes", 0),
         (b"allocator-rss.ratio", 1.0),
@@ -132,21 +132,21 @@ def memory_rows(facts: Facts, keys: int) -> tuple[MemoryRows, MemoryRows]:
     return before, behind
 
 
-def number(facts: Facts, name: bytes) -> int:
-    value = facts.get(name, 0)
+def number(info_fields: InfoFields, name: bytes) -> int:
+    value = info_fields.get(name, 0)
     return value if isinstance(value, int) else 0
 
 
 def memory_doctor(client: Caller, argv: list[bytes]) -> None:
-    facts = client.engine.backends.facts()
-    used = number(facts, b"used_memory")
-    resident = number(facts, b"allocator_resident")
+    info_fields = client.engine.backends.info_fields()
+    used = number(info_fields, b"used_memory")
+    resident = number(info_fields, b"allocator_resident")
     findings: list[str] = []
     if used and resident / used > 1.4 and resident - used > 10 << 20:
         findings.append(
             f"Resident memory is {resident / used:.2f} times what is in use: memory was freed recently."
         )
-    if used and number(facts, b"used_memory_peak") / used > 1.5:
+    if used and number(info_fields, b"used_memory_peak") / used > 1.5:
         findings.append("The peak was more than half above what is in use now.")
     text = "\n".join(findings) if findings else "Nothing about the use of memory stands out."
     client.reply.verbatim(b"txt", text.encode() + b"\n")

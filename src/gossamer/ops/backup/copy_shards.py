@@ -30,7 +30,7 @@ from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.replica_feed import Gap, ReplicaFeed
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
 from gossamer.ops.data.router import PATIENCE_S, SystemRouter
-from gossamer.ops.data.server_facts import info_of, number_in
+from gossamer.ops.data.server_info import info_of, number_in
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.data.write_stream import WriteStream, first_database
 

@@ -29,7 +29,7 @@ from gossamer.ops.data.live_source import READ_FAILURES, LiveSource
 from gossamer.ops.data.reader import Discarding
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
-from gossamer.ops.data.server_facts import check_count, counts_by_database, info_of
+from gossamer.ops.data.server_info import check_count, counts_by_database, info_of
 from gossamer.ops.data.shards import SlotsMoved, check_coverage, data_shards
 from gossamer.ops.stores.encryption import SealedWriter
 from gossamer.ops.stores.stores import Store, StoreError

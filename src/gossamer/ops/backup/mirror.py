@@ -26,7 +26,7 @@ from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.router import PATIENCE_S, Interrupted, Link, Request
 from gossamer.ops.data.series_rules import RULES, linked_keys, recover_rules
-from gossamer.ops.data.server_facts import libraries_of, search_indexes_of
+from gossamer.ops.data.server_info import libraries_of, search_indexes_of
 from gossamer.ops.data.shards import SlotsMoved, with_nodes
 from gossamer.ops.data.sides import live_side
 from gossamer.ops.data.writer import KeyWriter

@@ -23,7 +23,7 @@ from gossamer.ops.common.discovery import (
     read_cluster,
 )
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.data.server_facts import counts_by_database, info_of
+from gossamer.ops.data.server_info import counts_by_database, info_of
 from gossamer.ops.data.shards import candidates
 
 REDISCOVER_S: Final = 10.0

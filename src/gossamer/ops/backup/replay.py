@@ -19,7 +19,7 @@ from gossamer.ops.backup.scratch import ANSWER_S, POLL_S, START_S, ScratchServer
 from gossamer.ops.data.dataset import Part
 from gossamer.ops.data.extras import ModuleRecord
 from gossamer.ops.data.reader import Discarding
-from gossamer.ops.data.server_facts import counts_by_database
+from gossamer.ops.data.server_info import counts_by_database
 from gossamer.ops.data.write_stream import WriteStream, first_database
 from gossamer.rdb.entries import EntryReader
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES

@@ -29,7 +29,7 @@ from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import NoDatabase, Router, SystemRouter
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
 from gossamer.ops.data.series_rules import RULES, recover_rules
-from gossamer.ops.data.server_facts import databases_of, info_of
+from gossamer.ops.data.server_info import databases_of, info_of
 from gossamer.ops.data.writer import KeyWriter, TrialWriter
 
 BATCH_KEYS: Final = 100

@@ -19,7 +19,7 @@ from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, address_at
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import Node
 from gossamer.ops.common.targets import Address
-from gossamer.ops.data.server_facts import libraries_of
+from gossamer.ops.data.server_info import libraries_of
 
 BANISHED_S: Final = 60.0  # how long nodes do not accept a forgotten node again
 QUIET_S: Final = 2.0  # long enough for gossip that was already on its way

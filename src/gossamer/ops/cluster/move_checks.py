@@ -12,7 +12,7 @@ from gossamer.ops.cluster.view import ClusterView, Member, counts, counts_by_dat
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.progress import size_text
 from gossamer.ops.data.dataset import library_name
-from gossamer.ops.data.server_facts import libraries_of, number_in, subfields
+from gossamer.ops.data.server_info import libraries_of, number_in, subfields
 
 MEMORY_MARGIN: Final = 1.25  # sizes are estimates, and an eviction cannot be undone
 BUFFER_BYTES: Final = 1 << 20

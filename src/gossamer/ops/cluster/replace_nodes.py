@@ -34,7 +34,7 @@ from gossamer.ops.cluster.view import POLL_S, ClusterView, Member, NoCluster, jo
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.targets import Address
-from gossamer.ops.data.server_facts import expiring_hashes, number_in
+from gossamer.ops.data.server_info import expiring_hashes, number_in
 
 COMMON_RDB_VERSION: Final = 11  # the version that Valkey sends to older replicas and to Redis
 SYNC_ATTEMPTS: Final = 5

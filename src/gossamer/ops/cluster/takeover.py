@@ -18,7 +18,7 @@ from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, wait_for
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.discovery import as_list, divergence_in
-from gossamer.ops.data.server_facts import Server, info_of, number_in
+from gossamer.ops.data.server_info import Server, info_of, number_in
 
 MANUAL_FAILOVER_S: Final = 6.0  # nodes give up a manual failover after 5 s
 ASK_AGAIN_S: Final = 0.5

@@ -19,7 +19,7 @@ from typing import Final
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, info_fields, text_of
 from gossamer.ops.common.discovery import OTHER_SERVER, SLOTS, Connect, Node, parse_nodes
 from gossamer.ops.common.targets import Access, Address
-from gossamer.ops.data.server_facts import databases_of, number_in
+from gossamer.ops.data.server_info import databases_of, number_in
 from gossamer.resp.reply_reader import ErrorReply
 
 POLL_S: Final = 0.05

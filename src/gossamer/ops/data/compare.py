@@ -28,7 +28,7 @@ from gossamer.ops.data.key_reader import KeyReader, make_entry
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.series_rules import RULES
-from gossamer.ops.data.server_facts import libraries_of
+from gossamer.ops.data.server_info import libraries_of
 from gossamer.ops.data.sides import Side
 from gossamer.rdb.conversion import Losses
 from gossamer.rdb.entries import Entry

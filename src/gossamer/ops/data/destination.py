@@ -27,13 +27,13 @@ from gossamer.ops.data.digest import ends_ms
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.router import TRANSIENT, Link, NoDatabase, Router
-from gossamer.ops.data.server_facts import counts_by_database, info_of, libraries_of, number_in
+from gossamer.ops.data.server_info import counts_by_database, info_of, libraries_of, number_in
 from gossamer.ops.data.writer import KeyWriter
 from gossamer.rdb.conversion import Losses
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.format import TYPE_HASH_2
 from gossamer.rdb.input import Input
-from gossamer.rdb.measure import FactsVisitor, Measurer
+from gossamer.rdb.measure import KeyStatsVisitor, Measurer
 from gossamer.rdb.reader import KeyAttributes
 
 CLOCK_TOLERANCE_MS: Final = 1000
@@ -50,10 +50,10 @@ def memory_needed(entry: Entry) -> int:
     """An estimate for the key itself, and for its request in the server's buffers."""
     attributes = KeyAttributes()
     attributes.value_type = entry.value_type
-    measurer = Measurer(FactsVisitor(), False, False)
+    measurer = Measurer(KeyStatsVisitor(), False, False)
     measurer.is_valkey_file = entry.value_type == TYPE_HASH_2
     measurer.take(Input(entry.value), entry.key, attributes)
-    return int(measurer.facts.memory_bytes) + len(entry.value) + KEY_OVERHEAD_BYTES
+    return int(measurer.stats.memory_bytes) + len(entry.value) + KEY_OVERHEAD_BYTES
 
 
 class Census:

@@ -9,7 +9,7 @@ from gossamer.ops.common.client import Refused, Reply, pairs, text_of
 from gossamer.ops.data.dataset import Scope
 from gossamer.ops.data.extras import LOST_MODULE_DATA, Commands, Extras
 from gossamer.ops.data.router import TRANSIENT, Link, Router
-from gossamer.ops.data.server_facts import search_indexes_of
+from gossamer.ops.data.server_info import search_indexes_of
 from gossamer.rdb.conversion import Losses
 
 PROBE: Final = b"gossamer:restore:probe"

@@ -19,7 +19,7 @@ from gossamer.ops.data.replica_snapshot import (
     SnapshotRefused,
 )
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
-from gossamer.ops.data.server_facts import databases_of, info_of
+from gossamer.ops.data.server_info import databases_of, info_of
 from gossamer.ops.data.shards import Layout, candidates, is_current
 
 READ_FAILURES: Final = (Unreachable, Refused, SnapshotRefused, CorruptError, DataError)

@@ -26,7 +26,7 @@ from gossamer.ops.common.console import complain
 from gossamer.ops.common.discovery import Connect, Node, divergence_in
 from gossamer.ops.common.targets import Access
 from gossamer.ops.data.replica_snapshot import KNOWN_VERSION, LINE_MAX_BYTES, ReplicaSnapshot, SnapshotRefused
-from gossamer.ops.data.server_facts import info_of, may_mix_databases
+from gossamer.ops.data.server_info import info_of, may_mix_databases
 from gossamer.ops.data.shards import has_other_history, info_if_reachable
 
 ACKNOWLEDGE_S: Final = 1.0

@@ -18,7 +18,7 @@ from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.router import Router
 from gossamer.ops.data.series_rules import RULES, recover_rules
-from gossamer.ops.data.server_facts import (
+from gossamer.ops.data.server_info import (
     check_count,
     databases_of,
     expiring_hashes,

@@ -6,7 +6,7 @@ from gossamer.base.crc16 import key_slot
 from gossamer.ops.common.client import Refused, pairs
 from gossamer.ops.data.dataset import Ledger, Name, label
 from gossamer.ops.data.router import Router
-from gossamer.ops.data.server_facts import info_of
+from gossamer.ops.data.server_info import info_of
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES, TYPE_MODULE_2, VERSION_OLDEST_WRITTEN
 from gossamer.rdb.input import Input

@@ -22,7 +22,7 @@ from gossamer.ops.common.discovery import (
 )
 from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.data.dataset import DataError
-from gossamer.ops.data.server_facts import info_of, may_mix_databases, number_in, subfields
+from gossamer.ops.data.server_info import info_of, may_mix_databases, number_in, subfields
 
 SLOTS_SHOWN: Final = 5
 CATCH_UP_S: Final = 3.0

@@ -19,7 +19,7 @@ from gossamer.ops.data.dataset import (
 )
 from gossamer.ops.data.live_source import LiveSource, is_forbidden
 from gossamer.ops.data.router import Router, SystemRouter
-from gossamer.ops.data.server_facts import libraries_of, search_data_of
+from gossamer.ops.data.server_info import libraries_of, search_data_of
 
 
 @dataclass

@@ -21,7 +21,7 @@ from gossamer.ops.data.extras import Extras, sequel_of
 from gossamer.ops.data.sources import Source
 from gossamer.rdb.entries import skip_value
 from gossamer.rdb.input import Input
-from gossamer.rdb.measure import FactsVisitor, KeyFilter, Measurer
+from gossamer.rdb.measure import KeyFilter, KeyStatsVisitor, Measurer
 from gossamer.rdb.reader import KeyAttributes, Passer, Reader, Visitor
 
 SERVERS: Final = ("auto", "redis", "valkey")  # whose memory sizes to report; auto: the writer's
@@ -147,7 +147,7 @@ def read_source(source: Source, passer: Passer, head: Head, progress: Progress) 
 
 def measure_source(
     source: Source,
-    visitor: FactsVisitor,
+    visitor: KeyStatsVisitor,
     progress: Progress,
     keys: KeyFilter | None = None,
     in_detail: bool = False,

@@ -25,7 +25,7 @@ from gossamer.cluster.routing import Router
 from gossamer.cluster.wire import Message
 from gossamer.config.config import Config
 from gossamer.engine.engine import Engine
-from gossamer.engine.interfaces import Facts, WriteFeed
+from gossamer.engine.interfaces import InfoFields, WriteFeed
 from gossamer.engine.pausing import BY_FAILOVER
 from gossamer.replication.primary_link import NO_PRIMARY, PrimaryLink
 from gossamer.server.cluster.bus import Bus, BusConnection
@@ -253,7 +253,7 @@ class ClusterNode:
         engine.mode = b"cluster"
         engine.keyspace.keep_by_slot()
         engine.tracking.by_slot = {}
-        engine.backends.fact_sources.append(self.add_facts)
+        engine.backends.info_sources.append(self.add_info_fields)
         self.follow_config()
         self.machine.start(self.now_ms())
 
@@ -485,22 +485,24 @@ class ClusterNode:
             transport = tls.new_transport(self.server_tls)
         connection.connection.begin(sock, transport)
 
-    def add_facts(self, facts: Facts) -> None:
+    def add_info_fields(self, info_fields: InfoFields) -> None:
         """The fields of INFO about the cluster."""
         connections = self.bus.connections
         jobs = self.router.slot_jobs
         sources = [job.client for job in jobs.jobs if job.client is not None]
-        facts[b"mem_cluster_slot_import"] = sum([source.transport.input_bytes() for source in sources])
-        facts[b"mem_cluster_slot_export"] = sum(
+        info_fields[b"mem_cluster_slot_import"] = sum([source.transport.input_bytes() for source in sources])
+        info_fields[b"mem_cluster_slot_export"] = sum(
             [each.connection.unsent.size for each in self.export_links.exports]
         )
-        facts[b"mem_cluster_slot_migration_input_buffer"] = facts[b"mem_cluster_slot_import"]
-        facts[b"mem_cluster_slot_migration_output_buffer"] = facts[b"mem_cluster_slot_export"]
-        facts[b"total_net_cluster_slot_import_bytes"] = jobs.imported_bytes
-        facts[b"total_net_cluster_slot_export_bytes"] = self.export_links.sent_bytes
-        facts[b"cluster_enabled"] = 1
-        facts[b"cluster_connections"] = len(connections)
-        facts[b"mem_cluster_links"] = sum([connection.memory_bytes() for connection in connections.values()])
+        info_fields[b"mem_cluster_slot_migration_input_buffer"] = info_fields[b"mem_cluster_slot_import"]
+        info_fields[b"mem_cluster_slot_migration_output_buffer"] = info_fields[b"mem_cluster_slot_export"]
+        info_fields[b"total_net_cluster_slot_import_bytes"] = jobs.imported_bytes
+        info_fields[b"total_net_cluster_slot_export_bytes"] = self.export_links.sent_bytes
+        info_fields[b"cluster_enabled"] = 1
+        info_fields[b"cluster_connections"] = len(connections)
+        info_fields[b"mem_cluster_links"] = sum(
+            [connection.memory_bytes() for connection in connections.values()]
+        )
 
     # -- pub/sub ------------------------------------------------------------------------------------------
 

@@ -17,7 +17,7 @@ from mypy_extensions import i64
 from gossamer.base.numbers import leading_integer
 from gossamer.base.rng import Random64
 from gossamer.config.config import Config
-from gossamer.engine.interfaces import Facts
+from gossamer.engine.interfaces import InfoFields
 from gossamer.engine.migration_door import MigrationTarget, MigrationTargets, TargetLost
 from gossamer.server.network.connection import TlsError
 
@@ -140,8 +140,8 @@ class SocketTargets(MigrationTargets):
         if self.kept:
             self.close_idle()
 
-    def add_facts(self, facts: Facts) -> None:
-        facts[b"migrate_cached_sockets"] = len(self.kept)
+    def add_info_fields(self, info_fields: InfoFields) -> None:
+        info_fields[b"migrate_cached_sockets"] = len(self.kept)
 
     def close_idle(self) -> None:
         """Close the connections that no MIGRATE has used for IDLE_S."""

@@ -12,7 +12,7 @@ from mypy_extensions import i64
 from gossamer.base.errors import ConfigError, TlsConfigError
 from gossamer.config.config import Config
 from gossamer.engine.engine import Engine
-from gossamer.engine.interfaces import Facts
+from gossamer.engine.interfaces import InfoFields
 from gossamer.server.log import Log
 from gossamer.server.loop import EARLY_FLUSH_BYTES, GATHER_BYTES, Loop
 from gossamer.server.network.certificate_reload import CertificateReload
@@ -162,10 +162,10 @@ class Reception:
         self.tls_context = tls.server_context(self.config)
         self.certificates = certificates.configured_certificates(self.config)
 
-    def add_facts(self, facts: Facts) -> None:
+    def add_info_fields(self, info_fields: InfoFields) -> None:
         for role, (expires_s, serial) in self.certificates.items():
-            facts[b"tls_" + role + b"_cert_serial"] = serial
-            facts[b"tls_" + role + b"_cert_expires_in_seconds"] = max(
+            info_fields[b"tls_" + role + b"_cert_serial"] = serial
+            info_fields[b"tls_" + role + b"_cert_expires_in_seconds"] = max(
                 0, expires_s - int(self.engine.state.now_ms) // 1000
             )
 

@@ -11,7 +11,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.clock import Clock
-from gossamer.engine.interfaces import Facts
+from gossamer.engine.interfaces import InfoFields
 from gossamer.server.process.children import unshared_bytes
 
 FIELDS: Final = struct.Struct(
@@ -45,13 +45,15 @@ class ChildProgress:
             counted_us = now_us
         FIELDS.pack_into(self.shared, 0, int(keys), copied, peak, counted_us)
 
-    def add_facts(self, facts: Facts) -> None:
+    def add_info_fields(self, info_fields: InfoFields) -> None:
         if not self.runs:
             return
         written, copied, peak, counted_us = FIELDS.unpack_from(self.shared)
-        facts[b"current_save_keys_processed"] = written
-        facts[b"current_save_keys_total"] = int(self.keys)
-        facts[b"current_fork_perc"] = f"{100 * written / max(1, int(self.keys)):.2f}".encode()
-        facts[b"current_cow_size"] = copied
-        facts[b"current_cow_peak"] = peak
-        facts[b"current_cow_size_age"] = (int(self.clock.now_us()) - counted_us) // 1_000_000 if copied else 0
+        info_fields[b"current_save_keys_processed"] = written
+        info_fields[b"current_save_keys_total"] = int(self.keys)
+        info_fields[b"current_fork_perc"] = f"{100 * written / max(1, int(self.keys)):.2f}".encode()
+        info_fields[b"current_cow_size"] = copied
+        info_fields[b"current_cow_peak"] = peak
+        info_fields[b"current_cow_size_age"] = (
+            (int(self.clock.now_us()) - counted_us) // 1_000_000 if copied else 0
+        )

@@ -19,7 +19,7 @@ class TimedProcesses(Processes):
         self.engine: Engine = engine
         self.inner: Processes = inner
         self.progress: ChildProgress = ChildProgress(engine.clock)
-        engine.backends.fact_sources.append(self.progress.add_facts)
+        engine.backends.info_sources.append(self.progress.add_info_fields)
 
     def own_id(self) -> i64:
         return self.inner.own_id()

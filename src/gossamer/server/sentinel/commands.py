@@ -16,7 +16,7 @@ from gossamer.engine.observation import command_commands
 from gossamer.engine.observation.info import section_lines
 from gossamer.sentinel import commands as machine_commands
 from gossamer.sentinel import settings
-from gossamer.sentinel.facts import sentinel_lines
+from gossamer.sentinel.info import sentinel_lines
 from gossamer.sentinel.machine import Sentinel
 
 SECTIONS: Final = (b"server", b"clients", b"stats", b"cpu", b"sentinel")
@@ -69,7 +69,7 @@ class SentinelInfo:
         wanted = [word.lower() for word in words]
         if not wanted or any([word in ALL_SECTIONS for word in wanted]):
             wanted = list(SECTIONS)
-        facts = self.engine.backends.facts()
+        info_fields = self.engine.backends.info_fields()
         parts: list[bytes] = []
         for name in SECTIONS:
             if name not in wanted:
@@ -77,7 +77,7 @@ class SentinelInfo:
             if name == b"sentinel":
                 lines = sentinel_lines(self.machine, self.now_ms())
             else:
-                lines = section_lines(self.engine, name, facts)
+                lines = section_lines(self.engine, name, info_fields)
             title = b"CPU" if name == b"cpu" else name.capitalize()
             parts.append(b"# " + title + b"\r\n" + b"".join([line + b"\r\n" for line in lines]))
         return b"\r\n".join(parts)

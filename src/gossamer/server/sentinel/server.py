@@ -21,12 +21,12 @@ from gossamer.engine.cron import Cron
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import EngineHooks
 from gossamer.engine.memory import MemoryAccount
-from gossamer.engine.observation.info import EngineFacts
+from gossamer.engine.observation.info import EngineInfo
 from gossamer.sentinel.config import SentinelConfig
 from gossamer.sentinel.machine import Sentinel
 from gossamer.server.clock import SystemClock
-from gossamer.server.facts import ProcessFacts
 from gossamer.server.host import Host
+from gossamer.server.info import ProcessInfo
 from gossamer.server.log import Log
 from gossamer.server.loop import Loop, LoopHooks
 from gossamer.server.network.listening import Listening
@@ -129,8 +129,13 @@ class SentinelServer:
     def listen(self) -> None:
         """Open every listening socket; raises ListenError."""
         self.listening.open()
-        facts = ProcessFacts(self.memory, self.listening.listeners, self.config.settings.port, self.run_id)
-        self.engine.backends.fact_sources = [EngineFacts(self.engine).add_facts, facts.add_facts]
+        info_fields = ProcessInfo(
+            self.memory, self.listening.listeners, self.config.settings.port, self.run_id
+        )
+        self.engine.backends.info_sources = [
+            EngineInfo(self.engine).add_info_fields,
+            info_fields.add_info_fields,
+        ]
 
     def start(self) -> None:
         """Begin to watch, driven by the loop; raises OSError if the file cannot be written."""

@@ -1,0 +1,84 @@
+"""What INFO tells of snapshots, of the append only file and of loading.
+
+Owns the names of these fields and what is counted for them; changes nothing.
+"""
+
+from typing import final
+
+from gossamer.engine.interfaces import InfoFields
+from gossamer.persistence.aof_loading import AofLoading
+from gossamer.persistence.aof_rewrite import OFF
+from gossamer.persistence.loading import SnapshotLoading
+from gossamer.persistence.persistence import Persistence
+
+
+@final
+class PersistenceInfo:
+    """The fields of one server."""
+
+    def __init__(self, persistence: Persistence) -> None:
+        self.persistence = persistence
+
+    def add_info_fields(self, info_fields: InfoFields) -> None:
+        persistence = self.persistence
+        snapshots = persistence.snapshots
+        now_s = int(persistence.engine.turn.now_us // 1_000_000)
+        steps_s = int(persistence.engine.clock.steps_us // 1_000_000)
+        is_saving = snapshots.in_background() or persistence.transfer_runs
+        info_fields[b"rdb_bgsave_in_progress"] = 1 if is_saving else 0
+        info_fields[b"rdb_last_save_time"] = int(snapshots.last_save_s) + steps_s
+        info_fields[b"rdb_last_bgsave_status"] = b"ok" if snapshots.last_background_ok else b"err"
+        info_fields[b"rdb_last_bgsave_time_sec"] = int(snapshots.last_background_took_s)
+        since = int(snapshots.background_since_s)
+        info_fields[b"rdb_current_bgsave_time_sec"] = now_s - since if since >= 0 else -1
+        info_fields[b"rdb_last_cow_size"] = int(snapshots.last_copied_bytes)
+        info_fields[b"rdb_saves_consecutive_failures"] = snapshots.consecutive_failures
+        info_fields[b"rdb_saves"] = int(snapshots.saves)
+        info_fields[b"rdb_last_load_keys_expired"] = int(snapshots.keys_expired_at_load)
+        info_fields[b"rdb_last_load_keys_loaded"] = int(snapshots.keys_loaded)
+        if snapshots.load_warnings:
+            info_fields[b"rdb_last_load_warning"] = "; ".join(snapshots.load_warnings).encode()
+        self.add_aof_info_fields(info_fields, now_s)
+        if persistence.loading is not None:
+            info_fields[b"loading"] = 1
+            add_loading_info_fields(info_fields, persistence.loading, persistence)
+
+    def add_aof_info_fields(self, info_fields: InfoFields, now_s: int) -> None:
+        rewrites = self.persistence.rewrites
+        aof = rewrites.aof
+        since = int(rewrites.since_s)
+        info_fields[b"aof_enabled"] = 1 if rewrites.state != OFF else 0
+        # Whoever waits for its end finds the files and the list that it leaves: what is superfluous is gone.
+        unfinished = rewrites.in_progress() or len(rewrites.removing) > 0
+        info_fields[b"aof_rewrite_in_progress"] = 1 if unfinished else 0
+        info_fields[b"aof_rewrite_scheduled"] = 1 if rewrites.scheduled else 0
+        info_fields[b"aof_last_rewrite_time_sec"] = int(rewrites.last_took_s)
+        info_fields[b"aof_current_rewrite_time_sec"] = now_s - since if since >= 0 else -1
+        info_fields[b"aof_last_bgrewrite_status"] = b"ok" if rewrites.last_ok else b"err"
+        info_fields[b"aof_rewrites"] = int(rewrites.rewrites)
+        info_fields[b"aof_rewrites_consecutive_failures"] = int(rewrites.failures)
+        info_fields[b"aof_last_write_status"] = b"err" if aof.trouble() else b"ok"
+        info_fields[b"aof_last_cow_size"] = int(rewrites.last_copied_bytes)
+        info_fields[b"mem_aof_buffer"] = int(aof.buffered_bytes())
+        if rewrites.state != OFF:
+            info_fields[b"aof_current_size"] = int(rewrites.current_bytes())
+            info_fields[b"aof_base_size"] = int(rewrites.size_after_rewrite)
+            info_fields[b"aof_pending_rewrite"] = 1 if rewrites.scheduled else 0
+            info_fields[b"aof_buffer_length"] = int(aof.buffered_bytes())
+            info_fields[b"aof_pending_bio_fsync"] = 1 if aof.sync_is_pending() else 0
+            info_fields[b"aof_delayed_fsync"] = int(aof.delayed_syncs)
+
+
+def add_loading_info_fields(
+    info_fields: InfoFields, loading: SnapshotLoading | AofLoading, persistence: Persistence
+) -> None:
+    """How far a load is: that of the start, or that of a replica's new data set (of an unknown size, perhaps)."""
+    total, loaded = int(loading.total_bytes), int(loading.loaded_bytes())
+    since_us = int(persistence.loading_since_us)
+    elapsed_s = (int(persistence.engine.turn.now_us) - since_us) / 1_000_000
+    left = max(0, total - loaded)
+    info_fields[b"loading_start_time"] = (since_us + int(persistence.engine.clock.steps_us)) // 1_000_000
+    info_fields[b"loading_total_bytes"] = total
+    info_fields[b"loading_loaded_bytes"] = loaded
+    info_fields[b"loading_loaded_perc"] = f"{100 * loaded / max(1, total):.2f}".encode()
+    info_fields[b"loading_eta_seconds"] = int(elapsed_s * left / loaded) if loaded else 1
