@@ -38,7 +38,7 @@ def told_when_a_slot_leaves(node: StillNode) -> list[bytes]:
     watcher = node.server.client()
     told += [reply.raw for reply in watcher.pipeline([("WATCH", TAG + "w"), ("MULTI",), ("GET", TAG + "w")])]
     while b"blocked_clients:%d" % (len(WAITS) + 1) not in node.client.call("INFO", "clients").raw:
-        pass  # each call is a turn of the server's loop; the test has a time limit of its own
+        pass  # each call is an iteration of the server's loop; the test has a time limit of its own
     told.append(node.client.call("CLUSTER", "SETSLOT", SLOT, "NODE", OTHER).raw)
     told += [client.read().raw for client in (*waiting, listener, modern)]
     told.append(watcher.call("EXEC").raw)

@@ -34,7 +34,7 @@ class InProcessClient(WireClient):
 
     def _fill(self, timeout_s: float) -> bool:
         while timeout_s > 0 and not self.closed_by_server and not select.select([self.socket], [], [], 0)[0]:
-            self.server.loop.turn()
+            self.server.loop.iterate()
         return super()._fill(0.0)
 
 

@@ -131,7 +131,7 @@ def test_a_diskless_transfer_waits_for_company(house: House) -> None:
     client = house.client()
     house.replicas.synchronize(client, b"?", -1, True)
     assert not house.transfers.started
-    house.engine.turn.now_us += 5 * SECOND_US
+    house.engine.loop_state.now_us += 5 * SECOND_US
     house.replicas.each_second()
     assert house.transfers.started[0][1] is False
 
@@ -202,7 +202,7 @@ def test_writes_are_refused_once_replicas_are_silent_too_long(house: House) -> N
     house.engine.config.put("min-replicas-to-write", 1)
     client = house.synchronized()
     assert not house.engine.gates.closed & GATE_REPLICAS
-    house.engine.turn.now_us += 11 * SECOND_US
+    house.engine.loop_state.now_us += 11 * SECOND_US
     house.replicas.each_second()
     assert house.engine.gates.closed & GATE_REPLICAS
     house.replicas.acknowledge(client, 1, -1)
@@ -214,7 +214,7 @@ def test_a_backlog_that_nobody_reads_ends_and_its_history_with_it(house: House) 
     client = house.synchronized()
     old_id, offset = house.replicas.stream.replication_id, house.replicas.stream.offset()
     house.engine.free_client(client)
-    house.engine.turn.now_us += 11 * SECOND_US
+    house.engine.loop_state.now_us += 11 * SECOND_US
     house.replicas.each_second()
     assert house.replicas.stream.backlog is None and house.engine.effects.feeds == []
     assert house.replicas.stream.replication_id != old_id

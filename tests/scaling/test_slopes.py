@@ -30,18 +30,18 @@ class InnerClient(WireClient):
 
     def send_raw(self, data: bytes) -> None:
         super().send_raw(data)
-        self.loop.turn()
+        self.loop.iterate()
 
     def _fill(self, timeout_s: float) -> bool:
         return super()._fill(0.0) or (self.turned() and super()._fill(0.0))
 
     def turned(self) -> bool:
-        self.loop.turn()
+        self.loop.iterate()
         return True
 
     def close(self) -> None:
         super().close()
-        self.loop.turn()
+        self.loop.iterate()
 
 
 @pytest.fixture

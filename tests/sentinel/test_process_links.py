@@ -76,12 +76,12 @@ class Stage:
         peer.settimeout(5.0)
         return connection, peer
 
-    def turn_until(self, condition: Callable[[], bool]) -> None:
+    def iterate_until(self, condition: Callable[[], bool]) -> None:
         self.loop.add_timer(1, lambda: 1)
         deadline = time.monotonic() + 5.0
         while not condition():
             assert time.monotonic() < deadline, self.machine.heard
-            self.loop.turn()
+            self.loop.iterate()
 
     def close(self) -> None:
         self.links.close_all()
@@ -107,17 +107,17 @@ def test_commands_wait_for_the_connection_and_replies_meet_them_in_order(stage: 
     for number, each in enumerate(asked):
         assert stage.links.send(connection, [b"ECHO", b"%d" % number], each)
     peer, _ = stage.listener.accept()
-    stage.turn_until(lambda: stage.links.local_host(connection) == b"127.0.0.1")
+    stage.iterate_until(lambda: stage.links.local_host(connection) == b"127.0.0.1")
     wire = b"".join(b"*2\r\n$4\r\nECHO\r\n$1\r\n%d\r\n" % number for number in range(3))
     received = b""
     while len(received) < len(wire):
         stage.loop.add_timer(1, lambda: -1)
-        stage.loop.turn()
+        stage.loop.iterate()
         received += peer.recv(1000)
     assert received == wire
     peer.sendall(b"+a\r\n-ERR b\r\n*1\r\n:")
     peer.sendall(b"7\r\n")
-    stage.turn_until(lambda: len(stage.machine.heard) == 3)
+    stage.iterate_until(lambda: len(stage.machine.heard) == 3)
     assert stage.machine.heard == [(asked[0], b"a"), (asked[1], ErrorReply(b"ERR b")), (asked[2], [7])]
     peer.close()
 
@@ -126,7 +126,7 @@ def test_messages_are_told_as_they_come(stage: Stage) -> None:
     connection, peer = stage.open(MESSAGES)
     assert stage.links.send(connection, [b"SUBSCRIBE", b"c"], request(stage))
     peer.sendall(b"*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$2\r\nhi\r\n")
-    stage.turn_until(lambda: len(stage.machine.heard) == 2)
+    stage.iterate_until(lambda: len(stage.machine.heard) == 2)
     assert stage.machine.heard[1] == ("message", [b"message", b"c", b"hi"])
     peer.close()
 
@@ -136,9 +136,9 @@ def test_a_connection_is_lost_once(stage: Stage, said: bytes) -> None:
     connection, peer = stage.open()
     peer.sendall(said)
     peer.close()
-    stage.turn_until(lambda: bool(stage.machine.heard))
+    stage.iterate_until(lambda: bool(stage.machine.heard))
     for _ in range(3):
-        stage.loop.turn()
+        stage.loop.iterate()
     assert [kind for kind, _ in stage.machine.heard] == ["lost"]
     assert not stage.links.send(connection, [b"PING"], request(stage))
     assert stage.links.local_host(connection) == b""
@@ -149,7 +149,7 @@ def test_nobody_there_is_a_loss_too(stage: Stage) -> None:
     connection = Connection(stage.instance.link, stage.instance, COMMANDS, 0)
     stage.links.open(connection)
     assert stage.links.send(connection, [b"PING"], request(stage))
-    stage.turn_until(lambda: bool(stage.machine.heard))
+    stage.iterate_until(lambda: bool(stage.machine.heard))
     assert stage.machine.heard == [("lost", "Connection refused")]
 
 
@@ -159,9 +159,9 @@ def test_nothing_is_heard_of_a_connection_that_was_closed_amid_its_replies(stage
         stage.links.send(connection, [b"PING"], request(stage))
     stage.machine.when_heard = lambda: stage.links.close(connection)
     peer.sendall(b"+1\r\n+2\r\n+3\r\n")
-    stage.turn_until(lambda: bool(stage.machine.heard))
+    stage.iterate_until(lambda: bool(stage.machine.heard))
     for _ in range(3):
-        stage.loop.turn()
+        stage.loop.iterate()
     assert [reply for _, reply in stage.machine.heard] == [b"1"]
     peer.close()
 
@@ -175,14 +175,14 @@ def test_a_bug_behind_a_reply_costs_the_connection_and_no_more(stage: Stage) -> 
 
     stage.machine.when_heard = bug
     peer.sendall(b"+1\r\n")
-    stage.turn_until(lambda: len(stage.machine.heard) == 2)
+    stage.iterate_until(lambda: len(stage.machine.heard) == 2)
     assert stage.machine.heard[1] == ("lost", "the reply could not be taken")
     peer.close()
 
 
 def test_one_that_takes_nothing_is_asked_no_more(stage: Stage) -> None:
     connection, peer = stage.open()
-    stage.turn_until(lambda: stage.links.local_host(connection) != b"")
+    stage.iterate_until(lambda: stage.links.local_host(connection) != b"")
     sent = 0
     while stage.links.send(connection, [b"ECHO", b"x" * 100_000], request(stage)):
         sent += 100_000

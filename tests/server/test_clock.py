@@ -70,7 +70,7 @@ def test_waits_last_as_long_as_they_were_to_whatever_the_wall_clock_says(moved_m
         engine.begin_iteration()
         engine.end_iteration()
         assert (other.client.blocked_command is None) == over
-        assert (engine.pausing.until_ms <= engine.turn.now_us // 1000) == over
+        assert (engine.pausing.until_ms <= engine.loop_state.now_us // 1000) == over
 
 
 def test_keys_expire_by_the_wall_clock() -> None:

@@ -61,7 +61,7 @@ class World:
 
     def ask(self, peer: socket.socket, request: bytes = b"PING\r\n") -> bytes:
         peer.sendall(request)
-        self.loop.turn()
+        self.loop.iterate()
         return peer.recv(1000)
 
 
@@ -92,7 +92,7 @@ def test_a_bug_while_clients_are_welcomed_leaves_the_door_open() -> None:
     world.loop.add(listener.descriptor, listener)
     for _ in range(2):
         socket.create_connection(listening.getsockname(), 5).close()
-        world.loop.turn()
+        world.loop.iterate()
     assert len(welcomed) == 2 and world.bugs() == ["a connection: planted"]
     listening.close()
 
@@ -111,10 +111,10 @@ def test_a_timer_with_a_bug_has_its_next_turn_later_and_the_others_theirs_now() 
 
     for call in (broken, sound):
         world.loop.add_timer(0, call)
-    world.loop.turn()
+    world.loop.iterate()
     assert turns == ["broken", "sound"]
     world.clock.advance_ms(AFTER_BUG_MS)
-    world.loop.turn()
+    world.loop.iterate()
     assert turns == ["broken", "sound", "broken", "sound"]
 
 
@@ -126,7 +126,7 @@ def test_what_must_end_the_server_ends_the_loop() -> None:
 
     world.loop.add_timer(0, end)
     with pytest.raises(ServerEnds):
-        world.loop.turn()
+        world.loop.iterate()
 
 
 def test_a_bug_in_a_command_that_is_served_after_a_wait_costs_its_client_the_reply() -> None:
@@ -143,7 +143,7 @@ def test_a_bug_in_a_command_that_is_served_after_a_wait_costs_its_client_the_rep
     waiting, _ = world.connect()
     other, _ = world.connect()
     waiting.sendall(b"BFAIL\r\n")
-    world.loop.turn()
+    world.loop.iterate()
     assert world.ask(other, b"RPUSH q x\r\n") == b":1\r\n"
     assert waiting.recv(100) == b"-ERR internal error in 'bfail'\r\n"
     assert world.ask(waiting) == b"+PONG\r\n"
@@ -155,7 +155,7 @@ def test_an_exception_of_a_reply_that_cannot_be_sent_leaves_no_descriptor_behind
     before = len(os.listdir("/proc/self/fd")) if os.path.isdir("/proc/self/fd") else 0
     world.connection.tls = Broken()
     peer.sendall(b"x")
-    world.loop.turn()
+    world.loop.iterate()
     peer.close()
     if before:
         assert len(os.listdir("/proc/self/fd")) == before - 2
@@ -168,12 +168,12 @@ def test_nothing_more_runs_for_a_connection_that_closed_while_its_replies_left()
     peer, loop = world.connect()
     peer.sendall(b"GET large\r\nSET behind 1\r\n")
     peer.shutdown(socket.SHUT_RD)
-    loop.turn()
+    loop.iterate()
     assert world.connection.closed and world.bugs() == []
     assert world.ask(healthy, b"EXISTS behind\r\n") == b":0\r\n"
 
 
-def turn_with(world: World, requests: list[bytes]) -> list[socket.socket]:
+def iterate_with(world: World, requests: list[bytes]) -> list[socket.socket]:
     """Each request comes from a new client, and the loop finds them all at once, in this order."""
     peers = []
     ready = []
@@ -191,7 +191,7 @@ def test_requests_that_arrive_together_run_in_the_order_of_their_reads() -> None
     world = World()
     incr = encode(["INCR", "n"])
     requests = [incr, incr, b"INCR n\r\n", incr, incr + encode(["PING"]), *[incr] * (2 * GROUP_CLIENTS + 3)]
-    peers = turn_with(world, requests)
+    peers = iterate_with(world, requests)
     assert [peer.recv(100).split()[0] for peer in peers] == [b":%d" % (n + 1) for n in range(len(peers))]
     assert world.bugs() == []
 
@@ -199,7 +199,7 @@ def test_requests_that_arrive_together_run_in_the_order_of_their_reads() -> None
 def test_a_request_that_was_read_does_not_run_once_its_client_is_killed() -> None:
     world = World()
     requests = [["CLIENT", "KILL", "ID", "2"], ["SET", "k", "v"], ["EXISTS", "k"]]
-    peers = turn_with(world, [encode(request) for request in requests])
+    peers = iterate_with(world, [encode(request) for request in requests])
     assert [peer.recv(100) for peer in peers] == [b":1\r\n", b"", b":0\r\n"]
     assert world.bugs() == []
 
@@ -208,12 +208,12 @@ def test_a_command_that_takes_long_serves_those_who_were_read_behind_it_once() -
     world = World()
 
     def linger(session: Session, argv: list[bytes]) -> None:
-        world.loop.turn_within_command()
+        world.loop.iterate_within_command()
         session.reply.bulk_or_null(session.db.get_string(b"n"))
 
     world.engine.add_commands((Command(b"linger", linger, 1, "readonly", "string"),))
     incr = encode(["INCR", "n"])
-    peers = turn_with(world, [incr, encode(["LINGER"]), incr, incr])
+    peers = iterate_with(world, [incr, encode(["LINGER"]), incr, incr])
     assert [peer.recv(100) for peer in peers] == [b":1\r\n", b"$1\r\n3\r\n", b":2\r\n", b":3\r\n"]
     assert world.bugs() == []
 
@@ -226,7 +226,7 @@ def test_a_bug_costs_only_its_own_connection_among_those_read_together() -> None
     behind, _ = world.connect()
     for sock in (before, peer, behind):
         sock.sendall(encode(["PING"]))
-    world.loop.turn()
+    world.loop.iterate()
     assert [sock.recv(100) for sock in (before, peer, behind)] == [b"+PONG\r\n", b"", b"+PONG\r\n"]
     assert world.bugs() == ["a connection: planted"]
 
@@ -237,9 +237,9 @@ def test_a_reply_leaves_although_the_input_ends_within_the_next_argument() -> No
     peer.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 * READ_BYTES)
     peer.sendall((encode(["INCR", "n"]) + encode(["SET", "k", "x" * 300_000]))[:READ_BYTES])
     peer.shutdown(socket.SHUT_WR)
-    world.loop.turn()
+    world.loop.iterate()
     assert peer.recv(100) == b":1\r\n"
-    world.loop.turn()
+    world.loop.iterate()
     assert world.connection.closed and world.bugs() == []
 
 
@@ -255,8 +255,8 @@ def test_long_values_of_several_clients_do_not_mix(length: int) -> None:
         for n, peer in enumerate(peers):
             with contextlib.suppress(BlockingIOError):
                 requests[n] = requests[n][peer.send(requests[n]) :]
-        world.loop.turn()
+        world.loop.iterate()
     while world.loop.poller.poll(0):
-        world.loop.turn()
+        world.loop.iterate()
     db = world.connection.client.db
     assert [db.get_string(b"%d" % n) for n in range(len(peers))] == values

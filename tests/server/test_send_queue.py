@@ -1,4 +1,4 @@
-"""Bytes that a socket does not take at once leave in order, a bounded part in each turn."""
+"""Bytes that a socket does not take at once leave in order, a bounded part in each iteration."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from gossamer.server.network.send_queue import TURN_BYTES, SendQueue
+from gossamer.server.network.send_queue import ITERATION_BYTES, SendQueue
 
 
 def write(queue: SendQueue, sock: socket.socket, gathers: bool = False) -> None:
@@ -53,12 +53,12 @@ def test_one_turn_gives_a_bounded_part_to_a_reader_that_takes_everything(
     piece: bytes, tmp_path: object
 ) -> None:
     queue = SendQueue()
-    for _ in range(4 * TURN_BYTES // len(piece)):
+    for _ in range(4 * ITERATION_BYTES // len(piece)):
         queue.put(piece, 0)
     size = queue.size
     with open(f"{tmp_path}/taken", "wb", buffering=0) as file:
         queue.write(file.write)
-        assert TURN_BYTES <= size - queue.size < 2 * TURN_BYTES
+        assert ITERATION_BYTES <= size - queue.size < 2 * ITERATION_BYTES
         while queue.size:
             queue.write(file.write)
         assert file.seek(0, 2) == size

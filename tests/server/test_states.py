@@ -32,7 +32,7 @@ def settle(cast: Cast) -> None:
     while quiet < TURNS:
         client = cast.subject
         assert isinstance(client, InProcessClient)
-        client.server.loop.turn()
+        client.server.loop.iterate()
         quiet = 0 if cast.listen() else quiet + 1
 
 
@@ -41,7 +41,9 @@ def look_for_leftovers(target: InProcessTarget) -> None:
     engine = target.server.engine
     assert not engine.waiting.rooms.clients and not any(engine.waiting.rooms.waiting)
     assert not engine.pausing.clients and not engine.pausing.released
-    assert engine.pausing.holders == 0 and engine.turn.depth == 0 and not engine.turn.runs_command()
+    assert (
+        engine.pausing.holders == 0 and engine.loop_state.depth == 0 and not engine.loop_state.runs_command()
+    )
     assert not engine.clients and not engine.calls.monitors.clients
 
 
@@ -62,7 +64,7 @@ def play(target: InProcessTarget, scene: Scene) -> None:
     cast.other.call("FLUSHALL")
     cast.close()
     for _ in range(TURNS):
-        target.server.loop.turn()
+        target.server.loop.iterate()
     look_for_leftovers(target)
     log = Path(target.server.log.path.decode())
     assert not log.exists() or "A bug" not in log.read_text(), f"{scene}: {log.read_text()}"

@@ -50,8 +50,8 @@ def forget_emptied(core: Core, ticks: i64) -> None:
     """Keys that come into a slot after it was empty are new ones. Each tick looks at a few slots."""
     if core.left_slots:
         slots = sorted(core.left_slots)
-        turns: i64 = (i64(len(slots)) + SLOTS_A_TICK - 1) // SLOTS_A_TICK
-        first: i64 = ticks % turns * SLOTS_A_TICK
+        passes: i64 = (i64(len(slots)) + SLOTS_A_TICK - 1) // SLOTS_A_TICK
+        first: i64 = ticks % passes * SLOTS_A_TICK
         for slot in slots[first : first + SLOTS_A_TICK]:
             if not core.backend.holds_keys(slot):
                 core.left_slots.discard(slot)

@@ -70,7 +70,7 @@ class Cluster:
         self.state: State = state
         self.backend: ClusterBackend = backend
         self.ticks: i64 = 0
-        self.connects_next: i64 = 0  # where in the order of nodes the next turn begins
+        self.connects_next: i64 = 0  # where in the order of nodes the next iteration begins
 
     # -- time ---------------------------------------------------------------------------------------------
 

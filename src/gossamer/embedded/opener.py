@@ -67,7 +67,7 @@ class Opener:
             directory.make_private()
         self.wanted = directives
         if not is_stored:
-            with self.turn():
+            with self.locked():
                 directory.wait_for_end(self.timeout_s)
                 self.is_served_as_wanted()
 
@@ -110,7 +110,7 @@ class Opener:
         return text
 
     @contextmanager
-    def turn(self) -> Iterator[None]:
+    def locked(self) -> Iterator[None]:
         """One opener at a time."""
         lock = self.acquire("spawn.lock", False)
         try:
@@ -145,7 +145,7 @@ class Opener:
             self.use = self.acquire("users.lock", True)
         if self.is_served_as_wanted():
             return
-        with self.turn():
+        with self.locked():
             refusal, before = "", self.directory.settings()
             for _ in range(STARTS_MAX):
                 if self.is_served_as_wanted():

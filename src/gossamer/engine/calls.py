@@ -13,7 +13,7 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError
 from gossamer.commands.table import ADMIN, SKIP_MONITOR, Command
 from gossamer.engine.acknowledgements import Acknowledgements
-from gossamer.engine.client import GATE_LARGE_REQUEST, GATE_TRACKING, Client, Turn
+from gossamer.engine.client import GATE_LARGE_REQUEST, GATE_TRACKING, Client, LoopState
 from gossamer.engine.effects import Effects
 from gossamer.engine.gates import GATE_HOT_KEYS, GATE_METERED, GATE_MONITORS, Gates
 from gossamer.engine.interfaces import Backends
@@ -38,7 +38,7 @@ class Calls:
     def __init__(
         self,
         state: KeyspaceState,
-        turn: Turn,
+        loop_state: LoopState,
         gates: Gates,
         backends: Backends,
         statistics: Statistics,
@@ -47,7 +47,7 @@ class Calls:
         acknowledgements: Acknowledgements,
     ) -> None:
         self.state: KeyspaceState = state
-        self.turn: Turn = turn
+        self.loop_state: LoopState = loop_state
         self.gates: Gates = gates
         self.backends: Backends = backends
         self.statistics: Statistics = statistics
@@ -60,18 +60,18 @@ class Calls:
     def call(self, client: Client, command: Command, argv: list[bytes]) -> None:
         """Run a command that was admitted, account for it, and hand its effects on."""
         state = self.state
-        turn = self.turn
+        loop_state = self.loop_state
         reply = client.reply
-        started_us: i64 = turn.now_us
+        started_us: i64 = loop_state.now_us
         mark: i64 = len(reply.out)
         dirty: i64 = state.dirty
-        outer = turn.running
-        turn.running = client
+        outer = loop_state.running
+        loop_state.running = client
         client.last_command = command
         function = command.function
         assert function is not None
         if self.gates.closed & GATE_MONITORS and command.name in RUNNING_SCRIPTS:
-            self.monitors.feed(turn.unix_us(), client, command, argv)  # before what it runs
+            self.monitors.feed(loop_state.unix_us(), client, command, argv)  # before what it runs
         try:
             function(client, argv)
         except CommandError as error:
@@ -80,13 +80,13 @@ class Calls:
             client.block_keys = None
         except Exception as bug:
             self.answer_bug(client, command, mark, bug)
-        turn.running = outer
+        loop_state.running = outer
         if self.gates.closed & GATE_MONITORS and not command.flags & (SKIP_MONITOR | ADMIN):
-            self.monitors.feed(turn.unix_us(), client, command, argv)
-        now_us: i64 = turn.clock.now_us()
-        turn.now_us = now_us
-        now_ms: i64 = (now_us + turn.clock.steps_us) // 1000
-        if now_ms != state.now_ms and turn.depth == 0:
+            self.monitors.feed(loop_state.unix_us(), client, command, argv)
+        now_us: i64 = loop_state.clock.now_us()
+        loop_state.now_us = now_us
+        now_ms: i64 = (now_us + loop_state.clock.steps_us) // 1000
+        if now_ms != state.now_ms and loop_state.depth == 0:
             state.set_time(now_ms)
         elapsed_us: i64 = now_us - started_us
         if elapsed_us < 0:
@@ -108,7 +108,7 @@ class Calls:
             logs.note_in(logs.large_replies, client, command, argv, replied)
         if self.gates.closed & (GATE_METERED | GATE_HOT_KEYS):
             self.meter(client, command, argv, elapsed_us, replied)
-        if client.gate & GATE_LARGE_REQUEST and turn.depth == 0:
+        if client.gate & GATE_LARGE_REQUEST and loop_state.depth == 0:
             logs.note_in(logs.large_requests, client, command, argv, wire_bytes(argv))
         if client.gate & GATE_TRACKING:
             self.tracking.after_call(client, command, argv)
@@ -120,7 +120,11 @@ class Calls:
         self, client: Client, command: Command, argv: list[bytes], elapsed_us: i64, replied: i64
     ) -> None:
         """Charge a command's cost to its slot and to its keys."""
-        if self.gates.closed & GATE_METERED and self.turn.depth == 0 and self.backends.cluster is not None:
+        if (
+            self.gates.closed & GATE_METERED
+            and self.loop_state.depth == 0
+            and self.backends.cluster is not None
+        ):
             self.backends.cluster.note_cost(client, command, argv, elapsed_us, replied)
         if self.gates.closed & GATE_HOT_KEYS and self.logs.hot_keys is not None:
             self.logs.hot_keys.note(client, command, argv, elapsed_us, replied)
@@ -134,8 +138,8 @@ class Calls:
 
     def after_bug(self) -> None:
         """An exception has left the path of a command: be ready for the next. What was written is told all the same."""
-        if self.turn.depth == 0:
-            self.turn.running = None
+        if self.loop_state.depth == 0:
+            self.loop_state.running = None
             self.effects.flush(True)
 
     def collect_effects(self, client: Client, argv: list[bytes], wrote: bool) -> None:
@@ -149,7 +153,7 @@ class Calls:
         propagated = client.propagated
         db_index: i64 = client.db.index
         if propagated is None:
-            if wrote and self.turn.depth == 0 and not effects.waiting:
+            if wrote and self.loop_state.depth == 0 and not effects.waiting:
                 for feed in effects.feeds:
                     feed.feed(db_index, argv)
                 self.acknowledgements.note_write(client)
@@ -163,6 +167,6 @@ class Calls:
                 effects.add(db_index, effect)
         elif wrote:
             effects.add(db_index, argv)
-        if self.turn.depth == 0:
+        if self.loop_state.depth == 0:
             effects.flush(len(effects.waiting) > 1 and argv[0].lower() not in TOUCHING_ARBITRARY_KEYS)
             self.acknowledgements.note_write(client)

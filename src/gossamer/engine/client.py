@@ -4,7 +4,7 @@ It owns the client's own state and no behaviour of commands. Sockets are behind 
 layer implements; an in-process client has the transport that does nothing.
 
 Invariants: `gate` is non-zero exactly when some state makes the engine look closer before it runs a command;
-a client whose reply buffer was written outside its own command stands in the turn's `pending` list.
+a client whose reply buffer was written outside its own command stands in the iteration's `pending` list.
 """
 
 from __future__ import annotations
@@ -107,10 +107,10 @@ class TrackingState:
 
 
 @final
-class Turn:
-    """What all clients of one engine share: the time of the turn under way, who is served in it, who has a reply.
+class LoopState:
+    """What all clients of one engine share: the time of the iteration under way, who is served in it, who has a reply.
 
-    A turn begins with Engine.begin_iteration() and ends with Engine.end_iteration().
+    An iteration begins with Engine.begin_iteration() and ends with Engine.end_iteration().
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -163,10 +163,10 @@ class Client(Session):
     """
 
     def __init__(
-        self, turn: Turn, keyspace: Keyspace, reply: ReplyWriter, client_id: i64, user: User
+        self, loop_state: LoopState, keyspace: Keyspace, reply: ReplyWriter, client_id: i64, user: User
     ) -> None:
         super().__init__(keyspace, reply)
-        self.turn: Turn = turn
+        self.loop_state: LoopState = loop_state
         self.client_id: i64 = client_id
         self.transport: ClientTransport = ClientTransport()
         self.gate: i64 = 0
@@ -180,8 +180,8 @@ class Client(Session):
         self.local_address: bytes = b""
         self.descriptor: i64 = -1
         self.over_unix_socket: bool = False
-        self.created_us: i64 = self.turn.now_us
-        self.last_interaction_us: i64 = self.turn.now_us
+        self.created_us: i64 = self.loop_state.now_us
+        self.last_interaction_us: i64 = self.loop_state.now_us
         self.last_command: Command | None = None
         # Of the client through which scripts run commands: for whom it does so now, and what that client asked.
         self.caller: Client | None = None
@@ -243,7 +243,7 @@ class Client(Session):
         """
         if self.gate & GATE_REPLY == 0 and (not is_message or not self.limits.compat.since_72):
             return self.reply
-        return self.later_writer() if self.turn.served() is self else self.reply
+        return self.later_writer() if self.loop_state.served() is self else self.reply
 
     def later_writer(self) -> ReplyWriter:
         """Takes what must follow the reply of the client's command that runs."""
@@ -302,7 +302,7 @@ class Client(Session):
         """Its reply buffer has bytes to send at the end of the loop iteration."""
         if not self.pending:
             self.pending = True
-            self.turn.pending.append(self)
+            self.loop_state.pending.append(self)
 
     def subscription_count(self) -> i64:
         """Channels and patterns, the number that SUBSCRIBE and its kin reply."""

@@ -30,7 +30,7 @@ def client_id(client: Caller, argv: list[bytes]) -> None:
 
 
 def client_info(client: Caller, argv: list[bytes]) -> None:
-    client.reply.verbatim(b"txt", client_line(client, client.engine.turn.now_us))
+    client.reply.verbatim(b"txt", client_line(client, client.engine.loop_state.now_us))
 
 
 def parse_client_id(word: bytes) -> i64:
@@ -55,7 +55,9 @@ def client_list(client: Caller, argv: list[bytes]) -> None:
         clients = found
     elif len(argv) != 2:
         raise CommandError(SYNTAX)
-    client.reply.verbatim(b"txt", b"".join([client_line(other, engine.turn.now_us) for other in clients]))
+    client.reply.verbatim(
+        b"txt", b"".join([client_line(other, engine.loop_state.now_us) for other in clients])
+    )
 
 
 def client_getname(client: Caller, argv: list[bytes]) -> None:

@@ -97,7 +97,7 @@ def integer_filter(name: bytes, value: bytes) -> int:
 def matches(client: Client, kind: bytes, values: set[bytes]) -> bool:
     if kind in (b"maxage", b"idle"):
         since_us = client.created_us if kind == b"maxage" else client.last_interaction_us
-        return (client.turn.now_us - since_us) // 1_000_000 >= int(min(values))
+        return (client.loop_state.now_us - since_us) // 1_000_000 >= int(min(values))
     if kind in _LETTERS:
         return not min(values).strip(
             client_flags(client) if kind == b"flags" else client_capabilities(client)

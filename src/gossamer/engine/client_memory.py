@@ -14,7 +14,7 @@ from typing import Final, final
 
 from mypy_extensions import i64
 
-from gossamer.engine.client import Client, Turn
+from gossamer.engine.client import Client, LoopState
 from gossamer.engine.interfaces import Backends
 from gossamer.engine.observation.statistics import Statistics
 
@@ -52,10 +52,10 @@ class ClientMemory:
     """The clients of one engine."""
 
     def __init__(
-        self, clients: dict[i64, Client], turn: Turn, backends: Backends, statistics: Statistics
+        self, clients: dict[i64, Client], loop_state: LoopState, backends: Backends, statistics: Statistics
     ) -> None:
         self.clients: dict[i64, Client] = clients  # of the server, by id
-        self.turn: Turn = turn
+        self.loop_state: LoopState = loop_state
         self.backends: Backends = backends
         self.statistics: Statistics = statistics
         self.limit_bytes: i64 = 0  # 0: none
@@ -110,13 +110,13 @@ class ClientMemory:
         self.account(client, client_bytes(client) + more_bytes)
         if self.total_bytes > self.limit_bytes:
             for victim in self.choose_victims(None):
-                if victim is not self.turn.served():
+                if victim is not self.loop_state.served():
                     victim.mark_pending()
 
     def evict(self) -> None:
         """Close the largest clients until the others keep to the limit; never the one whose command runs."""
         if self.total_bytes > self.limit_bytes:
-            for victim in self.choose_victims(self.turn.served()):
+            for victim in self.choose_victims(self.loop_state.served()):
                 victim.transport.close()
 
     def choose_victims(self, spared: Client | None) -> list[Client]:

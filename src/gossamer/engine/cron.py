@@ -32,7 +32,7 @@ class Cron:
         self.expire_cycle: ExpireCycle = ExpireCycle(engine.keyspace, engine.clock)
         self.tasks: list[Callable[[i64], None]] = []  # called `hz` times a second with the time in ms
         self.is_over_output_limit: Callable[[Client, i64], bool] = never
-        self.turns: i64 = 0
+        self.iterations: i64 = 0
         self.last_sample_us: i64 = 0
         self.last_second: i64 = 0
         self.timeout_s: i64 = 0
@@ -52,7 +52,7 @@ class Cron:
         add_timer(1, self.evict)
 
     def evict(self) -> int:
-        """Evict while no command comes, after maxmemory was lowered; returns the ms until the next turn."""
+        """Evict while no command comes, after maxmemory was lowered; returns the ms until the next iteration."""
         engine = self.engine
         idle: bool = engine.is_replica or engine.gates.closed & (GATE_LOADING | GATE_PAUSED) != 0
         if engine.gates.closed & GATE_MEMORY and not idle and engine.backends.hooks.free_memory():
@@ -61,7 +61,7 @@ class Cron:
         return 100
 
     def free(self) -> int:
-        """Free a part of the large values that were removed; returns the ms until the next turn."""
+        """Free a part of the large values that were removed; returns the ms until the next iteration."""
         return self.engine.state.lazyfree.slow(self.engine.clock)
 
     def expire(self) -> int:
@@ -78,13 +78,13 @@ class Cron:
         return 100
 
     def tick(self) -> int:
-        """The work of one turn; returns the ms until the next turn."""
+        """The work of one iteration; returns the ms until the next iteration."""
         engine = self.engine
         if engine.debug.cron_paused:
             return 1000 // max(1, self.config.settings.hz)
-        now_us: i64 = engine.turn.now_us
+        now_us: i64 = engine.loop_state.now_us
         now_ms: i64 = now_us // 1000
-        self.turns += 1
+        self.iterations += 1
         if now_us - self.last_sample_us >= 100_000:
             self.last_sample_us = now_us
             self.sample(now_us)
@@ -94,7 +94,7 @@ class Cron:
         engine.keyspace.modules.has_work = engine.keyspace.modules.active
         engine.key_sizes.step()
         stop_hot_keys_if_due(engine)
-        if not engine.pausing.stops_writes() and not engine.turn.runs_command():
+        if not engine.pausing.stops_writes() and not engine.loop_state.runs_command():
             engine.waiting.poll(True)
         for task in self.tasks:
             try:

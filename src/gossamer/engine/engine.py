@@ -38,7 +38,7 @@ from gossamer.engine.client import (
     REPLY_SKIP,
     REPLY_SKIPPING,
     Client,
-    Turn,
+    LoopState,
     is_blocked,
 )
 from gossamer.engine.client_memory import ClientMemory, request_bytes
@@ -78,7 +78,7 @@ class Caller(Client):
 
     def __init__(self, engine: Engine, client_id: i64) -> None:
         reply = ReplyWriter(engine.limits.compat)
-        super().__init__(engine.turn, engine.keyspace, reply, client_id, engine.acl.default)
+        super().__init__(engine.loop_state, engine.keyspace, reply, client_id, engine.acl.default)
         self.engine: Engine = engine
 
 
@@ -95,7 +95,7 @@ class Engine:
         self, clock: Clock, limits: Limits, rng: Random64, databases: int, config: Config | None = None
     ) -> None:
         self.clock: Clock = clock
-        self.turn: Turn = Turn(clock)
+        self.loop_state: LoopState = LoopState(clock)
         self.limits: Limits = limits
         self.config: Config = config if config is not None else Config(limits.compat)
         self.debug: DebugSettings = DebugSettings()
@@ -114,21 +114,21 @@ class Engine:
         self.acl: Acl = Acl(limits.compat)
         self.clients: dict[i64, Client] = {}
         self.next_client_id: i64 = 1
-        self.statistics: Statistics = Statistics(self.turn.now_us)
-        self.logs: Logs = Logs(self.turn)
+        self.statistics: Statistics = Statistics(self.loop_state.now_us)
+        self.logs: Logs = Logs(self.loop_state)
         self.key_sizes: KeySizes = KeySizes(self.keyspace)
         self.pubsub: PubSub = PubSub()
         self.watches: Watches = Watches(self.keyspace)
         self.effects: Effects = Effects(limits)
-        self.tracking: Tracking = Tracking(self.clients, self.turn, self.commands, self.config.settings)
+        self.tracking: Tracking = Tracking(self.clients, self.loop_state, self.commands, self.config.settings)
         self.client_memory: ClientMemory = ClientMemory(
-            self.clients, self.turn, self.backends, self.statistics
+            self.clients, self.loop_state, self.backends, self.statistics
         )
         self.acknowledgements: Acknowledgements = Acknowledgements(self.backends, self.effects)
         rooms = WaitingRooms(databases)
         self.state.listener = KeyspaceEvents(
             self.state,
-            self.turn,
+            self.loop_state,
             self.watches,
             self.tracking,
             rooms,
@@ -141,7 +141,7 @@ class Engine:
         )
         self.calls: Calls = Calls(
             self.state,
-            self.turn,
+            self.loop_state,
             self.gates,
             self.backends,
             self.statistics,
@@ -150,7 +150,7 @@ class Engine:
             self.acknowledgements,
         )
         self.waiting: Waiting = Waiting(self.keyspace, rooms, self.calls, self.acl)
-        self.pausing: Pausing = Pausing(self.turn, self.gates, self.state)
+        self.pausing: Pausing = Pausing(self.loop_state, self.gates, self.state)
         self.scripts: Scripts = Scripts(
             self.calls, self.commands, self.acl, self.config.settings, self.debug, self.new_hidden_client()
         )
@@ -234,8 +234,8 @@ class Engine:
     def begin_iteration(self) -> None:
         """Read the clock, by which everything goes that runs until end_iteration()."""
         self.statistics.loop_cycles += 1
-        self.turn.begin()
-        now_ms: i64 = self.turn.unix_us() // 1000
+        self.loop_state.begin()
+        now_ms: i64 = self.loop_state.unix_us() // 1000
         if now_ms != self.state.now_ms:
             self.state.set_time(now_ms)
 
@@ -267,7 +267,7 @@ class Engine:
                 is_awaited = len(self.waiting.rooms.polling) > 0 and modules.is_building()
                 modules.work()
                 if is_awaited and not modules.is_building():
-                    self.waiting.poll(not (self.pausing.stops_writes() or self.turn.runs_command()))
+                    self.waiting.poll(not (self.pausing.stops_writes() or self.loop_state.runs_command()))
         except Exception as bug:
             self.survive("the background work of a module", bug, None)
 
@@ -277,7 +277,7 @@ class Engine:
             return True
         if self.waiting.rooms.ready and self.waiting.may_serve():
             return True
-        return bool(self.turn.resumed or self.turn.pending or self.pausing.released)
+        return bool(self.loop_state.resumed or self.loop_state.pending or self.pausing.released)
 
     def run_released(self) -> None:
         """Run the first request that a pause held back and holds no longer."""
@@ -293,13 +293,13 @@ class Engine:
             return
         client.mark_pending()
         if not is_blocked(client):
-            self.turn.resumed.append(client)
+            self.loop_state.resumed.append(client)
 
     def resume_clients(self) -> None:
         """Run what clients have sent while they waited."""
-        while self.turn.resumed:
-            resumed = self.turn.resumed
-            self.turn.resumed = []
+        while self.loop_state.resumed:
+            resumed = self.loop_state.resumed
+            self.loop_state.resumed = []
             for client in resumed:
                 if client.closed or is_blocked(client):
                     continue
@@ -321,9 +321,9 @@ class Engine:
         if self.tracking.changed:
             self.tracking.broadcast()
         memory = self.client_memory
-        pending = self.turn.pending
+        pending = self.loop_state.pending
         if pending:
-            self.turn.pending = []
+            self.loop_state.pending = []
             for client in pending:
                 client.pending = False
                 try:
@@ -404,7 +404,7 @@ class Engine:
         self.calls.call(client, command, argv)
         if client.block_keys is not None:
             self.waiting.begin(client, command, argv)
-        if self.waiting.rooms.ready and self.turn.depth == 0:
+        if self.waiting.rooms.ready and self.loop_state.depth == 0:
             self.waiting.serve_ready()
 
     def is_only_memory_limited(self, client: Client, command: Command) -> bool:

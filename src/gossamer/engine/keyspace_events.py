@@ -11,7 +11,7 @@ from mypy_extensions import i64
 from gossamer.base.lazy import Lazy
 from gossamer.base.limits import Limits
 from gossamer.commands.table import WRITE
-from gossamer.engine.client import Turn
+from gossamer.engine.client import LoopState
 from gossamer.engine.effects import Effects
 from gossamer.engine.interfaces import Backends
 from gossamer.engine.observation.latency import LatencyMonitor
@@ -32,7 +32,7 @@ class KeyspaceEvents(KeyspaceListener):
     def __init__(
         self,
         state: KeyspaceState,
-        turn: Turn,
+        loop_state: LoopState,
         watches: Watches,
         tracking: Tracking,
         rooms: WaitingRooms,
@@ -45,7 +45,7 @@ class KeyspaceEvents(KeyspaceListener):
     ) -> None:
         self.state: KeyspaceState = state
         self.limits: Limits = state.limits
-        self.turn: Turn = turn
+        self.loop_state: LoopState = loop_state
         self.watches: Watches = watches
         self.tracking: Tracking = tracking
         self.rooms: WaitingRooms = rooms
@@ -88,7 +88,7 @@ class KeyspaceEvents(KeyspaceListener):
 
     def note_writer(self, key: bytes, db_index: i64) -> None:
         """Note whether a client or the primary wrote a key: a replica expires only what its own clients wrote."""
-        running = self.turn.running
+        running = self.loop_state.running
         if running is not None:
             self.own_expiring.note_written(key, db_index, not running.brings_own_data)
 
@@ -103,14 +103,14 @@ class KeyspaceEvents(KeyspaceListener):
             self.add_effect(db_index, [b"HDEL", key, *fields])
 
     def is_writing(self) -> bool:
-        running = self.turn.running
+        running = self.loop_state.running
         command = None if running is None else running.last_command
         return command is not None and command.flags & WRITE != 0
 
     def add_effect(self, db_index: i64, argv: list[bytes]) -> None:
         """Add an effect of the server's own to those of the running command; without one it is handed on at once."""
         self.effects.add(db_index, argv)
-        if self.turn.running is None:
+        if self.loop_state.running is None:
             self.effects.flush(False)
 
     def on_removal_timed(self, event: bytes, elapsed_us: i64) -> None:

@@ -13,7 +13,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.commands.table import Command
-from gossamer.engine.client import Client, Turn
+from gossamer.engine.client import Client, LoopState
 from gossamer.engine.gates import GATE_PAUSED, Gates
 from gossamer.keyspace.state import KeyspaceState
 
@@ -28,8 +28,8 @@ BY_SAFE_START: Final = 64
 class Pausing:
     """The pauses of one server."""
 
-    def __init__(self, turn: Turn, gates: Gates, state: KeyspaceState) -> None:
-        self.turn: Turn = turn
+    def __init__(self, loop_state: LoopState, gates: Gates, state: KeyspaceState) -> None:
+        self.loop_state: LoopState = loop_state
         self.gates: Gates = gates
         self.state: KeyspaceState = state
         self.until_ms: i64 = 0  # of the engine's clock; 0: no CLIENT PAUSE
@@ -80,7 +80,7 @@ class Pausing:
 
     def is_on(self) -> bool:
         """Whether a CLIENT PAUSE lasts."""
-        return self.until_ms > self.turn.now_us // 1000
+        return self.until_ms > self.loop_state.now_us // 1000
 
     def stops_writes(self) -> bool:
         """Whether requests that write have to wait now."""

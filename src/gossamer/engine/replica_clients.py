@@ -27,7 +27,7 @@ def drop_reply(log: EventLog, client: Client, command: Command | None, mark: i64
     reply = client.reply.out.getvalue()[mark:]
     client.reply.out.truncate(mark)
     name = "<unknown>" if command is None else command.full_name.decode()
-    line = client_line(client, client.turn.now_us).decode("utf-8", "replace").strip()
+    line = client_line(client, client.loop_state.now_us).decode("utf-8", "replace").strip()
     log.notice(f"Replica generated a reply to command '{name}', disconnecting it: {line}")
     if reply.startswith(b"-"):
         text = reply[1:].split(b"\r", 1)[0].removeprefix(b"ERR ").decode("utf-8", "replace")

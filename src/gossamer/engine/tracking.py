@@ -22,7 +22,7 @@ from gossamer.base.crc16 import key_slot
 from gossamer.commands.key_positions import find_keys
 from gossamer.commands.table import READONLY, Command
 from gossamer.config.settings import Settings
-from gossamer.engine.client import Client, TrackingState, Turn
+from gossamer.engine.client import Client, LoopState, TrackingState
 from gossamer.engine.lookup import CommandTable
 from gossamer.resp.writer import ReplyWriter
 
@@ -37,10 +37,10 @@ class Tracking:
     """Client-side caching of one engine."""
 
     def __init__(
-        self, clients: dict[i64, Client], turn: Turn, commands: CommandTable, settings: Settings
+        self, clients: dict[i64, Client], loop_state: LoopState, commands: CommandTable, settings: Settings
     ) -> None:
         self.clients: dict[i64, Client] = clients  # of the server, by id
-        self.turn: Turn = turn
+        self.loop_state: LoopState = loop_state
         self.commands: CommandTable = commands
         self.settings: Settings = settings
         self.active: bool = False
@@ -122,7 +122,11 @@ class Tracking:
                     command = script_command if script_command is not None else command
                     argv = asked
                 self.remember(client.client_id, command, argv)
-        if self.turn.depth == 0 and client.queued is None and not command.full_name.startswith(b"client|"):
+        if (
+            self.loop_state.depth == 0
+            and client.queued is None
+            and not command.full_name.startswith(b"client|")
+        ):
             state.caching_said = False
 
     def remember(self, client_id: i64, command: Command, argv: list[bytes]) -> None:
@@ -155,13 +159,14 @@ class Tracking:
     def invalidate(self, key: bytes) -> None:
         """A key changed or is gone."""
         if self.prefixes:
-            current = self.turn.running  # with BCAST and NOLOOP a client still hears what its script writes
+            # with BCAST and NOLOOP a client still hears what its script writes
+            current = self.loop_state.running
             for length in self.prefix_lengths:
                 prefix = key[:length]
                 if prefix in self.prefixes:
                     self.changed.setdefault(prefix, {})[key] = current
         if key in self.table:
-            self.invalidate_readers(key, self.turn.served())
+            self.invalidate_readers(key, self.loop_state.served())
 
     def invalidate_readers(self, key: bytes, current: Client | None) -> None:
         """Tell the clients that read a key, once. With NOLOOP the client that changed it hears nothing."""
@@ -260,4 +265,4 @@ class Tracking:
 
     def writer_to(self, receiver: Client) -> ReplyWriter:
         """The writer for a message to a client. For the client whose command runs, the message follows the reply."""
-        return receiver.later_writer() if receiver is self.turn.served() else receiver.reply
+        return receiver.later_writer() if receiver is self.loop_state.served() else receiver.reply

@@ -59,8 +59,8 @@ def exec_command(client: Caller, argv: list[bytes]) -> None:
     denied: bool = False
     client.deny_blocking = True
     client.executing = i64(len(queued))
-    engine.turn.enter_unit()
-    begun_us: i64 = engine.turn.now_us
+    engine.loop_state.enter_unit()
+    begun_us: i64 = engine.loop_state.now_us
     client.reply.array(i64(len(queued)))
     mark: i64 = len(client.reply.out)
     try:
@@ -78,7 +78,7 @@ def exec_command(client: Caller, argv: list[bytes]) -> None:
             else:
                 engine.calls.call(client, command, request)
     finally:
-        engine.statistics.nested_us += engine.turn.leave_unit(begun_us)
+        engine.statistics.nested_us += engine.loop_state.leave_unit(begun_us)
         client.deny_blocking = False
         client.executing = 0
         client.last_command = itself

@@ -3,7 +3,7 @@
 Owns the order in which waiting clients are served. `waiting_rooms.py` knows which client waits for which key. A command
 has no second form for waiting: it is run again when one of its keys has changed.
 
-Invariant: a client whose wait has ended stands in the turn's `resumed`, and its reply in its writer.
+Invariant: a client whose wait has ended stands in the iteration's `resumed`, and its reply in its writer.
 """
 
 from typing import final
@@ -16,7 +16,7 @@ from gossamer.engine.access.enforcing import refusal_text
 from gossamer.engine.access.users import Acl
 from gossamer.engine.acknowledgements import Acknowledgements
 from gossamer.engine.calls import Calls
-from gossamer.engine.client import GATE_ACL, GATE_REDIRECT, Client, Turn
+from gossamer.engine.client import GATE_ACL, GATE_REDIRECT, Client, LoopState
 from gossamer.engine.gates import GATE_LOADING
 from gossamer.engine.waiting_rooms import Line, WaitingRooms, awaited_type
 from gossamer.keyspace.keyspace import Keyspace
@@ -32,7 +32,7 @@ class Waiting:
         self.rooms: WaitingRooms = rooms
         self.calls: Calls = calls
         self.acl: Acl = acl
-        self.turn: Turn = calls.turn
+        self.loop_state: LoopState = calls.loop_state
         self.acknowledgements: Acknowledgements = calls.acknowledgements
         self.slots_moved: bool = False  # since redirect() last looked
 
@@ -47,7 +47,7 @@ class Waiting:
         client.block_argv = None
         until_ms: i64 = 0
         if client.block_timeout_ms > 0:
-            until_ms = self.turn.clock.wake_us() // 1000 + client.block_timeout_ms
+            until_ms = self.loop_state.clock.wake_us() // 1000 + client.block_timeout_ms
         client.blocked_request = argv
         client.commands_processed -= 1  # it counts when it ends
         self.rooms.block(client, command, again or argv, keys, until_ms)
@@ -135,7 +135,7 @@ class Waiting:
         mark: i64 = len(client.reply.out)
         until_ms: i64 = client.blocked_until_ms
         dirty: i64 = state.dirty
-        started_us: i64 = self.turn.clock.now_us()
+        started_us: i64 = self.loop_state.clock.now_us()
         self.run_function(client, command, argv, mark)
         wrote: bool = state.dirty > dirty
         if client.block_keys is not None:
@@ -146,8 +146,8 @@ class Waiting:
             return
         self.rooms.release(client)
         client.drop_unwanted_reply(mark)
-        client.last_interaction_us = self.turn.now_us
-        elapsed_us: i64 = self.turn.clock.now_us() - started_us
+        client.last_interaction_us = self.loop_state.now_us
+        elapsed_us: i64 = self.loop_state.clock.now_us() - started_us
         calls.logs.note_served(client, command, elapsed_us)
         calls.meter(client, command, argv, elapsed_us, i64(len(client.reply.out)) - mark)
         if client.propagated is not None or (effects.feeds and (wrote or effects.waiting)):
@@ -159,8 +159,8 @@ class Waiting:
         """The command's function, if its client may still run it; `mark`: where its reply begins."""
         function = command.function
         assert function is not None
-        outer = self.turn.running
-        self.turn.running = client
+        outer = self.loop_state.running
+        self.loop_state.running = client
         try:
             refusal = self.refusal(client, command, argv) if client.limits.compat.since_72 else None
             if refusal is None:
@@ -179,7 +179,7 @@ class Waiting:
             client.block_keys = None
         except Exception as bug:
             self.calls.answer_bug(client, command, mark, bug)
-        self.turn.running = outer
+        self.loop_state.running = outer
 
     def refusal(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
         """Why a request that waited may not run here any more."""
@@ -229,12 +229,12 @@ class Waiting:
         """The client has its reply and may go on."""
         client.commands_processed += 1
         client.mark_pending()
-        self.turn.resumed.append(client)
+        self.loop_state.resumed.append(client)
 
     def time_out(self) -> None:
         """Give up the waits whose time is over."""
         while True:
-            client = self.rooms.pop_timed_out(self.turn.now_us // 1000)
+            client = self.rooms.pop_timed_out(self.loop_state.now_us // 1000)
             if client is None:
                 return
             self.end(client, None)

@@ -272,7 +272,7 @@ class AofLoading:
         engine.effects.feeds = nobody
         snapshots = engine.backends.snapshots
         engine.backends.snapshots = SnapshotBackend()  # a FLUSHALL from the past must not save
-        running = engine.turn.running
+        running = engine.loop_state.running
         try:
             stop: i64 = self.loaded_bytes() + limit_bytes
             while not self.done and self.loaded_bytes() < stop:
@@ -282,7 +282,7 @@ class AofLoading:
         finally:
             engine.effects.feeds = feeds
             engine.backends.snapshots = snapshots
-            engine.turn.running = running
+            engine.loop_state.running = running
         return self.done
 
     def begin(self) -> None:
@@ -376,7 +376,7 @@ class AofLoading:
         if found is None:
             raise AofLoadError(f"The append log file {file.name} doesn't exist: No such file or directory")
         self.client = AofClient(self.engine, self.log, file.name)
-        self.engine.turn.running = self.client.client
+        self.engine.loop_state.running = self.client.client
         self.file_since_us = self.engine.clock.now_us()
         self.scanner = AofScanner(0, self.sizes[self.index])
         if not head.startswith(MAGIC_REDIS) and not head.startswith(MAGIC_VALKEY):
@@ -424,7 +424,7 @@ class AofLoading:
         client = self.client
         file = self.input
         assert client is not None and file is not None
-        self.engine.turn.running = client.client
+        self.engine.loop_state.running = client.client
         limits = self.engine.limits
         while scanner.end_offset < stop:
             kind = scanner.next()

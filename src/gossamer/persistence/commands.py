@@ -24,7 +24,7 @@ def bgsave(client: Caller, argv: list[bytes]) -> None:
     if len(argv) > 1 and not schedule:
         raise CommandError(SYNTAX)
     engine = client.engine
-    if engine.backends.snapshots.start_background(schedule, engine.turn.depth == 0):
+    if engine.backends.snapshots.start_background(schedule, engine.loop_state.depth == 0):
         client.reply.simple(b"Background saving started")
     else:
         client.reply.simple(b"Background saving scheduled")
@@ -40,7 +40,7 @@ def lastsave(client: Caller, argv: list[bytes]) -> None:
 def bgrewriteaof(client: Caller, argv: list[bytes]) -> None:
     """BGREWRITEAOF"""
     engine = client.engine
-    if engine.backends.request_rewrite(engine.turn.depth == 0):
+    if engine.backends.request_rewrite(engine.loop_state.depth == 0):
         client.reply.simple(b"Background append only file rewriting started")
     else:
         client.reply.simple(b"Background append only file rewriting scheduled")

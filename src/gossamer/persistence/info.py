@@ -22,7 +22,7 @@ class PersistenceInfo:
     def add_info_fields(self, info_fields: InfoFields) -> None:
         persistence = self.persistence
         snapshots = persistence.snapshots
-        now_s = int(persistence.engine.turn.now_us // 1_000_000)
+        now_s = int(persistence.engine.loop_state.now_us // 1_000_000)
         steps_s = int(persistence.engine.clock.steps_us // 1_000_000)
         is_saving = snapshots.in_background() or persistence.transfer_runs
         info_fields[b"rdb_bgsave_in_progress"] = 1 if is_saving else 0
@@ -75,7 +75,7 @@ def add_loading_info_fields(
     """How far a load is: that of the start, or that of a replica's new data set (of an unknown size, perhaps)."""
     total, loaded = int(loading.total_bytes), int(loading.loaded_bytes())
     since_us = int(persistence.loading_since_us)
-    elapsed_s = (int(persistence.engine.turn.now_us) - since_us) / 1_000_000
+    elapsed_s = (int(persistence.engine.loop_state.now_us) - since_us) / 1_000_000
     left = max(0, total - loaded)
     info_fields[b"loading_start_time"] = (since_us + int(persistence.engine.clock.steps_us)) // 1_000_000
     info_fields[b"loading_total_bytes"] = total

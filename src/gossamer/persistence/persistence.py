@@ -106,7 +106,7 @@ class Persistence:
         engine.backends.durability = FileDurability(self)
 
     def leave_to_cron(self, call: Callable[[], int]) -> None:
-        """Without a loop the next turn of the cron does the work."""
+        """Without a loop the next iteration of the cron does the work."""
 
     def raise_failure(self, text: str) -> None:
         raise LoadingFailed(text)
@@ -120,7 +120,7 @@ class Persistence:
         else:
             self.begin_loading_snapshot()
         if self.loading is not None:
-            self.loading_since_us = self.engine.turn.now_us
+            self.loading_since_us = self.engine.loop_state.now_us
             self.engine.gates.set(GATE_LOADING, True)
         else:
             self.end_loading()
@@ -365,7 +365,7 @@ class Persistence:
         rewrites = self.rewrites
         if wanted and rewrites.state == OFF:
             rewrites.other_child_active = self.snapshots.in_background() or self.transfer_runs
-            if not rewrites.turn_on(self.engine.turn.depth > 0):
+            if not rewrites.turn_on(self.engine.loop_state.depth > 0):
                 raise ConfigError("Unable to turn on AOF. Check server logs.")
             self.engine.effects.feeds.append(self.aof)
         elif not wanted and rewrites.state != OFF:

@@ -47,7 +47,7 @@ class Capabilities:
         surroundings = self.surroundings
         if surroundings is None or not replica.skips_errors() or replica.is_identified:
             return False
-        if replica.is_being_probed or self.engine.turn.now_us < replica.next_probe_us:
+        if replica.is_being_probed or self.engine.loop_state.now_us < replica.next_probe_us:
             return False
         names = {*RELEASES_OF, REDIS_812, *MODULE_TYPES.values(), *self.guard_commands()}
         attempt = ProbeAttempt(self.engine, replica, Probe(sorted(names)), then)
@@ -81,7 +81,7 @@ class Capabilities:
         return b""
 
     def note_in_data(self, requirement: bytes) -> None:
-        self.in_data[requirement] = self.engine.turn.now_us + SNAPSHOT_RETRY_US
+        self.in_data[requirement] = self.engine.loop_state.now_us + SNAPSHOT_RETRY_US
 
     def refusal(self, replicas: list[Replica], command: Command, argv: list[bytes]) -> bytes | None:
         """The error for a write that one of the replicas could not apply."""
@@ -115,7 +115,7 @@ class ProbeAttempt:
         self.then: Callable[[Replica], None] = then
         self.close: Callable[[], None] | None = None
         self.steps: i64 = 0
-        self.deadline_us: i64 = engine.turn.now_us + PROBE_CONNECT_US
+        self.deadline_us: i64 = engine.loop_state.now_us + PROBE_CONNECT_US
 
     def start(self, surroundings: Surroundings) -> None:
         replica = self.replica
@@ -133,7 +133,7 @@ class ProbeAttempt:
 
     def poll(self) -> int:
         probe = self.probe
-        now_us: i64 = self.engine.turn.now_us
+        now_us: i64 = self.engine.loop_state.now_us
         if probe.steps != self.steps:
             self.steps = probe.steps
             self.deadline_us = now_us + PROBE_REPLY_US
@@ -175,4 +175,4 @@ class ProbeAttempt:
         replica.supported = supported
         replica.is_identified = not failure
         replica.is_being_probed = False
-        replica.next_probe_us = self.engine.turn.now_us + PROBE_RETRY_US
+        replica.next_probe_us = self.engine.loop_state.now_us + PROBE_RETRY_US

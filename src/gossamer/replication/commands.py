@@ -110,7 +110,7 @@ def replicaof(client: Caller, argv: list[bytes]) -> None:
 
 
 def describe(client: Caller) -> str:
-    return client_line(client, client.engine.turn.now_us).decode("utf-8", "replace").strip()
+    return client_line(client, client.engine.loop_state.now_us).decode("utf-8", "replace").strip()
 
 
 def psync(client: Caller, argv: list[bytes]) -> None:

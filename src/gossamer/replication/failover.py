@@ -71,7 +71,7 @@ class Failover:
         self.host = host
         self.port = port
         self.forced = forced
-        self.until_us = engine.turn.now_us + timeout_ms * 1000 if timeout_ms else 0
+        self.until_us = engine.loop_state.now_us + timeout_ms * 1000 if timeout_ms else 0
         self.state = WAITS_FOR_SYNC
         engine.pausing.hold_writes(BY_FAILOVER)
         replicas.log.notice(f"FAILOVER requested to {self.label()}." if host else "FAILOVER requested.")
@@ -109,7 +109,7 @@ class Failover:
             return
         replicas = self.replicas
         engine = replicas.engine
-        if self.until_us and engine.turn.now_us > self.until_us:
+        if self.until_us and engine.loop_state.now_us > self.until_us:
             if self.forced:
                 replicas.log.notice(f"Failover to {self.label()} time out exceeded, failing over.")
                 self.hand_over()

@@ -57,14 +57,14 @@ class LinkHandler(OutgoingHandler):
 
     def on_data(self, data: bytes) -> None:
         sync = self.sync
-        if sync.kept or sync.engine.turn.runs_command():
+        if sync.kept or sync.engine.loop_state.runs_command():
             sync.keep(data)
         else:
             sync.link.receive(data)
 
     def on_lost(self, reason: str) -> None:
         sync = self.sync
-        if sync.kept or sync.engine.turn.runs_command():
+        if sync.kept or sync.engine.loop_state.runs_command():
             sync.lost_because = reason
             sync.keep(b"")
         else:
@@ -192,7 +192,7 @@ class IncomingSnapshot(LinkBackend):
         timeout_us: i64 = self.config.settings.repl_timeout * 1_000_000
         self.surroundings.serve_others(WAIT_S)
         self.deliver()
-        if self.engine.turn.now_us - self.link.heard_us > timeout_us:
+        if self.engine.loop_state.now_us - self.link.heard_us > timeout_us:
             self.link.break_off("Timeout receiving bulk data from MASTER...")
 
     # -- the snapshot arrives -----------------------------------------------------------------------------
@@ -212,9 +212,7 @@ class IncomingSnapshot(LinkBackend):
         if mode != b"disabled" and (mode != b"on-empty-db" or is_empty):
             self.begin_directly(size, mode == b"swapdb")
             return
-        self.path = (
-            f"temp-{int(self.engine.turn.now_us) // 1_000_000}.{int(self.persistence.processes.own_id())}.rdb"
-        )
+        self.path = f"temp-{int(self.engine.loop_state.now_us) // 1_000_000}.{int(self.persistence.processes.own_id())}.rdb"
         self.unsynced_bytes = 0
         try:
             self.file = self.persistence.disk.create(self.path)
@@ -266,7 +264,7 @@ class IncomingSnapshot(LinkBackend):
                 return 0
             link = self.link
             if link.guard.refuses_snapshot(check.target.keys, link.coming_id, link.coming_offset):
-                link.health.back_off(self.engine.turn.now_us)
+                link.health.back_off(self.engine.loop_state.now_us)
                 self.close_file()
                 link.snapshot_loaded(False, 0)
                 return -1
@@ -288,7 +286,7 @@ class IncomingSnapshot(LinkBackend):
         self.log.warning(f"Cannot load the snapshot of the primary: {reason}")
         if not isinstance(error, OSError):
             self.link.health.note_sync_error(reason)
-            self.link.health.back_off(self.engine.turn.now_us)
+            self.link.health.back_off(self.engine.loop_state.now_us)
 
     def keep_file(self) -> InputFile:
         """Put the file that has arrived in place of this server's own snapshot, and open it. Raises OSError."""
@@ -357,7 +355,7 @@ class IncomingSnapshot(LinkBackend):
     def load_from(self, file: InputFile, keyspace: Keyspace) -> None:
         self.log.notice("MASTER <-> REPLICA sync: Loading DB in memory")
         self.loading = SnapshotLoading(file, keyspace, False, self.config.settings.rdbchecksum)
-        self.persistence.loading_since_us = self.engine.turn.now_us
+        self.persistence.loading_since_us = self.engine.loop_state.now_us
         # What is whole and small is loaded before anybody can ask: no client hears of it.
         if self.arriving is not None or self.step() >= 0:
             self.surroundings.add_timer(0, self.step)

@@ -120,7 +120,7 @@ class IncomingStream:
         self.raw.append(data)
         self.fed_bytes += len(data)
         parser.feed(data)
-        client.last_interaction_us = engine.turn.now_us
+        client.last_interaction_us = engine.loop_state.now_us
         client.input_total_bytes += len(data)
         out = client.reply.out
         hid: bool = state.hides_expired
@@ -199,8 +199,8 @@ class IncomingStream:
             raise ServerEnds(
                 "Replica was unable to write command to disk (replica-ignore-disk-write-errors no). Exiting."
             )
-        if engine.turn.now_us >= self.next_disk_warning_us:
-            self.next_disk_warning_us = engine.turn.now_us + DISK_WARNING_PERIOD_US
+        if engine.loop_state.now_us >= self.next_disk_warning_us:
+            self.next_disk_warning_us = engine.loop_state.now_us + DISK_WARNING_PERIOD_US
             engine.backends.log.warning(
                 "Replica is applying a command even though it is unable to write to disk."
             )

@@ -46,7 +46,7 @@ class Surroundings:
         raise NotImplementedError
 
     def add_timer(self, delay_ms: i64, call: Callable[[], int]) -> None:
-        """Run `call` between commands. It returns the ms until its next turn, or a negative number to end."""
+        """Run `call` between commands. It returns the ms until its next iteration, or a negative number to end."""
         raise NotImplementedError
 
     def serve_others(self, wait_s: float) -> None:

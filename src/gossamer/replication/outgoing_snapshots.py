@@ -29,7 +29,7 @@ from gossamer.replication.replica import BULK, WAIT_END, WITHOUT_DATA, WITHOUT_F
 from gossamer.replication.replicas import Replicas, TransferBackend
 
 PIECE_BYTES: Final = 65536
-TURN_BYTES: Final = 4 << 20  # to one replica, before others are looked after
+ITERATION_BYTES: Final = 4 << 20  # to one replica, before others are looked after
 STATUS_UNSUPPORTED: Final = 64  # a child's exit status, plus an index of DATA_REQUIREMENTS
 
 
@@ -174,7 +174,7 @@ class OutgoingSnapshots(TransferBackend):
         capabilities = self.replicas.capabilities
         work.lacking = [each for each in DATA_REQUIREMENTS if capabilities.lacks(replicas[0], each)]
         work.readers = readers_of(replicas)
-        work.now_s = self.engine.turn.unix_us() // 1_000_000
+        work.now_s = self.engine.loop_state.unix_us() // 1_000_000
         work.aux = self.find_history()
         work.aux += self.find_moves()
         self.child_id = self.persistence.processes.fork(Job(b"rdb-to-replicas", work.run))
@@ -197,7 +197,7 @@ class OutgoingSnapshots(TransferBackend):
         self.ended = None
         receivers = self.receivers()
         if STATUS_UNSUPPORTED <= status < STATUS_UNSUPPORTED + len(DATA_REQUIREMENTS):
-            self.turn_away(receivers, DATA_REQUIREMENTS[status - STATUS_UNSUPPORTED])
+            self.refuse_receivers(receivers, DATA_REQUIREMENTS[status - STATUS_UNSUPPORTED])
         elif status != 0:
             self.log.warning("The snapshot for replicas failed")
             for replica in receivers:
@@ -212,7 +212,7 @@ class OutgoingSnapshots(TransferBackend):
         self.tell_persistence()
         self.replicas.start_transfers()
 
-    def turn_away(self, receivers: list[Replica], requirement: bytes) -> None:
+    def refuse_receivers(self, receivers: list[Replica], requirement: bytes) -> None:
         self.replicas.capabilities.note_in_data(requirement)
         for replica in receivers:
             self.log.warning(f"Cannot send the data set: {explanation(replica, requirement).decode()}")
@@ -254,13 +254,13 @@ class OutgoingSnapshots(TransferBackend):
     def pass_on(self) -> None:
         """Pass bytes from the pipe on to all replicas, as long as all of them keep up."""
         passed: i64 = 0
-        while passed < TURN_BYTES:
+        while passed < ITERATION_BYTES:
             pipe = self.pipe
             if pipe is None:
                 return
             receivers = self.receivers()
             if self.note_progress(receivers):
-                pipe.watch(None)  # the end of each turn looks again
+                pipe.watch(None)  # the end of each iteration looks again
                 return
             data = pipe.read(PIECE_BYTES)
             if data is None:
@@ -290,7 +290,7 @@ class OutgoingSnapshots(TransferBackend):
             left = unsent(replica.client)
             if left != replica.left_of_snapshot:
                 replica.left_of_snapshot = left
-                replica.progress_us = self.engine.turn.now_us
+                replica.progress_us = self.engine.loop_state.now_us
             waiting = waiting or left > 0
         return waiting
 
@@ -332,8 +332,8 @@ class OutgoingSnapshots(TransferBackend):
         unsent_file = self.files[client.client_id]
         sent: i64 = 0
         while unsent_file.left_bytes > 0 and unsent(client) == 0 and not client.closed:
-            if sent >= TURN_BYTES:
-                client.mark_pending()  # so that the next turn does not wait
+            if sent >= ITERATION_BYTES:
+                client.mark_pending()  # so that the next iteration does not wait
                 return
             data = unsent_file.file.read(PIECE_BYTES)
             if not data:

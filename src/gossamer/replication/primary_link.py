@@ -121,7 +121,7 @@ class PrimaryLink:
         self.health.reset_pause()
         self.guard.reset()
         self.enter(CONNECT)
-        self.down_since_us = self.engine.turn.now_us
+        self.down_since_us = self.engine.loop_state.now_us
         self.has_data = False
         self.set_gates()
 
@@ -144,7 +144,7 @@ class PrimaryLink:
         if not self.has_data:
             return NEVER_MS
         since_us: i64 = self.heard_us if self.state == CONNECTED else self.down_since_us
-        return (self.engine.turn.now_us - since_us) // 1000
+        return (self.engine.loop_state.now_us - since_us) // 1000
 
     def label(self) -> str:
         return f"{self.host.decode('utf-8', 'replace')}:{self.port}"
@@ -157,7 +157,7 @@ class PrimaryLink:
 
     def enter(self, state: i64) -> None:
         self.state = state
-        self.heard_us = self.engine.turn.now_us
+        self.heard_us = self.engine.loop_state.now_us
         self.replicas.serves = state in (NO_PRIMARY, CONNECTED)
 
     def connect(self) -> None:
@@ -180,9 +180,9 @@ class PrimaryLink:
         self.enter(CONNECT)
         if before == CONNECTED:
             self.log.notice(f"Connection with master lost. ({reason})")
-            self.down_since_us = self.engine.turn.now_us
+            self.down_since_us = self.engine.loop_state.now_us
             self.set_gates()
-            if self.engine.turn.now_us >= self.health.retry_at_us:
+            if self.engine.loop_state.now_us >= self.health.retry_at_us:
                 self.connect()  # at once: the bytes that we miss may soon leave the backlog
         else:
             self.log.notice(f"Error condition on socket for SYNC: {reason}")
@@ -213,7 +213,7 @@ class PrimaryLink:
 
     def receive(self, data: bytes) -> None:
         """Bytes from the primary."""
-        self.heard_us = self.engine.turn.now_us
+        self.heard_us = self.engine.loop_state.now_us
         self.received_bytes += len(data)
         if self.state == CONNECTED:
             self.apply(data)
@@ -498,7 +498,7 @@ class PrimaryLink:
         self.knows_history = False
         self.has_data = False
         self.health.note_divergence(reason)
-        self.health.back_off(self.engine.turn.now_us)
+        self.health.back_off(self.engine.loop_state.now_us)
         self.break_off(reason)
 
     def acknowledge(self) -> None:
@@ -523,23 +523,23 @@ class PrimaryLink:
         timeout_us: i64 = engine.config.settings.repl_timeout * 1_000_000
         if self.state == CONNECTING and engine.config.settings.safe_start_guard:
             timeout_us = min(timeout_us, CONNECT_TIMEOUT_US)
-        if self.state == CONNECT and engine.turn.now_us >= self.health.retry_at_us:
+        if self.state == CONNECT and engine.loop_state.now_us >= self.health.retry_at_us:
             self.log.notice(f"Connecting to MASTER {self.label()}")
             self.connect()
-        elif self.state in (CONNECTING, HANDSHAKE) and engine.turn.now_us - self.heard_us > timeout_us:
+        elif self.state in (CONNECTING, HANDSHAKE) and engine.loop_state.now_us - self.heard_us > timeout_us:
             self.break_off("Timeout connecting to the MASTER...")
-        elif self.state == TRANSFER and engine.turn.now_us - self.heard_us > timeout_us:
+        elif self.state == TRANSFER and engine.loop_state.now_us - self.heard_us > timeout_us:
             self.break_off(
                 "Timeout receiving bulk data from MASTER... If the problem persists try to set the 'repl-timeout' "
                 "parameter in redis.conf to a larger value."
             )
         elif self.state == LOADING:
             self.backend.send(b"\n")
-        elif self.state == CONNECTED and engine.turn.now_us - self.heard_us > timeout_us:
+        elif self.state == CONNECTED and engine.loop_state.now_us - self.heard_us > timeout_us:
             self.log.notice("MASTER timeout: no data nor PING received...")
             self.break_off("timeout")
         elif self.state == CONNECTED:
-            self.health.note_connected(engine.turn.now_us)
+            self.health.note_connected(engine.loop_state.now_us)
             self.acknowledge()
 
     def set_gates(self) -> None:
@@ -559,7 +559,7 @@ class PrimaryLink:
         info_fields[b"total_net_repl_input_bytes"] = self.received_bytes
         if self.state == NO_PRIMARY:
             return
-        now_us = self.engine.turn.now_us
+        now_us = self.engine.loop_state.now_us
         up = self.state == CONNECTED
         offset = self.replicas.stream.offset()
         syncing = self.state in (TRANSFER, LOADING)

@@ -126,7 +126,7 @@ class Replicas(ReplicationBackend):
         if stream.backlog is not None and stream not in self.engine.effects.feeds:
             self.engine.effects.feeds.append(stream)
         self.disconnect_replicas()
-        self.without_replicas_since_us = self.engine.turn.now_us
+        self.without_replicas_since_us = self.engine.loop_state.now_us
         self.refuse_or_allow_writes()
 
     def keep_stream(self) -> None:
@@ -152,7 +152,7 @@ class Replicas(ReplicationBackend):
         stream.promote(self.new_id())
         self.keep_stream()
         self.engine.effects.feeds.append(stream)
-        self.without_replicas_since_us = self.engine.turn.now_us
+        self.without_replicas_since_us = self.engine.loop_state.now_us
 
     # -- synchronisation ----------------------------------------------------------------------------------
 
@@ -173,7 +173,9 @@ class Replicas(ReplicationBackend):
         replica.wanted_offset = offset
         if self.capabilities.probe(replica, self.on_probed):
             return
-        lacking = self.capabilities.first_lacking(replica, self.capabilities.in_data, self.engine.turn.now_us)
+        lacking = self.capabilities.first_lacking(
+            replica, self.capabilities.in_data, self.engine.loop_state.now_us
+        )
         if lacking:  # with this code a replica keeps its data and tries again
             client.reply.error(b"NOMASTERLINK Cannot send the data set: " + explanation(replica, lacking))
             return
@@ -189,8 +191,8 @@ class Replicas(ReplicationBackend):
         replica.state = WAIT_START
         configured = self.engine.config.settings.rdb_version
         replica.version = self.versions.choose(replica.endpoint(), replica.says_valkey, configured)
-        replica.since_us = self.engine.turn.now_us
-        replica.acknowledged_us = self.engine.turn.now_us
+        replica.since_us = self.engine.loop_state.now_us
+        replica.acknowledged_us = self.engine.loop_state.now_us
         if not self.join(replica):
             self.start_transfers()
 
@@ -289,7 +291,7 @@ class Replicas(ReplicationBackend):
         if first.filter and all([r.knows_eof for r in chosen]):
             to_disk = False
         if not to_disk:
-            longest_us: i64 = max([self.engine.turn.now_us - replica.since_us for replica in chosen])
+            longest_us: i64 = max([self.engine.loop_state.now_us - replica.since_us for replica in chosen])
             most = config.settings.repl_diskless_sync_max_replicas
             if longest_us < config.settings.repl_diskless_sync_delay * 1_000_000:
                 if not most or len(chosen) < most:
@@ -308,7 +310,7 @@ class Replicas(ReplicationBackend):
 
     def put_online(self, replica: Replica) -> None:
         replica.state = ONLINE
-        replica.acknowledged_us = self.engine.turn.now_us
+        replica.acknowledged_us = self.engine.loop_state.now_us
         self.refuse_or_allow_writes()
 
     def transferred(self, replica: Replica, awaits_acknowledgement: bool) -> None:
@@ -331,7 +333,7 @@ class Replicas(ReplicationBackend):
             return
         replica.acknowledged = max(replica.acknowledged, offset)
         replica.durable = max(replica.durable, durable)
-        replica.acknowledged_us = self.engine.turn.now_us
+        replica.acknowledged_us = self.engine.loop_state.now_us
         if not replica.is_heard:
             replica.is_heard = True
             self.versions.accept(replica.endpoint())
@@ -365,7 +367,10 @@ class Replicas(ReplicationBackend):
         longest_us = self.engine.config.settings.min_replicas_max_lag * 1_000_000
         good = 0
         for replica in self.by_client.values():
-            if replica.state == ONLINE and self.engine.turn.now_us - replica.acknowledged_us <= longest_us:
+            if (
+                replica.state == ONLINE
+                and self.engine.loop_state.now_us - replica.acknowledged_us <= longest_us
+            ):
                 good += 1
         return good
 
@@ -381,7 +386,7 @@ class Replicas(ReplicationBackend):
         replica = self.by_client.pop(client.client_id, None)
         if replica is not None and replica.state != HANDSHAKE:
             self.log.notice(f"Connection with replica {replica.label()} lost.")
-            self.without_replicas_since_us = self.engine.turn.now_us
+            self.without_replicas_since_us = self.engine.loop_state.now_us
             self.learn_version(replica)
             self.backend.forget(replica)
             self.refuse_or_allow_writes()
@@ -415,14 +420,14 @@ class Replicas(ReplicationBackend):
         timeout_us: i64 = config.settings.repl_timeout * 1_000_000
         for replica in attached:
             self.capabilities.probe(replica, self.on_probed)
-            silent = self.engine.turn.now_us - replica.acknowledged_us > timeout_us
+            silent = self.engine.loop_state.now_us - replica.acknowledged_us > timeout_us
             if replica.state == ONLINE and replica.acknowledges and silent:
                 self.log.notice(f"Disconnecting timedout replica (streaming sync): {replica.label()}")
                 replica.client.transport.close()
             elif (
                 replica.state == WAIT_END
                 and replica.left_of_snapshot > 0
-                and self.engine.turn.now_us - replica.progress_us > timeout_us
+                and self.engine.loop_state.now_us - replica.progress_us > timeout_us
             ):
                 self.log.notice(f"Disconnecting timedout replica (full sync): {replica.label()}")
                 replica.client.transport.close()  # the others would wait for it for ever
@@ -441,7 +446,7 @@ class Replicas(ReplicationBackend):
         ttl_us: i64 = bounded(config.settings.repl_backlog_ttl * 1_000_000)
         idle: bool = not attached and not self.engine.is_replica and not config.settings.safe_start_guard
         if idle and self.stream.backlog is not None and ttl_us > 0:
-            if self.engine.turn.now_us - self.without_replicas_since_us > ttl_us:
+            if self.engine.loop_state.now_us - self.without_replicas_since_us > ttl_us:
                 self.close_stream()
                 self.log.notice(
                     "Replication backlog freed: there were no replicas for repl-backlog-ttl seconds"
@@ -488,7 +493,7 @@ class Replicas(ReplicationBackend):
     def describe(self, replica: Replica) -> bytes:
         lag: i64 = 0
         if replica.state == ONLINE:
-            lag = (self.engine.turn.now_us - replica.acknowledged_us) // 1_000_000
+            lag = (self.engine.loop_state.now_us - replica.acknowledged_us) // 1_000_000
         return b"ip=%b,port=%d,state=%b,offset=%d,lag=%d" % (
             replica.host(), replica.port, STATE_NAMES[replica.state], replica.acknowledged, lag,
         )  # fmt: skip

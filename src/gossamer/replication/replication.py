@@ -1,7 +1,9 @@
-"""Replication of one server: its side as a primary, its side as a replica, and what both are given to do in each turn.
+"""Replication of one server: its side as a primary, its side as a replica, and what both are given to do in each
+iteration.
 
 Owns: where the data set stands in its history, at the start and in each snapshot; the stream on its way into the
-replicas' connections. A server calls `before_flush()` at the end of each turn and `on_cron()` several times a second.
+replicas' connections. A server calls `before_flush()` at the end of each iteration and `on_cron()` several times a
+second.
 """
 
 from collections.abc import Callable
@@ -20,7 +22,7 @@ from gossamer.persistence.persistence import Persistence
 from gossamer.replication.file_guard import FileGuard
 from gossamer.replication.incoming_snapshot import IncomingSnapshot
 from gossamer.replication.interfaces import Surroundings
-from gossamer.replication.outgoing_snapshots import PIECE_BYTES, TURN_BYTES, OutgoingSnapshots, unsent
+from gossamer.replication.outgoing_snapshots import ITERATION_BYTES, PIECE_BYTES, OutgoingSnapshots, unsent
 from gossamer.replication.position import PRIMARY_COMPAT_FIELD, position_of, primary_compat_of
 from gossamer.replication.primary_link import CONNECTING, PrimaryLink
 from gossamer.replication.replica import BULK, ONLINE, WAIT_END, Replica
@@ -114,7 +116,7 @@ class Replication:
         if backlog is not None:
             backlog.size_bytes = self.engine.config.settings.repl_backlog_size
 
-    # -- each turn ----------------------------------------------------------------------------------------
+    # -- each iteration ----------------------------------------------------------------------------------------
 
     def before_flush(self) -> None:
         """Send every replica what it does not have yet, as far as its connection takes it."""
@@ -147,8 +149,8 @@ class Replication:
         while backlog is not None and replica.position <= backlog.end and unsent(client) == 0:
             if client.closed:
                 return
-            if sent >= TURN_BYTES:
-                client.mark_pending()  # so that the next turn does not wait
+            if sent >= ITERATION_BYTES:
+                client.mark_pending()  # so that the next iteration does not wait
                 return
             gathered: i64 = 0
             while gathered < PIECE_BYTES:
@@ -176,8 +178,8 @@ class Replication:
         over = hard != 0 and pending >= hard
         if soft and pending >= soft:
             if replica.soft_limit_since_us == 0:
-                replica.soft_limit_since_us = self.engine.turn.now_us
-            over = over or self.engine.turn.now_us - replica.soft_limit_since_us > seconds * 1_000_000
+                replica.soft_limit_since_us = self.engine.loop_state.now_us
+            over = over or self.engine.loop_state.now_us - replica.soft_limit_since_us > seconds * 1_000_000
         else:
             replica.soft_limit_since_us = 0
         if over:

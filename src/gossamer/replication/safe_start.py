@@ -55,7 +55,7 @@ class SafeStart:
         self.refused: dict[bytes, str] = {}  # the replicas that have more, and their histories
         self.expected: frozenset[bytes] = frozenset()  # where the replicas of a node of a cluster listened
         self.asked: dict[bytes, i64] = {}  # by which of them, and where its data ends
-        self.since_us: i64 = engine.turn.now_us
+        self.since_us: i64 = engine.loop_state.now_us
         self.asked_us: i64 = 0  # when a replica that had to wait last asked
 
     # -- the wait -----------------------------------------------------------------------------------------
@@ -76,7 +76,7 @@ class SafeStart:
         if not self.waiting:
             return
         settings = self.engine.config.settings
-        waited_us: i64 = max(0, self.engine.turn.now_us - self.since_us)
+        waited_us: i64 = max(0, self.engine.loop_state.now_us - self.since_us)
         have_all: bool = 0 < settings.safe_start_replicas <= len(self.reported)
         if not have_all and waited_us < settings.safe_start_delay * 1_000_000:
             return
@@ -197,7 +197,7 @@ class SafeStart:
             self.give_way(endpoint, copy.offset + 1)
 
     def give_way(self, endpoint: bytes, offset: i64) -> None:
-        self.asked_us = self.engine.turn.now_us
+        self.asked_us = self.engine.loop_state.now_us
         if endpoint in self.expected or len(self.asked) < REPLICAS_MAX:
             self.asked[endpoint] = offset
         if not self.holding:
@@ -213,7 +213,7 @@ class SafeStart:
 
     def refuses_for_cluster(self, endpoint: bytes, replication_id: bytes, offset: i64) -> bool:
         """Without the directive: whether a former replica has a history that is not ours, or more of it."""
-        is_late: bool = not self.holding and self.engine.turn.now_us - self.since_us > DOUBTS_FOR_US
+        is_late: bool = not self.holding and self.engine.loop_state.now_us - self.since_us > DOUBTS_FOR_US
         if self.decided or is_late or endpoint not in self.expected:
             return False  # what was written here meanwhile counts more
         if replication_id == b"?" or offset <= 1:
@@ -227,7 +227,7 @@ class SafeStart:
 
     def holds_for_cluster(self) -> bool:
         """Whether a replica with more data is there to take over. A replica that asks no longer does not count."""
-        if self.holding and self.engine.turn.now_us - self.asked_us > ASKS_WITHIN_US:
+        if self.holding and self.engine.loop_state.now_us - self.asked_us > ASKS_WITHIN_US:
             self.enter(False, False)
             self.log.notice("Safe start: the replica that may have more is gone; going on without it.")
         return self.holding

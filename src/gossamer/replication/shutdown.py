@@ -56,7 +56,7 @@ class Shutdown:
             self.force = force
             self.log.warning("User requested shutdown...")
             timeout_ms: i64 = self.config.settings.shutdown_timeout * 1000
-            now_ms: i64 = self.engine.turn.now_us // 1000
+            now_ms: i64 = self.engine.loop_state.now_us // 1000
             if not now and timeout_ms > 0 and self.hand_over():
                 self.hands_over_until_ms = now_ms + min(timeout_ms, HANDING_OVER_MS)
             if not now and timeout_ms > 0 and (self.hands_over_until_ms or self.lagging()):
@@ -131,7 +131,7 @@ class Shutdown:
         for replica in lagging:
             silent_s: i64 = 0
             if replica.state == ONLINE:
-                silent_s = (self.engine.turn.now_us - replica.acknowledged_us) // 1_000_000
+                silent_s = (self.engine.loop_state.now_us - replica.acknowledged_us) // 1_000_000
             self.log.notice(
                 f"Lagging replica {replica.label()} reported offset "
                 f"{int(self.replicas.offset() - replica.acknowledged)} behind master, lag={int(silent_s)}, "
@@ -145,7 +145,7 @@ class Shutdown:
         """INFO's share of a shutdown that waits."""
         if self.waits:
             info_fields[b"shutdown_in_milliseconds"] = int(
-                max(0, self.until_ms - self.engine.turn.now_us // 1000)
+                max(0, self.until_ms - self.engine.loop_state.now_us // 1000)
             )
 
 

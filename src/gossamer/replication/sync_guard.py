@@ -132,7 +132,7 @@ class SyncGuard:
                 "safe-start-guard, or else CONFIG SET safe-start-guard no here until the sync is done."
             )
         self.refusal = reason
-        self.refused_us = self.engine.turn.now_us
+        self.refused_us = self.engine.loop_state.now_us
 
     def inherit_past(self) -> None:
         """After a full sync, the primary's ancestors are this server's."""
@@ -152,7 +152,7 @@ class SyncGuard:
             info_fields[b"master_sync_refused"] = self.refusal.replace(", ", "; ").replace(",", "").encode()
             # Sentinels skip a replica whose link is down for long, because the primary would be far ahead of it.
             info_fields[b"master_link_down_since_seconds"] = (
-                self.engine.turn.now_us - self.refused_us
+                self.engine.loop_state.now_us - self.refused_us
             ) // 1_000_000
         elif self.primary_is_outdated or (
             self.engine.keyspace.size() == 0 and self.history.held().offset == 0

@@ -25,7 +25,7 @@ LATE_US: Final = 500_000  # timers are never so late unless the process was stop
 GATHER_BYTES: Final = 4 << 20  # of long strings, which wait for one system call without being copied
 EARLY_FLUSH_BYTES: Final = 1 << 20  # of replies: they leave before the end of the iteration
 GROUP_CLIENTS: Final = 16
-AFTER_BUG_MS: Final = 1000  # until a timer that met a bug has its next turn
+AFTER_BUG_MS: Final = 1000  # until a timer that met a bug has its next iteration
 
 
 class LoopHooks:
@@ -44,7 +44,7 @@ class LoopHooks:
 
 @final
 class Timer:
-    """A call that repeats: it returns the ms until its next turn, or a negative number to end."""
+    """A call that repeats: it returns the ms until its next iteration, or a negative number to end."""
 
     def __init__(self, due_us: i64, call: Callable[[], int]) -> None:
         self.due_us: i64 = due_us
@@ -96,18 +96,18 @@ class Loop:
     def run(self) -> None:
         """Turn until stop()."""
         while not self.stopped:
-            self.turn()
+            self.iterate()
 
     def stop(self) -> None:
         self.stopped = True
 
-    def turn(self) -> None:
+    def iterate(self) -> None:
         """One iteration."""
         ready = self.poller.poll(self.timeout_s())
         self.engine.begin_iteration()
         if self.woke_us == 0:
-            self.woke_us = self.engine.turn.now_us
-        if self.engine.turn.now_us - LATE_US > self.next_due_us:
+            self.woke_us = self.engine.loop_state.now_us
+        if self.engine.loop_state.now_us - LATE_US > self.next_due_us:
             self.run_timers()  # the process stood still: what it has to know of that comes before what clients want
         self.dispatch(ready)
         self.after_events()
@@ -152,7 +152,7 @@ class Loop:
         requests = self.group_requests
         if len(requests) > 1:
             prefetch_keys(group[0].client.db, requests.pop(), requests)
-            self.engine.turn.begin()  # the reads do not count as time of the first command
+            self.engine.loop_state.begin()  # the reads do not count as time of the first command
         requests.clear()
         while self.served < len(group):
             endpoint = group[self.served]
@@ -166,10 +166,10 @@ class Loop:
         group.clear()
         self.served = 0
 
-    def turn_within_command(self, wait_s: float = 0.0) -> None:
+    def iterate_within_command(self, wait_s: float = 0.0) -> None:
         """While a command takes long: read and answer without waiting; no timers, and time stands still."""
         ready = self.poller.poll(wait_s)
-        self.engine.turn.now_us = self.engine.clock.wake_us()
+        self.engine.loop_state.now_us = self.engine.clock.wake_us()
         self.serve_group()
         self.dispatch(ready)
         self.engine.flush_replies()
@@ -221,7 +221,7 @@ class Loop:
             return AFTER_BUG_MS
 
     def run_timers(self) -> None:
-        if self.engine.turn.now_us < self.next_due_us:
+        if self.engine.loop_state.now_us < self.next_due_us:
             return
         now_us: i64 = self.engine.clock.wake_us()
         for timer in self.timers.copy():

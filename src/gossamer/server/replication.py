@@ -85,7 +85,7 @@ class ServerSurroundings(Surroundings):
         self.loop.add_timer(delay_ms, call)
 
     def serve_others(self, wait_s: float) -> None:
-        self.loop.turn_within_command(wait_s)
+        self.loop.iterate_within_command(wait_s)
 
     def is_ending(self) -> bool:
         return self.loop.stopped

@@ -139,7 +139,7 @@ class ServerEngineHooks(EngineHooks):
 
     def serve_others(self) -> bool:
         self.show_life(self.server.engine.clock.now_us())
-        self.server.loop.turn_within_command()
+        self.server.loop.iterate_within_command()
         return not self.server.loop.stopped
 
 
@@ -308,7 +308,7 @@ class Server:
 
     def shut_down_between_commands(self, save: bool | None, now: bool, force: bool) -> None:
         """shut_down() as soon as no command runs; a slow script may come to its end."""
-        if not self.engine.turn.runs_command():
+        if not self.engine.loop_state.runs_command():
             self.shut_down(save, now, force)
             return
 

@@ -236,7 +236,7 @@ class GuestPipe(ChildPipe):
         return data[:size]
 
     def watch(self, call: Callable[[], None] | None) -> None:
-        """Nothing to do: the pipe is read at the end of each turn."""
+        """Nothing to do: the pipe is read at the end of each iteration."""
 
     def close(self) -> None:
         self.pieces.clear()

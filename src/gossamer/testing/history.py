@@ -33,7 +33,7 @@ class History(ClientTransport):
 def busy_clients(engine: Engine) -> list[str]:
     """Clients that are blocked, subscribed, in MONITOR or in a transaction, as CLIENT LIST shows them."""
     return [
-        client_line(client, engine.turn.now_us).decode()
+        client_line(client, engine.loop_state.now_us).decode()
         for client in engine.clients.values()
         if is_busy(client)
     ]

@@ -196,7 +196,7 @@ class MemoryPoller(Poller):
         self.ready: dict[int, MemorySocket] = {}  # data has arrived, but may have been read already
         self.writers: dict[int, None] = {}  # sockets that want to write; they always can
         self.kernel_ready: dict[int, int] = {}  # the kernel's events for this server
-        self.was_polled = False  # in this turn of the loop
+        self.was_polled = False  # in this iteration of the loop
         self.while_busy: Callable[[], None] = nobody  # a slow script polls again
         self.next_number = FIRST_NUMBER
         self.free_numbers: list[int] = []

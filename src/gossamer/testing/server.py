@@ -185,7 +185,7 @@ class Server(Startable):
         """Go on after pause()."""
         with self.world.lock:
             self.running().is_paused = False
-            self.world.turn_due()
+            self.world.iterate_due()
 
     def drop_clients(self) -> None:
         """Close every client connection. The server goes on running."""
@@ -199,7 +199,7 @@ class Server(Startable):
             member = self.running()
             if not member.is_gone:
                 member.run(lambda: member.server.shut_down(None, True, member.directory.is_own))
-                member.turn()
+                member.iterate()
                 if not member.is_gone:
                     raise OSError("\n".join(["the server refuses to shut down:", *self.log[-5:]]))
             self.add_member(member.directory)
@@ -357,7 +357,7 @@ class Server(Startable):
             try:
                 return member.run(lambda: member.execute(argv))
             finally:
-                self.world.turn()
+                self.world.iterate()
 
     def fail(
         self,
@@ -426,7 +426,7 @@ class Server(Startable):
         """Restore a snapshot: keys with their expire times, functions, users and settings."""
         with self.world.lock:
             self.running().run(lambda: restore(self.running().server, self.execute, snapshot))
-            self.world.turn()
+            self.world.iterate()
 
 
 class Node(Server):

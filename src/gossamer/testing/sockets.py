@@ -35,7 +35,7 @@ class ClientSocket(MemorySocket):
         world = self.world
         with world.lock:
             MemorySocket.send(self, data)
-            world.turn()
+            world.iterate()
 
     def send(self, data: Any, flags: int = 0) -> int:
         self.sendall(data)
@@ -93,7 +93,7 @@ class ClientSocket(MemorySocket):
         with self.world.lock:
             if not self.is_closed:
                 super().close()
-                self.world.turn()
+                self.world.iterate()
 
 
 class ClientReader(asyncio.StreamReader):
@@ -167,7 +167,7 @@ class ClientWriter:
         with self.world.lock:
             for piece in pieces:
                 self.socket.send(piece)
-            self.world.turn()
+            self.world.iterate()
 
     @types.coroutine
     def drain(self) -> Generator[None]:
@@ -193,7 +193,7 @@ class ClientWriter:
         with self.world.lock:
             if not self.socket.is_closed:
                 self.socket.close()
-                self.world.turn()
+                self.world.iterate()
 
     async def wait_closed(self) -> None:
         """Nothing to do: close() has already closed the connection."""

@@ -68,9 +68,9 @@ class Reusable:
     def renew(self) -> None:
         """Let the uptime and LASTSAVE count from now."""
         engine = self.server.running().server.engine
-        engine.turn.begin()
-        engine.statistics.started_us = engine.turn.now_us
-        engine.backends.snapshots.last_save_s = engine.turn.now_us // 1_000_000
+        engine.loop_state.begin()
+        engine.statistics.started_us = engine.loop_state.now_us
+        engine.backends.snapshots.last_save_s = engine.loop_state.now_us // 1_000_000
 
 
 def has_lasting_effect(command: Command) -> bool:

@@ -31,7 +31,7 @@ def take(inside: Server, execute: Execute) -> Snapshot:
     pieces: list[bytes] = []
     inside.engine.begin_iteration()
     inside.persistence.snapshots.content.write(
-        pieces.append, int(inside.engine.turn.unix_us()) // 1_000_000, False
+        pieces.append, int(inside.engine.loop_state.unix_us()) // 1_000_000, False
     )
     return Snapshot(b"".join(pieces), execute("ACL", "LIST"), settings_of(inside))
 

@@ -84,7 +84,7 @@ class Topology(Startable):
         """End every partition. What was sent meanwhile arrives now."""
         with self.world.lock:
             self.world.network.heal()
-            self.world.turn_due()
+            self.world.iterate_due()
 
     def answering(self, nodes: Sequence[N]) -> list[N]:
         """Those of the nodes that run and are not paused."""

@@ -38,7 +38,7 @@ from gossamer.testing.signals import Shield
 if TYPE_CHECKING:
     from gossamer.server.sentinel.server import SentinelServer
 
-TURNS_MAX = 10_000  # servers that are still busy after so many turns have a bug
+ITERATIONS_MAX = 10_000  # servers that are still busy after so many iterations have a bug
 STEP_US = 5000  # all timers due within one step run at its end
 SETTLED_S = 70  # longer than the fixed timeouts of Cluster and Sentinel
 BUSY_S = 0.005  # how long a thread waits before it looks again at a server that cannot run
@@ -84,16 +84,16 @@ class Member:
         finally:
             self.acts = False
 
-    def turn(self) -> None:
+    def iterate(self) -> None:
         """Run one iteration of its loop."""
-        self.shield.run(self.turn_loop)
+        self.shield.run(self.iterate_loop)
 
-    def turn_loop(self) -> None:
+    def iterate_loop(self) -> None:
         loop = self.server.loop
         self.acts = True
         self.poller.was_polled = False
         try:
-            loop.turn()
+            loop.iterate()
         except BaseException as end:
             self.log.warning(f"The server ends: {end}")
             self.kill()
@@ -202,7 +202,7 @@ class DataMember(Member):
         server.load(lambda: self.log.notice("Ready to accept connections"))
         server.start()
         while server.persistence.loading is not None:
-            server.loop.turn()
+            server.loop.iterate()
 
     def end(self) -> None:
         super().end()
@@ -236,7 +236,7 @@ class DataMember(Member):
             engine.pausing.until_ms,
             *(client.blocked_until_ms for client in engine.clients.values()),
         ]
-        seconds.append((max(deadlines_ms) - engine.turn.now_us // 1000) // 1000)
+        seconds.append((max(deadlines_ms) - engine.loop_state.now_us // 1000) // 1000)
         return max(SETTLED_S, max(seconds) + 10) * 1_000_000
 
 
@@ -294,23 +294,23 @@ class World:
 
     # -- turning ------------------------------------------------------------------------------------------
 
-    def turn(self) -> None:
+    def iterate(self) -> None:
         """Run the servers that have something to read, until none has. The caller holds the lock."""
-        turns = 0
+        iterations = 0
         busy = True
         while busy:
             busy = False
             for member in self.members:
                 if not (member.is_paused or member.acts) and member.poller.has_news():
-                    member.turn()
+                    member.iterate()
                     busy = True
-                    turns += 1
+                    iterations += 1
                     break
-            if turns > TURNS_MAX:
+            if iterations > ITERATIONS_MAX:
                 raise RuntimeError("the servers in this process never come to rest")
 
-    def turn_due(self) -> None:
-        """turn(), and also run the servers that have a timer due."""
+    def iterate_due(self) -> None:
+        """loop_state(), and also run the servers that have a timer due."""
         if self.clock.lags:
             self.go_on_until(int(self.clock.goal_us()))
         self.act()
@@ -318,8 +318,8 @@ class World:
     def act(self) -> None:
         for member in list(self.members):
             if member.is_free() and member.server.loop.timeout_s() == 0.0:
-                member.turn()
-        self.turn()
+                member.iterate()
+        self.iterate()
 
     def go_on_until(self, goal_us: int) -> None:
         """Move a standing clock to `goal_us`, from one due timer to the next; run the servers each time."""
@@ -348,7 +348,7 @@ class World:
             for member in members:
                 if member.is_free() and not member.is_gone:
                     member.run(member.expire_due)
-            self.turn()
+            self.iterate()
 
     def shift(self, by_us: int) -> None:
         """Let time pass: in one step for a single server, for several from one due timer to the next."""
@@ -360,7 +360,7 @@ class World:
                 self.go_on_until(int(clock.now_us()) + by_us)
             else:
                 clock.leap(by_us)
-            self.turn_due()
+            self.iterate_due()
 
     def wait_for(self, condition: Callable[[], bool], limit_s: float, what: str) -> None:
         """Let time pass until the condition holds; this takes milliseconds of real time.
@@ -368,7 +368,7 @@ class World:
         Raises TimeoutError after `limit_s` of the servers' time.
         """
         with self.lock:
-            self.turn_due()
+            self.iterate_due()
             until_us = int(self.clock.now_us()) + int(limit_s * 1_000_000)
             while not condition():
                 if self.clock.now_us() > until_us:
@@ -388,7 +388,7 @@ class World:
         with self.lock:
             if self.clock.leaps:
                 self.clock.leap(max(1, int(self.next_due_s() * 1_000_000)))
-            self.turn_due()
+            self.iterate_due()
 
     def wait(self, sock: MemorySocket, timeout_s: float | None) -> None:
         """Wait until something has arrived at the socket. Raises TimeoutError."""
@@ -411,7 +411,7 @@ class World:
                         self.arrived.wait(wait_s)
                     finally:
                         self.waiting -= 1
-                self.turn_due()
+                self.iterate_due()
 
     def note_arrival(self) -> None:
         """Wake the clients that wait: something has arrived for one of them."""
@@ -462,7 +462,7 @@ class World:
         self.lock.acquire()
         try:
             while self.alarm is alarm:
-                self.turn_due()
+                self.iterate_due()
                 if any(member.poller.kernel_ready for member in self.members):  # of one that is paused
                     self.arrived.wait(BUSY_S)
                 timeout_s = self.next_due_s()

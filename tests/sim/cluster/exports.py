@@ -210,7 +210,7 @@ class Exports:
             if process.state.is_stray(slot):
                 drop_keys(process, slot)
         engine: Any = SimpleNamespace(
-            turn=SimpleNamespace(unix_us=lambda: self.world.now * 1000, running=None),
+            loop_state=SimpleNamespace(unix_us=lambda: self.world.now * 1000, running=None),
             limits=SimpleNamespace(compat=REDIS_72),
             config=SimpleNamespace(settings=SimpleNamespace(repl_timeout=REPL_TIMEOUT_S)),
             state=SimpleNamespace(hidden_slots=frozenset()),

@@ -194,7 +194,7 @@ def write_unit(machine: Machine, rng: random.Random) -> None:
         machine.drop_unit()
 
 
-def turn_other_threads(machine: Machine, rng: random.Random) -> None:
+def yield_to_other_threads(machine: Machine, rng: random.Random) -> None:
     """Let the child and the other thread do something, or nothing."""
     if rng.random() < 0.4 or machine.sync_is_late(SYNC_MS_MAX):
         machine.background.finish_one()
@@ -216,7 +216,7 @@ def drive(
             machine.flush()
         elif what < 0.85:
             for _ in range(rng.choice((1, 3, 8))):
-                turn_other_threads(machine, rng)
+                yield_to_other_threads(machine, rng)
                 machine.tick(rng.randint(10, CRON_MS))
         elif rewrites and what < 0.93 and not machine.has_child():
             machine.rewrite()
@@ -225,7 +225,7 @@ def drive(
                 machine.save()
             else:
                 machine.begin_background_save()
-        turn_other_threads(machine, rng)
+        yield_to_other_threads(machine, rng)
 
 
 def settle(machine: Machine, rng: random.Random) -> None:
@@ -236,7 +236,7 @@ def settle(machine: Machine, rng: random.Random) -> None:
         if rng.random() < 0.3:
             write_unit(machine, rng)
             machine.flush()
-        turn_other_threads(machine, rng)
+        yield_to_other_threads(machine, rng)
         machine.tick(rng.randint(50, CRON_MS))
     machine.tick()
 
@@ -353,7 +353,7 @@ def killed_history(rng: random.Random, disk_type: type[MachineDisk]) -> History:
         machine = Machine(disk, directives, int(before.clock.now_us()), disk_type)
         machine.start_after(before)
         for _ in range(rng.choice((0, 15))):
-            turn_other_threads(machine, rng)
+            yield_to_other_threads(machine, rng)
             machine.tick()
         if rng.random() < 0.5 and not machine.has_child():
             machine.rewrite()

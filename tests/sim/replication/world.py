@@ -276,7 +276,7 @@ class Life(Surroundings):
         self.acts += 1
         engine = self.node.engine
         if self.waits:
-            engine.turn.now_us = engine.clock.wake_us()
+            engine.loop_state.now_us = engine.clock.wake_us()
         else:
             engine.begin_iteration()
         what()
@@ -305,7 +305,7 @@ class Life(Surroundings):
             world.step()
         if self.acts == acts:
             world.advance(until)
-            self.node.engine.turn.now_us = self.node.engine.clock.wake_us()
+            self.node.engine.loop_state.now_us = self.node.engine.clock.wake_us()
         self.waits -= 1
 
     def open_pipe(self) -> ChildPipe:

@@ -179,7 +179,7 @@ def establish(client: Caller, argv: list[bytes]) -> None:
     is_told: bool = client.brings_own_data  # this is a replica, and its primary tells of an import
     if not is_told:
         check_ready(client)
-        if client.engine.turn.depth > 0:
+        if client.engine.loop_state.depth > 0:
             raise CommandError(b"ERR A slot migration cannot be established by a script or a transaction")
     state = core_of(client).state
     jobs = router_of(client).slot_jobs

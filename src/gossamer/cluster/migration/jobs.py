@@ -91,7 +91,7 @@ class SlotJobs:
         self.holds_writes: bool = False
 
     def unix_ms(self) -> i64:
-        return self.engine.turn.unix_us() // 1000
+        return self.engine.loop_state.unix_us() // 1000
 
     def active(self) -> list[Job]:
         return [job for job in self.jobs if not job.is_over()]
@@ -165,7 +165,7 @@ class SlotJobs:
         now_ms: i64 = self.core.now_ms
         if link is None or self.core.manual.end_ms or self.is_taking():
             return
-        if self.engine.turn.running is not None:  # a slow script: its writes are still to come
+        if self.engine.loop_state.running is not None:  # a slow script: its writes are still to come
             return
         lag_bytes: i64 = self.core.state.settings.migration_lag_bytes
         if lag_bytes < 0 or link.unsent_bytes() <= lag_bytes or now_ms - job.asked_ms > DRAIN_MS:
@@ -276,7 +276,7 @@ class SlotJobs:
         if command is None or not arriving_writes.is_allowed(client, command, argv, job.slots):
             self.fail(job, NOT_PROCESSED + quoted(argv[0][:64]) + b" is no known write to these slots")
             return
-        if self.engine.turn.runs_command():  # a slow script
+        if self.engine.loop_state.runs_command():  # a slow script
             self.engine.pausing.postpone(client, command, argv)
             return
         if not arriving_writes.has_memory(self.engine, command):
@@ -397,7 +397,7 @@ class SlotJobs:
         """Replicas hide the keys as well, and drop them if they take over meanwhile."""
         if self.engine.backends.replication.count_followers_of_slots(VERSION_WITH_JOBS) >= 0:
             self.engine.effects.add_message(0, words)
-            if self.engine.turn.running is None:
+            if self.engine.loop_state.running is None:
                 self.engine.effects.flush(False)
 
     def imports_text(self) -> bytes:

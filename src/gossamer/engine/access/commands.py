@@ -212,7 +212,7 @@ def write_log_entry(client: Caller, entry: AclLogEntry) -> None:
     reply.bulk(b"username")
     reply.bulk(entry.user)
     reply.bulk(b"age-seconds")
-    reply.double(float(client.engine.turn.unix_us() // 1000 - entry.updated_ms) / 1000.0)
+    reply.double(float(client.engine.loop_state.unix_us() // 1000 - entry.updated_ms) / 1000.0)
     reply.bulk(b"client-info")
     reply.bulk(entry.client)
     if is_recent:

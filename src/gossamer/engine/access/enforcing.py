@@ -130,8 +130,8 @@ def note_denial(
 
 
 def log_denial(acl: Acl, client: Client, reason: i64, context: bytes, denied: bytes, user: bytes) -> None:
-    line = client_line(client, client.turn.now_us)[:-1]
-    acl.log.add(AclLogEntry(reason, context, denied, user, client.turn.unix_us() // 1000, line))
+    line = client_line(client, client.loop_state.now_us)[:-1]
+    acl.log.add(AclLogEntry(reason, context, denied, user, client.loop_state.unix_us() // 1000, line))
 
 
 # -- logging in ----------------------------------------------------------------------------------------------
@@ -143,7 +143,7 @@ def log_in(acl: Acl, client: Client, argv: list[bytes], name: bytes, password: b
     if user is not None:
         client.act_as(user, True)
         return True
-    context = TOPLEVEL if client.queued is None and client.turn.depth == 0 else IN_MULTI
+    context = TOPLEVEL if client.queued is None and client.loop_state.depth == 0 else IN_MULTI
     log_denial(acl, client, DENIED_AUTHENTICATION, context, argv[0], name)
     return False
 

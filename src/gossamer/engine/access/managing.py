@@ -92,7 +92,7 @@ def may_keep_subscriptions(client: Client) -> bool:
 
 def dismiss(engine: Engine, client: Client) -> None:
     """Close a connection; the one whose command runs gets its reply first."""
-    if engine.turn.running is client:
+    if engine.loop_state.running is client:
         client.close_soon()
     else:
         client.transport.close()

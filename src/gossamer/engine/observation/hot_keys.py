@@ -73,4 +73,4 @@ class HotKeys:
         is_sampled = is_selected and client.rng.below(self.sample_ratio) == 0
         self.cpu.add(elapsed_us, keys, is_selected, is_sampled)
         self.net.add(int(wire_bytes(argv)) + replied, keys, is_selected, is_sampled)
-        self.overhead_us += int(client.turn.clock.now_us() - client.turn.now_us)
+        self.overhead_us += int(client.loop_state.clock.now_us() - client.loop_state.now_us)

@@ -83,7 +83,7 @@ class EngineInfo:
         pausing = self.engine.pausing
         reason, left_ms = b"none", 0
         if pausing.is_on():
-            reason, left_ms = b"client_pause", int(pausing.until_ms - self.engine.turn.now_us // 1000)
+            reason, left_ms = b"client_pause", int(pausing.until_ms - self.engine.loop_state.now_us // 1000)
         elif pausing.holders & BY_SHUTDOWN:
             reason = b"shutdown_in_progress"
         elif pausing.holders == BY_SAFE_START:
@@ -103,7 +103,7 @@ class EngineInfo:
         engine = self.engine
         statistics = engine.statistics
         reads, commands = int(statistics.reads_processed), int(statistics.commands_processed)
-        since_us = engine.turn.now_us - ACTIVE_CLIENT_US
+        since_us = engine.loop_state.now_us - ACTIVE_CLIENT_US
         info_fields[b"active_clients"] = sum(
             [1 for each in engine.clients.values() if each.last_interaction_us >= since_us]
         )
@@ -147,15 +147,15 @@ class EngineInfo:
         engine = self.engine
         statistics = engine.statistics
         compat = engine.limits.compat
-        uptime_s = (engine.turn.now_us - statistics.started_us) // 1_000_000
+        uptime_s = (engine.loop_state.now_us - statistics.started_us) // 1_000_000
         info_fields[b"server_mode" if compat.says_valkey else b"redis_mode"] = engine.mode
         info_fields[b"redis_version"] = compat.redis_version()
         info_fields[b"server_name"] = compat.server
         info_fields[b"valkey_version"] = compat.version
-        info_fields[b"server_time_usec"] = engine.turn.unix_us()
+        info_fields[b"server_time_usec"] = engine.loop_state.unix_us()
         info_fields[b"uptime_in_seconds"] = uptime_s
         info_fields[b"uptime_in_days"] = uptime_s // 86400
-        info_fields[b"lru_clock"] = (engine.turn.unix_us() // 1_000_000) & 0xFFFFFF
+        info_fields[b"lru_clock"] = (engine.loop_state.unix_us() // 1_000_000) & 0xFFFFFF
         info_fields[b"hz"] = info_fields[b"clients_hz"] = info_fields[b"configured_hz"] = (
             engine.config.settings.hz
         )

@@ -90,7 +90,7 @@ def latency_graph(client: Caller, argv: list[bytes]) -> None:
         raise CommandError(b"ERR No samples available for event '" + argv[2].partition(b"\x00")[0] + b"'")
     high, low = max(series.latencies_ms), min(series.latencies_ms)
     head = f"{argv[2].decode('latin-1')} - high {high} ms, low {low} ms (all time high {series.all_time_max_ms} ms)"
-    lines = [head, "-" * GRAPH_COLUMNS, *graph_lines(series, client.engine.turn.now_us // 1_000_000)]
+    lines = [head, "-" * GRAPH_COLUMNS, *graph_lines(series, client.engine.loop_state.now_us // 1_000_000)]
     client.reply.verbatim(b"txt", ("\n".join(lines) + "\n").encode("latin-1"))
 
 

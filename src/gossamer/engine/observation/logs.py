@@ -9,7 +9,7 @@ from mypy_extensions import i64
 
 from gossamer.commands.table import FAST, SKIP_SLOWLOG, Command
 from gossamer.engine.access.enforcing import without_secrets
-from gossamer.engine.client import Client, Turn
+from gossamer.engine.client import Client, LoopState
 from gossamer.engine.observation.command_log import CommandLog
 from gossamer.engine.observation.hot_keys import HotKeys
 from gossamer.engine.observation.latency import LatencyMonitor
@@ -19,8 +19,8 @@ from gossamer.engine.observation.latency import LatencyMonitor
 class Logs:
     """The logs of one server."""
 
-    def __init__(self, turn: Turn) -> None:
-        self.turn: Turn = turn
+    def __init__(self, loop_state: LoopState) -> None:
+        self.loop_state: LoopState = loop_state
         self.slow: CommandLog = CommandLog(10_000)  # us
         self.large_requests: CommandLog = CommandLog(1 << 20)  # bytes
         self.large_replies: CommandLog = CommandLog(1 << 20)  # bytes
@@ -34,13 +34,13 @@ class Logs:
         if command.flags & SKIP_SLOWLOG == 0 and client.block_keys is None:
             self.note_in(self.slow, client, command, argv, elapsed_us)
             event = b"fast-command" if command.flags & FAST else b"command"
-            self.latency.note(event, elapsed_us // 1000, self.turn.now_us // 1_000_000)
+            self.latency.note(event, elapsed_us // 1000, self.loop_state.now_us // 1_000_000)
 
     def note_served(self, client: Client, command: Command, elapsed_us: i64) -> None:
         """Note a command that has waited, for slow log and latency monitor; its wait does not count."""
         if elapsed_us >= self.slow.watch_above:
             self.note_in(self.slow, client, command, client.blocked_request, elapsed_us)
-            self.latency.note(b"command-unblocking", elapsed_us // 1000, self.turn.now_us // 1_000_000)
+            self.latency.note(b"command-unblocking", elapsed_us // 1000, self.loop_state.now_us // 1_000_000)
 
     def note_in(
         self, log: CommandLog, client: Client, command: Command, argv: list[bytes], cost: i64
@@ -61,4 +61,6 @@ class Logs:
                     address, name = b"?:0", b""
                     if compat.since_72:
                         address, name = client.caller.address, client.caller.name
-                log.note(without_secrets(command, argv, compat), cost, self.turn.unix_us(), address, name)
+                log.note(
+                    without_secrets(command, argv, compat), cost, self.loop_state.unix_us(), address, name
+                )

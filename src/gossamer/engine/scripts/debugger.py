@@ -79,7 +79,7 @@ class ScriptDebugger(LuaDebugger):
         self.max_len_bytes: i64 = MAX_LEN_BYTES
         self.told_of_max_len: bool = False
         self.said: list[bytes] = []  # not sent yet
-        self.running_since_us: i64 = scripts.turn.clock.now_us()
+        self.running_since_us: i64 = scripts.loop_state.clock.now_us()
 
     # -- Lua's backends --------------------------------------------------------------------------------------
 
@@ -140,7 +140,7 @@ class ScriptDebugger(LuaDebugger):
         is_breakpoint: bool = self.stops_by_script or line in self.breakpoints
         reason = b"step over"
         if is_count:
-            elapsed_us: i64 = self.scripts.turn.clock.now_us() - self.running_since_us
+            elapsed_us: i64 = self.scripts.loop_state.clock.now_us() - self.running_since_us
             limit_ms: i64 = self.scripts.settings.busy_reply_threshold
             if self.stops_next or is_breakpoint or elapsed_us < (limit_ms or 5000) * 1000:
                 return None
@@ -174,7 +174,7 @@ class ScriptDebugger(LuaDebugger):
             word = argv[0].lower()
             if word in (b"s", b"step", b"n", b"next", b"c", b"continue"):
                 self.stops_next = word[:1] != b"c"
-                self.running_since_us = self.scripts.turn.clock.now_us()
+                self.running_since_us = self.scripts.loop_state.clock.now_us()
                 return None
             if word in (b"a", b"abort"):
                 return b"abort", ABORTED

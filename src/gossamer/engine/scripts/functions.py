@@ -182,7 +182,7 @@ class Functions:
         scripts = self.scripts
         world = self.world()
         self.registrar.library = library
-        scripts.load_until_us = self.scripts.turn.clock.now_us() + LOAD_TIMEOUT_US
+        scripts.load_until_us = self.scripts.loop_state.clock.now_us() + LOAD_TIMEOUT_US
         try:
             world.load_library(body)
         except ScriptError as error:

@@ -20,7 +20,7 @@ DEBUG_MODES: Final = {b"no": DEBUG_OFF, b"yes": DEBUG_APART, b"sync": DEBUG_SYNC
 def evaluate(client: Caller, argv: list[bytes], read_only: bool) -> None:
     keys_count = keys_of(argv)
     scripts = client.engine.scripts
-    if client.debug_mode != DEBUG_OFF and client.engine.turn.depth == 0:
+    if client.debug_mode != DEBUG_OFF and client.engine.loop_state.depth == 0:
         debug_script(scripts, client, argv, keys_count, read_only)
         return
     scripts.run(client, argv, keys_count, scripts.load(argv[1], True), read_only)

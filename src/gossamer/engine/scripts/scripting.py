@@ -25,7 +25,7 @@ from gossamer.config.settings import Settings
 from gossamer.engine.access.enforcing import refusal_in_script
 from gossamer.engine.access.users import Acl
 from gossamer.engine.calls import Calls
-from gossamer.engine.client import GATE_ACL, GATE_TRACKING, Client, Turn
+from gossamer.engine.client import GATE_ACL, GATE_TRACKING, Client, LoopState
 from gossamer.engine.debug.settings import DebugSettings
 from gossamer.engine.gates import (
     GATE_BUSY,
@@ -232,7 +232,7 @@ class Scripts:
     ) -> None:
         self.calls: Calls = calls
         self.gates: Gates = calls.gates
-        self.turn: Turn = calls.turn
+        self.loop_state: LoopState = calls.loop_state
         self.backends: Backends = calls.backends
         self.limits: Limits = client.limits
         self.commands: CommandTable = commands
@@ -357,7 +357,7 @@ class Scripts:
 
     def begin(self, caller: Client, argv: list[bytes], name: bytes, flags: i64, is_function: bool) -> None:
         """Prepare to run a script; raises CommandError if it may not run now."""
-        running = ScriptRun(caller, argv, name, flags, self.turn.now_us, is_function)
+        running = ScriptRun(caller, argv, name, flags, self.loop_state.now_us, is_function)
         if not caller.brings_own_data:  # what the primary ran must run here, whatever this server's state
             self.look_at_state(running)
         client = self.client
@@ -370,7 +370,7 @@ class Scripts:
         client.reply.protocol = 2
         self.running = running
         self.first_tick_us = 0
-        self.turn.enter_unit()
+        self.loop_state.enter_unit()
 
     def look_at_state(self, running: ScriptRun) -> None:
         """Raise CommandError if the state of the server does not let a client run such a script."""
@@ -393,7 +393,7 @@ class Scripts:
         self.running = None
         self.client.caller = None
         self.client.caller_request = []
-        self.calls.statistics.nested_us += self.turn.leave_unit(running.started_us)
+        self.calls.statistics.nested_us += self.loop_state.leave_unit(running.started_us)
         running.caller.commands_processed += self.client.commands_processed
         self.client.commands_processed = 0
         self.gates.set(GATE_BUSY, False)
@@ -533,11 +533,11 @@ class Scripts:
         """Called while a script runs: serve other clients if it is slow; 0, or which of VERDICTS ends it."""
         running = self.running
         if running is None:
-            if self.load_until_us and self.turn.clock.now_us() > self.load_until_us:
+            if self.load_until_us and self.loop_state.clock.now_us() > self.load_until_us:
                 return LOAD_TIMEOUT
             return 0
         if not running.is_slow:
-            now_us: i64 = self.turn.clock.now_us()
+            now_us: i64 = self.loop_state.clock.now_us()
             self.backends.hooks.show_life(now_us)
             elapsed_us: i64 = now_us - running.started_us
             if self.real_clock is not None:

@@ -57,27 +57,27 @@ class Table:
             store(self.data, slot, 1, new)
         return slot >= 0
 
-    def _exchange(self, hashed: i64, turn: i64, fingerprint: i64) -> i64:
-        slot = self._start(hashed) + turn % self.bucket_size
+    def _exchange(self, hashed: i64, attempt: i64, fingerprint: i64) -> i64:
+        slot = self._start(hashed) + attempt % self.bucket_size
         evicted = load(self.data, slot, 1)
         store(self.data, slot, 1, fingerprint)
         return evicted
 
     def displace(self, hashed: i64, fingerprint: i64, iterations: i64) -> bool:
         """Insert by moving other fingerprints to their alternate buckets. A failure changes nothing."""
-        turn: i64 = 0
-        while turn < iterations:
-            fingerprint = self._exchange(hashed, turn, fingerprint)
+        attempt: i64 = 0
+        while attempt < iterations:
+            fingerprint = self._exchange(hashed, attempt, fingerprint)
             hashed = _alternate(hashed, fingerprint)
             slot = self._find_in_bucket(hashed, 0)
             if slot >= 0:
                 store(self.data, slot, 1, fingerprint)
                 return True
-            turn += 1
-        while turn > 0:
-            turn -= 1
+            attempt += 1
+        while attempt > 0:
+            attempt -= 1
             hashed = _alternate(hashed, fingerprint)
-            fingerprint = self._exchange(hashed, turn, fingerprint)
+            fingerprint = self._exchange(hashed, attempt, fingerprint)
         return False
 
 

@@ -77,7 +77,7 @@ def profile(session: Caller, argv: list[bytes]) -> None:
     if waits_for_index(session, argv[1]):
         return
     run = search if kind == b"SEARCH" else load_part("aggregate.command").aggregate
-    reply, catalog, clock = session.reply, catalog_of(session), session.engine.turn.clock
+    reply, catalog, clock = session.reply, catalog_of(session), session.engine.loop_state.clock
     redis_8 = session.limits.compat.search_of_redis_8
     start = len(reply.out)
     reply.raw(b"*2\r\n" if reply.protocol == 2 else b"%2\r\n+Results\r\n" if redis_8 else b"")

@@ -72,7 +72,7 @@ def _unrolled(polygon: Any) -> Any:
 def _cut_at_antimeridian(polygon: Any) -> Any:
     if polygon.bounds[0] >= -180 and polygon.bounds[2] <= 180:
         return polygon
-    copies = [shapely.transform(polygon, np.array([turn, 0]).__add__) for turn in (-360, 0, 360)]
+    copies = [shapely.transform(polygon, np.array([shift, 0]).__add__) for shift in (-360, 0, 360)]
     return shapely.union_all(shapely.intersection(copies, shapely.box(-180, -90, 180, 90)))
 
 

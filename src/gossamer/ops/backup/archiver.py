@@ -35,7 +35,7 @@ from gossamer.ops.data.replica_feed import ReplicaFeed
 from gossamer.ops.data.shards import SlotsMoved
 from gossamer.ops.stores.stores import Store, StoreError
 
-TURN_S: Final = 0.1
+ITERATION_S: Final = 0.1
 CONFIRM_S: Final = 1.0
 LATE_MS: Final = 1000  # the precision of a restore; writes that take longer to arrive are late
 PATIENCE_S: Final = 10.0  # for a stream to catch up, or to continue after a failover
@@ -107,8 +107,8 @@ class Receiver:
                 feed.is_silent = self.is_counted and time.monotonic() - archive.stored_s > STALLED_S
                 was_live = feed.is_live()
                 if self.held_bytes() >= HELD_BYTES:
-                    feed.pause(TURN_S)
-                elif data := feed.read(TURN_S):
+                    feed.pause(ITERATION_S)
+                elif data := feed.read(ITERATION_S):
                     archive.timeline.receive(self, data, was_live)
         finally:
             feed.close()
@@ -222,7 +222,7 @@ class Archiver:
         self.backup.finish()
         self.matched_s = time.monotonic()
         self.timeline.confirmed_ms = max(shard.taken_ms for shard in manifest.shards)
-        while not self.is_live.wait(TURN_S) and not stop.is_set() and self.problem is None:
+        while not self.is_live.wait(ITERATION_S) and not stop.is_set() and self.problem is None:
             pass
 
     def stop(self) -> str:
@@ -263,7 +263,7 @@ class Archiver:
 
     def pause_s(self) -> float:
         is_starting = not self.is_live.is_set() and not self.delay and not self.store_error
-        return min(self.every_s, TURN_S if is_starting else CONFIRM_S)
+        return min(self.every_s, ITERATION_S if is_starting else CONFIRM_S)
 
     def confirm_the_end(self) -> None:
         """The first confirmation lets the last writes arrive; a later one covers their arrival."""
@@ -276,7 +276,7 @@ class Archiver:
                 return
             if not goal_ms and self.timeline.is_confirmed and not self.delay:
                 goal_ms, deadline_s = self.timeline.now_ms(), time.monotonic() + STALLED_S
-            time.sleep(TURN_S if self.delay else TURN_S / 10)
+            time.sleep(ITERATION_S if self.delay else ITERATION_S / 10)
 
     def confirm(self) -> None:
         """Try to confirm the present moment. Either way, hand what has arrived to the writers."""

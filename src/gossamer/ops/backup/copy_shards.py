@@ -34,7 +34,7 @@ from gossamer.ops.data.server_info import info_of, number_in
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.data.write_stream import WriteStream, first_database
 
-TURN_S: Final = 0.1
+ITERATION_S: Final = 0.1
 SURVEY_S: Final = 1.0
 RESTARTS_MAX: Final = 10
 
@@ -98,7 +98,7 @@ class ShardCopy:
             self.is_loaded.set()
             while not self.stopping.is_set():
                 self.done_offset = self.feed.offset
-                if data := self.feed.read(TURN_S):
+                if data := self.feed.read(ITERATION_S):
                     self.copy.applier.apply(stream.units(data), self.origin)
         except BaseException as error:  # raised in the calling thread
             self.problem = error
@@ -173,7 +173,7 @@ class SourceShards:
                         self.applier.needs_repair = True
                     self.restarts, self.is_following = 0, True
                     return
-                time.sleep(TURN_S / 10)
+                time.sleep(ITERATION_S / 10)
             behind = [copy.done_offset for copy, (_, offset) in goals.items() if copy.done_offset < offset]
             if behind != offsets:
                 offsets, moved_s = behind, time.monotonic()
@@ -209,7 +209,7 @@ class SourceShards:
         copy = ShardCopy(self, shard)
         self.shards.append(copy)
         copy.thread.start()
-        while not copy.is_loaded.wait(TURN_S):
+        while not copy.is_loaded.wait(ITERATION_S):
             if self.stop.is_set() and not self.is_following:
                 raise DataError("stopped before everything was copied")
         if copy.problem is None:

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final
 
 from gossamer.base.errors import CorruptError
-from gossamer.ops.backup.archiver import TURN_S, Archiver
+from gossamer.ops.backup.archiver import ITERATION_S, Archiver
 from gossamer.ops.backup.create import (
     Backup,
     BackupError,
@@ -53,7 +53,7 @@ def follow(
     """Archive until told to stop. Raises one of FAILURES if the first backup fails or the last writes are lost."""
     archiver: Archiver | None = None
     settings = options.backup
-    retry_s = TURN_S
+    retry_s = ITERATION_S
     missing = "stopped before the first backup was complete"
     open_store = partial(stoppable, open_store, stop)
     try:
@@ -69,7 +69,7 @@ def follow(
                 say(str(error) if stop.is_set() else f"{error}; retrying")
                 stop.wait(retry_s := min(retry_s * 4, RETRY_S))
                 continue
-            previous, archiver, retry_s = archiver, following, TURN_S
+            previous, archiver, retry_s = archiver, following, ITERATION_S
             if archiver.is_live.is_set():
                 say(summary_line(backup.manifest) + "; every write is archived from now on")
             if previous is not None:
@@ -108,7 +108,7 @@ def watch(archiver: Archiver, options: FollowOptions, stop: threading.Event, say
             apply_retention(backup.store, backup.manifest, options.backup.keep, options.backup.key, say)
         except StoreError as error:
             say(f"warning: {error}")  # archiving matters more
-    while not stop.wait(TURN_S) and time.monotonic() - archiver.begun_s < options.base_s:
+    while not stop.wait(ITERATION_S) and time.monotonic() - archiver.begun_s < options.base_s:
         if archiver.problem is not None:
             say(f"{archiver.problem}; a new backup begins")
             return

@@ -15,7 +15,7 @@ from typing import Final
 
 from gossamer.ops.backup.applier import Applier
 from gossamer.ops.backup.copy_marker import CopyMarker
-from gossamer.ops.backup.copy_shards import SURVEY_S, TURN_S, Reporter, SourceShards
+from gossamer.ops.backup.copy_shards import ITERATION_S, SURVEY_S, Reporter, SourceShards
 from gossamer.ops.backup.mirror import Mirror
 from gossamer.ops.backup.restore import Options
 from gossamer.ops.common.client import Connection, Refused, Unreachable
@@ -133,7 +133,7 @@ class LiveCopy:
         self.mirror.synchronize()
         self.say(f"{self.target} follows {self.source}")
         due_s = 0.0
-        while not switch.is_set() and not self.stop.wait(TURN_S):
+        while not switch.is_set() and not self.stop.wait(ITERATION_S):
             if self.applier.stale or time.monotonic() > due_s:
                 self.mirror.synchronize()
                 due_s = time.monotonic() + SURVEY_S

@@ -109,7 +109,7 @@ class KeySampler:
                 measure = memory_usage if what == "size" else use_frequency
                 walk = self.walks[what, address] = Walk(address, measure)
             try:
-                with self.monitor.turn:
+                with self.monitor.request_lock:
                     self.look(what, walk, node, budget)
             except (Unreachable, Refused) as error:
                 self.findings.note = printable(str(error))

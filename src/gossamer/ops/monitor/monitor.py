@@ -132,7 +132,7 @@ class Monitor:
         self.connect = connect
         self.asks_commands = False  # also ask for calls and times of every command
         self.asks_slow_log = False
-        self.turn = threading.Lock()  # a round must not see half a batch of key sampling
+        self.request_lock = threading.Lock()  # a round must not see half a batch of key sampling
         self.links: dict[Address, Link] = {}
         self.pool = ThreadPoolExecutor(THREADS, "connect")
         self.searches: dict[str, Future[System]] = {}
@@ -171,12 +171,12 @@ class Monitor:
         """Ask every server once, and return the sample."""
         began = time.time()
         self.renew_links()
-        has_turn = self.turn.acquire(timeout=self.timeout_s)
+        has_lock = self.request_lock.acquire(timeout=self.timeout_s)
         try:
             answers = self.ask(time.monotonic() + self.timeout_s)
         finally:
-            if has_turn:
-                self.turn.release()
+            if has_lock:
+                self.request_lock.release()
         sample = Sample(began)
         for system in self.systems:
             members = {address: answers[address] for address in system.addresses() if address in answers}

@@ -90,7 +90,7 @@ class Bus:
         self.waiting: list[BusConnection] = []  # with what arrived while a command ran
 
     def now_ms(self) -> i64:
-        return self.engine.turn.now_us // 1000
+        return self.engine.loop_state.now_us // 1000
 
     def wake(self) -> None:
         """Do what a packet left to be done."""
@@ -155,7 +155,7 @@ class BusConnection(OutgoingHandler):
                 continue
             if not bus.router.loses(self.link, message.kind):
                 messages.append(message)
-        if self.waits or bus.engine.turn.runs_command():
+        if self.waits or bus.engine.loop_state.runs_command():
             self.keep(messages)
         else:
             self.take(messages)
@@ -192,7 +192,7 @@ class BusConnection(OutgoingHandler):
 
     def on_lost(self, reason: str) -> None:
         bus = self.bus
-        if self.waits or bus.engine.turn.runs_command():
+        if self.waits or bus.engine.loop_state.runs_command():
             self.lost_because = reason
             self.wait()
             return

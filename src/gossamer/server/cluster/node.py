@@ -258,7 +258,7 @@ class ClusterNode:
         self.machine.start(self.now_ms())
 
     def now_ms(self) -> i64:
-        return self.engine.turn.now_us // 1000
+        return self.engine.loop_state.now_us // 1000
 
     # -- configuration ------------------------------------------------------------------------------------
 
@@ -430,7 +430,7 @@ class ClusterNode:
 
     def before_flush(self) -> None:
         """Save what commands changed before their replies leave. If that fails, the next tick tries again."""
-        if self.export_links.exports and not self.engine.turn.runs_command():
+        if self.export_links.exports and not self.engine.loop_state.runs_command():
             for export in list(self.export_links.exports):
                 export.settle()
         core = self.machine.core

@@ -5,11 +5,11 @@ Owns which keys were sent. cluster/migration/jobs.py decides what the migration 
 Keys are sent one by one, slot after slot, between commands. No process is forked, and no more keys are read
 than the other side takes. If a client writes to a key that was sent, the command is sent as well. If the key
 is still to come, nothing more is needed. If a command touches keys of both kinds, all its keys are sent
-again, as they are at the end of the loop's turn. Linked keys, such as those of a compaction rule, are always
-sent together, since a write to one can change the others. A link may be gone by the end of the turn, so after
-a command that was not sent, every key that the turn has written without naming it is sent again too.
+again, as they are at the end of the loop's iteration. Linked keys, such as those of a compaction rule, are always
+sent together, since a write to one can change the others. A link may be gone by the end of the iteration, so after
+a command that was not sent, every key that the iteration has written without naming it is sent again too.
 
-Invariant: at the end of each turn the target, once it has read everything, has every sent key as it is here.
+Invariant: at the end of each iteration the target, once it has read everything, has every sent key as it is here.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ from gossamer.server.loop import Loop
 from gossamer.server.network.connection import TlsError
 from gossamer.server.network.outgoing import OutgoingConnection
 
-TURN_US: Final = 1000  # of the loop, for sending keys
+ITERATION_US: Final = 1000  # of the loop, for sending keys
 AHEAD_BYTES: Final = 1 << 20  # no more is prepared until the other side has read some
 WAIT_MS: Final = 2
 LINE_MAX_BYTES: Final = 64 * 1024
@@ -135,8 +135,8 @@ class SlotExport(OutgoingHandler):
         self.not_begun: set[int] = set()
         self.pending: dict[Place, None] = {}  # keys of the present slot that are still to be sent
         self.changed: dict[Place, None] = {}  # keys to be sent again, as they are then
-        self.unnamed: set[Place] = set()  # keys that this turn has written without naming them
-        self.has_left_out: bool = False  # a command of this turn
+        self.unnamed: set[Place] = set()  # keys that this iteration has written without naming them
+        self.has_left_out: bool = False  # a command of this iteration
 
     # -- the connection -----------------------------------------------------------------------------------
 
@@ -240,10 +240,10 @@ class SlotExport(OutgoingHandler):
         """Returns the ms until the next ones, or -1 after the last."""
         if self.feed is None:
             return -1
-        if self.connection.unsent.size > AHEAD_BYTES or self.links.engine.turn.runs_command():
+        if self.connection.unsent.size > AHEAD_BYTES or self.links.engine.loop_state.runs_command():
             return WAIT_MS
         clock = self.links.engine.clock
-        until_us: i64 = clock.now_us() + TURN_US
+        until_us: i64 = clock.now_us() + ITERATION_US
         while clock.now_us() < until_us:
             if self.pending:
                 place = self.pending.popitem()[0]  # to find the first one takes longer each time
@@ -353,7 +353,7 @@ class SlotExport(OutgoingHandler):
         return -1
 
     def settle(self) -> None:
-        """At the end of the loop's turn, send changed keys again, and everything that still waits."""
+        """At the end of the loop's iteration, send changed keys again, and everything that still waits."""
         if self.has_left_out:
             for place in self.unnamed:
                 if self.is_begun(place[1]) and place not in self.pending:

@@ -77,7 +77,7 @@ class Transport:
 
 READ_BYTES: Final = 65536
 READ_MAX_BYTES: Final = 1 << 20  # of an argument that is longer than a read
-READS_PER_TURN: Final = 4
+READS_PER_ITERATION: Final = 4
 LONE_MAX_BYTES: Final = 4096  # a longer request runs while its bytes are in the processor's cache
 FREE_REPLY_BYTES: Final = 16384  # never too much at once: the real servers keep it within the client
 
@@ -153,9 +153,9 @@ class Connection(ClientEndpoint):
         """Run what was read, and fetch the rest of a long argument while its beginning is in the processor's cache."""
         self.resume()
         reads: i64 = 1
-        while self.parser.missing > 0 and self.read_was_full and reads < READS_PER_TURN:
+        while self.parser.missing > 0 and self.read_was_full and reads < READS_PER_ITERATION:
             replies: i64 = i64(len(self.client.reply.out)) + self.gathered_bytes
-            if replies > self.loop.reply_watch_bytes // READS_PER_TURN or not self.read_on(False):
+            if replies > self.loop.reply_watch_bytes // READS_PER_ITERATION or not self.read_on(False):
                 return
             self.resume()
             reads += 1
@@ -164,7 +164,8 @@ class Connection(ClientEndpoint):
         return self.read_on(True)
 
     def read_on(self, is_first: bool) -> bool:
-        """The end of the input closes the connection only at a turn's first read: no reply of this turn waits then."""
+        """The end of the input closes the connection only at an iteration's first read: no reply of this iteration
+        waits then."""
         if is_closed(self):  # by on_writable() of the same event; the descriptor may be another's by now
             return False
         asked: i64 = max(i64(READ_BYTES), min(self.parser.missing, i64(READ_MAX_BYTES)))
@@ -186,7 +187,7 @@ class Connection(ClientEndpoint):
                 return False
         engine = self.engine
         client = self.client
-        client.last_interaction_us = engine.turn.now_us
+        client.last_interaction_us = engine.loop_state.now_us
         size: i64 = len(data)
         client.input_total_bytes += size
         client.read_events += 1
@@ -266,7 +267,7 @@ class Connection(ClientEndpoint):
             engine.client_memory.note(client)
         if not client.pending:
             client.pending = True
-            engine.turn.pending.append(client)
+            engine.loop_state.pending.append(client)
 
     def close_over_input_limit(self, argument_bytes: i64) -> bool:
         """Close a client that has sent too much at once (client-query-buffer-limit); returns whether it did.
@@ -330,7 +331,7 @@ class Connection(ClientEndpoint):
         """The writer's limit: whether its buffer may grow to this length. If not, the client is dropped."""
         client = self.client
         is_over = self.is_over_output_limit(length)
-        if client.reply_mode != REPLY_ON and self.engine.turn.served() is client:
+        if client.reply_mode != REPLY_ON and self.engine.loop_state.served() is client:
             limit: i64 = self.engine.client_memory.limit_bytes
             return not (is_over or 0 < limit < length)  # CLIENT REPLY discards it anyway
         if is_over:
@@ -431,7 +432,7 @@ class Connection(ClientEndpoint):
             self.close()
             return
         if self.unsent.size < before:
-            self.client.last_interaction_us = self.engine.turn.now_us
+            self.client.last_interaction_us = self.engine.loop_state.now_us
             if self.engine.client_memory.is_counting:
                 self.engine.client_memory.note(self.client)
         if self.unsent.size > 0:

@@ -11,7 +11,7 @@ from gossamer.base.errors import GossamerError
 from gossamer.server.network.endpoint import Endpoint
 from gossamer.server.process.system import UNIX_FAMILY
 
-ACCEPTS_PER_TURN: Final = 1000
+ACCEPTS_PER_ITERATION: Final = 1000
 EVERYWHERE: Final = {"0.0.0.0": "*", "::": "-::*"}  # as the directive bind spells them
 
 
@@ -34,7 +34,7 @@ class Listener(Endpoint):
         self.welcome = welcome
 
     def on_readable(self) -> None:
-        for _ in range(ACCEPTS_PER_TURN):
+        for _ in range(ACCEPTS_PER_ITERATION):
             try:
                 accepted, peer = self.socket.accept()
             except (BlockingIOError, InterruptedError):
@@ -42,7 +42,7 @@ class Listener(Endpoint):
             except ConnectionError:
                 continue  # this peer is gone already
             except OSError:
-                return  # descriptors ran out: the next turn tries again
+                return  # descriptors ran out: the next iteration tries again
             family = accepted.family
             try:
                 local = accepted.getsockname()

@@ -79,7 +79,7 @@ class OutgoingConnection(Endpoint):
         return name_of(self.socket, False)
 
     def is_closed(self) -> bool:
-        """Lost or given up; the loop may call once more in the turn in which that happens."""
+        """Lost or given up; the loop may call once more in the iteration in which that happens."""
         return self.socket is None
 
     # -- the loop's calls ---------------------------------------------------------------------------------

@@ -5,7 +5,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.config.config import MOST, NORMAL, PUBSUB, Config
-from gossamer.engine.client import GATE_AUTHENTICATION, GATE_SUBSCRIBED, Client, Turn
+from gossamer.engine.client import GATE_AUTHENTICATION, GATE_SUBSCRIBED, Client, LoopState
 
 UNAUTHENTICATED_OUTPUT_BYTES: Final = 17 * 1024  # unread, as the real servers since 2025
 
@@ -14,8 +14,8 @@ UNAUTHENTICATED_OUTPUT_BYTES: Final = 17 * 1024  # unread, as the real servers s
 class OutputLimits:
     """The limits of one server, for each class of clients. replication/replication.py applies that of replicas."""
 
-    def __init__(self, turn: Turn, config: Config) -> None:
-        self.turn: Turn = turn
+    def __init__(self, loop_state: LoopState, config: Config) -> None:
+        self.loop_state: LoopState = loop_state
         self.config: Config = config
         self.by_class: list[
             tuple[int, int, int]
@@ -46,7 +46,7 @@ class OutputLimits:
         if not soft or pending_bytes < soft:
             client.soft_limit_since_us = 0
             return False
-        now_us: i64 = self.turn.now_us
+        now_us: i64 = self.loop_state.now_us
         if client.soft_limit_since_us == 0:
             client.soft_limit_since_us = now_us
         return now_us - client.soft_limit_since_us > seconds * 1_000_000

@@ -8,7 +8,7 @@ from mypy_extensions import mypyc_attr
 
 READ: Final = 1  # the values of EPOLLIN and EPOLLOUT
 WRITE: Final = 4
-EVENTS_MAX: Final = 256  # of one turn
+EVENTS_MAX: Final = 256  # of one iteration
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

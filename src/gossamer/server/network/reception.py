@@ -68,7 +68,7 @@ class Reception:
         self.certificates: dict[bytes, tuple[int, bytes]] = {}
         self.tls_context: object = None
         self.protected: bool = True
-        self.output_limits: OutputLimits = OutputLimits(engine.turn, config)
+        self.output_limits: OutputLimits = OutputLimits(engine.loop_state, config)
 
     # -- configuration ------------------------------------------------------------------------------------
 

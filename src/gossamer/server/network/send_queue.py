@@ -15,7 +15,7 @@ from mypy_extensions import i64
 SHORT_BYTES: Final = 1 << 14
 JOINED_BYTES: Final = 1 << 16
 PIECES_MAX: Final = 1024  # IOV_MAX
-TURN_BYTES: Final = 1 << 20  # for one connection, before the loop looks after the others
+ITERATION_BYTES: Final = 1 << 20  # for one connection, before the loop looks after the others
 
 
 @final
@@ -37,8 +37,9 @@ class SendQueue:
                 self.offset = sent
 
     def write(self, send: Callable[[bytes | memoryview], int]) -> bool:
-        """Give bytes to a socket's `send` for one turn of the loop; False where it takes no more. Raises OSError."""
-        until: i64 = self.size - TURN_BYTES
+        """Give bytes to a socket's `send` for one iteration of the loop; False where it takes no more. Raises
+        OSError."""
+        until: i64 = self.size - ITERATION_BYTES
         while self.size > 0 and self.size > until:
             data = self.pieces[0]
             size: i64 = len(data)
@@ -65,7 +66,7 @@ class SendQueue:
         for piece in self.pieces:
             pieces.append(piece if pieces else memoryview(piece)[self.offset :])
             size += len(piece)
-            if size >= TURN_BYTES or len(pieces) == PIECES_MAX:
+            if size >= ITERATION_BYTES or len(pieces) == PIECES_MAX:
                 break
         if pieces:
             taken: i64 = sendmsg(pieces)

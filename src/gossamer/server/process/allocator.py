@@ -98,11 +98,11 @@ class Allocator:
         """Each iteration of the loop: values that do not fit the holes of evicted ones can outrun the timer."""
         engine = self.memory.engine
         if self.owns_process and engine.state.evicted_keys != self.seen_evictions:
-            if engine.turn.now_us >= self.looked_us + EVICTING_LOOK_US:
+            if engine.loop_state.now_us >= self.looked_us + EVICTING_LOOK_US:
                 self.watch()
 
     def watch(self) -> int:
-        """A timer: returns the ms until the next turn. Moving blocks would copy the pages that a child shares."""
+        """A timer: returns the ms until the next iteration. Moving blocks would copy the pages that a child shares."""
         engine = self.memory.engine
         if engine.state.has_child or engine.debug.cron_paused:
             return IDLE_MS

@@ -42,7 +42,7 @@ class CrashReport:
         self.log = log
         self.descriptor = -1
         self.reopened_ms = 0
-        self.last_turn_ms = 0
+        self.last_iteration_ms = 0
         self.library = ctypes.CDLL(None, use_errno=True)
         self.handler = HANDLER(self.on_signal)
         self.stack = ctypes.create_string_buffer(STACK_BYTES)
@@ -106,14 +106,14 @@ class CrashReport:
             f"version={__version__}, mode={build.mode()}, compat={engine.limits.compat.name}, "
             f"python={sys.version.split()[0]}, system={' '.join(os.uname()[0:3:2])}, pid={os.getpid()}"
         ]
-        client = engine.turn.running
+        client = engine.loop_state.running
         if client is None:
             return [*lines, "No command ran."]
         command = client.last_command
         lines.append(f"Command: {command.full_name.decode() if command is not None else 'none'}")
         with contextlib.suppress(Exception):
             lines.append(
-                "Client: " + client_line(client, engine.turn.now_us).decode("utf-8", "replace").rstrip()
+                "Client: " + client_line(client, engine.loop_state.now_us).decode("utf-8", "replace").rstrip()
             )
         return lines
 
@@ -125,11 +125,11 @@ class CrashReport:
         return max(period, 2000 // max(1, self.engine.config.settings.hz)) if period else 0
 
     def begin_watch(self) -> None:
-        self.last_turn_ms = int(self.engine.turn.now_us) // 1000
+        self.last_iteration_ms = int(self.engine.loop_state.now_us) // 1000
         self.watch()
 
     def watch(self) -> None:
-        """Write the stack if the next turn of the cron does not come in time."""
+        """Write the stack if the next iteration of the cron does not come in time."""
         faulthandler.cancel_dump_traceback_later()
         period = self.period_ms()
         if period and self.descriptor >= 0:
@@ -141,10 +141,10 @@ class CrashReport:
             self.reopen()
         period = self.period_ms()
         if period:
-            stood_ms = now_ms - self.last_turn_ms if self.last_turn_ms else 0
+            stood_ms = now_ms - self.last_iteration_ms if self.last_iteration_ms else 0
             if stood_ms > period:
                 self.log.warning(
                     f"Watchdog: the server stood still for {stood_ms} ms. What took so long is in SLOWLOG."
                 )
             self.watch()
-        self.last_turn_ms = now_ms if period else 0
+        self.last_iteration_ms = now_ms if period else 0

@@ -3,7 +3,7 @@
 Owns the wiring, the order of a start and of an end. Must not know what the machine decides, nor any data.
 
 Invariants: nothing a client or another Sentinel may rely on leaves before it is in the file (the machine saves inside
-the call that decides, replies leave at the end of the loop's turn); scripts and links never keep the loop waiting.
+the call that decides, replies leave at the end of the loop's iteration); scripts and links never keep the loop waiting.
 """
 
 from typing import Final, final
@@ -119,8 +119,8 @@ class SentinelServer:
         return tls_port if tls_port and self.config.settings.tls_replication else self.config.settings.port
 
     def now_ms(self) -> int:
-        """The time of this turn of the loop."""
-        return int(self.engine.turn.now_us) // 1000
+        """The time of this iteration of the loop."""
+        return int(self.engine.loop_state.now_us) // 1000
 
     def announce(self, level: int, kind: bytes, text: bytes) -> None:
         """Announce an event that is about no instance."""
@@ -160,7 +160,7 @@ class SentinelServer:
         return next_ms
 
     def shut_down(self) -> None:
-        """Take no more clients and end with this turn of the loop."""
+        """Take no more clients and end with this iteration of the loop."""
         if self.loop.stopped:
             return
         self.log.warning("User requested shutdown...")
