@@ -12,7 +12,7 @@ from gossamer.config.config import Config, ConfigBackend
 from gossamer.config.file import rewritten
 from gossamer.engine.access.managing import UsersRefused, start_users
 from gossamer.engine.access.users import Acl, OpenParenthesis, WordRefused, merged_selectors
-from gossamer.engine.client import GATE_ACL, Client, ClientTransport
+from gossamer.engine.client import CLIENT_ACL_RESTRICTED, Client, ClientTransport
 from gossamer.engine.config_commands import EngineSettings
 from gossamer.engine.engine import Engine
 from gossamer.server.command_table import all_commands
@@ -170,14 +170,14 @@ def test_the_default_user_cannot_be_removed():
 def test_a_user_who_may_do_everything_is_not_looked_at():
     world = World()
     admin = world.client()
-    assert admin.gate == 0
+    assert admin.flags == 0
     world.line(admin, "ACL SETUSER u on nopass +@all ~* &*")
     user = world.client(b"u")
-    assert user.gate == 0
+    assert user.flags == 0
     world.line(admin, "ACL SETUSER u -debug")
-    assert user.gate & GATE_ACL
+    assert user.flags & CLIENT_ACL_RESTRICTED
     world.line(admin, "ACL SETUSER u (+@all ~* &*)")
-    assert user.gate == 0
+    assert user.flags == 0
 
 
 # -- clients -------------------------------------------------------------------------------------------------

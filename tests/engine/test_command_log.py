@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gossamer.engine.client import GATE_LARGE_REQUEST, Client
+from gossamer.engine.client import CLIENT_LARGE_REQUEST, Client
 from gossamer.engine.engine import Engine
 from gossamer.engine.observation.command_log import CommandLog, wire_bytes
 from support.engines import new_engine
@@ -25,11 +25,11 @@ def call(engine: Engine, client: Client, *words: bytes) -> bytes:
 
 def arrived(engine: Engine, client: Client, *words: bytes) -> bytes:
     """Run a request as if its bytes had been seen to be many."""
-    client.gate |= GATE_LARGE_REQUEST
+    client.flags |= CLIENT_LARGE_REQUEST
     try:
         return call(engine, client, *words)
     finally:
-        client.gate &= ~GATE_LARGE_REQUEST
+        client.flags &= ~CLIENT_LARGE_REQUEST
 
 
 def shown(log: CommandLog) -> list[bytes]:

@@ -31,7 +31,7 @@ def test_who_does_not_track_costs_nothing(engine):
     client = engine.new_client()
     ask(client, "SET k v")
     ask(client, "GET k")
-    assert client.gate == 0
+    assert client.flags == 0
     assert not engine.tracking.active and not engine.tracking.table
 
 

@@ -9,19 +9,19 @@ import pytest
 from gossamer.base.clock import ManualClock
 from gossamer.engine.client import ClientTransport
 from gossamer.engine.engine import Engine
-from gossamer.engine.gates import (
-    GATE_ASYNC_LOADING,
-    GATE_BUSY,
-    GATE_DISK_ERROR,
-    GATE_GUARDED,
-    GATE_LOADING,
-    GATE_MEMORY,
-    GATE_PAUSED,
-    GATE_READ_ONLY,
-    GATE_REPLICAS,
-    GATE_STALE,
-)
 from gossamer.engine.interfaces import EngineHooks
+from gossamer.engine.server_flags import (
+    SERVER_ASYNC_LOADING,
+    SERVER_BUSY,
+    SERVER_DISK_ERROR,
+    SERVER_GUARDED,
+    SERVER_LOADING,
+    SERVER_MAXMEMORY,
+    SERVER_PAUSED,
+    SERVER_READ_ONLY,
+    SERVER_STALE,
+    SERVER_TOO_FEW_REPLICAS,
+)
 from gossamer.replication.incoming_stream import IncomingStream
 from gossamer.replication.stream import Stream
 from sim.replication.world import Node, World
@@ -32,16 +32,16 @@ from support.small_snapshot import snapshot
 from support.wire import WireClient, encode
 
 GATES = {
-    "loading": GATE_LOADING,
-    "memory": GATE_MEMORY,
-    "disk error": GATE_DISK_ERROR,
-    "paused": GATE_PAUSED,
-    "too few replicas": GATE_REPLICAS,
-    "busy": GATE_BUSY,
-    "read only": GATE_READ_ONLY,
-    "stale": GATE_STALE,
-    "loading beside": GATE_ASYNC_LOADING,
-    "guarded": GATE_GUARDED,
+    "loading": SERVER_LOADING,
+    "memory": SERVER_MAXMEMORY,
+    "disk error": SERVER_DISK_ERROR,
+    "paused": SERVER_PAUSED,
+    "too few replicas": SERVER_TOO_FEW_REPLICAS,
+    "busy": SERVER_BUSY,
+    "read only": SERVER_READ_ONLY,
+    "stale": SERVER_STALE,
+    "loading beside": SERVER_ASYNC_LOADING,
+    "guarded": SERVER_GUARDED,
 }
 
 
@@ -71,7 +71,7 @@ def test_no_state_of_a_replica_refuses_what_its_primary_wrote(state: str) -> Non
     pausing = EngineClient(engine)
     if state == "paused":
         pausing.call("CLIENT", "PAUSE", "100000")
-    engine.gates.set(GATES[state], True)
+    engine.server_flags.set(GATES[state], True)
     script = "#!lua\nreturn redis.call('SET', KEYS[1], ARGV[1])"
     said = [
         ["SELECT", "1"], ["SET", "k", "v"], ["MULTI"], ["RPUSH", "l", "a"], ["INCR", "n"], ["EXEC"],

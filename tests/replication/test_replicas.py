@@ -6,8 +6,8 @@ import pytest
 
 from gossamer.engine.client import Client
 from gossamer.engine.engine import Engine
-from gossamer.engine.gates import GATE_REPLICAS
 from gossamer.engine.interfaces import EngineHooks
+from gossamer.engine.server_flags import SERVER_TOO_FEW_REPLICAS
 from gossamer.replication.replica import BULK, ONLINE, WAIT_END, WAIT_START, Replica
 from gossamer.replication.replicas import Replicas, TransferBackend
 from support.engines import new_engine
@@ -201,12 +201,12 @@ def test_acknowledgements_count_for_offsets_and_never_fall(house: House) -> None
 def test_writes_are_refused_once_replicas_are_silent_too_long(house: House) -> None:
     house.engine.config.put("min-replicas-to-write", 1)
     client = house.synchronized()
-    assert not house.engine.gates.closed & GATE_REPLICAS
+    assert not house.engine.server_flags.bits & SERVER_TOO_FEW_REPLICAS
     house.engine.loop_state.now_us += 11 * SECOND_US
     house.replicas.each_second()
-    assert house.engine.gates.closed & GATE_REPLICAS
+    assert house.engine.server_flags.bits & SERVER_TOO_FEW_REPLICAS
     house.replicas.acknowledge(client, 1, -1)
-    assert not house.engine.gates.closed & GATE_REPLICAS
+    assert not house.engine.server_flags.bits & SERVER_TOO_FEW_REPLICAS
 
 
 def test_a_backlog_that_nobody_reads_ends_and_its_history_with_it(house: House) -> None:

@@ -16,8 +16,8 @@ if "gossamer" not in sys.modules:
     work.install()
 
 from gossamer.engine.client import Client
-from gossamer.engine.gates import GATE_MEMORY
 from gossamer.engine.interfaces import EngineHooks
+from gossamer.engine.server_flags import SERVER_MAXMEMORY
 from scaling.scenes import Scene, Stage, Word, all_scenes
 from support.engines import new_engine
 
@@ -49,7 +49,7 @@ class EngineStage(Stage):
 
     def fill_memory(self) -> None:
         self.engine.backends.hooks = FullMemory()
-        self.engine.gates.set(GATE_MEMORY, True)
+        self.engine.server_flags.set(SERVER_MAXMEMORY, True)
 
     def begin(self) -> None:
         self.begun_at = work.done[0]
@@ -60,7 +60,7 @@ class EngineStage(Stage):
         for client in self.clients.values():
             self.engine.free_client(client)
         self.clients = {}
-        self.engine.gates.set(GATE_MEMORY, False)
+        self.engine.server_flags.set(SERVER_MAXMEMORY, False)
         self.send(0, "FLUSHALL")
         return found
 

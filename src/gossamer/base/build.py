@@ -130,7 +130,7 @@ FAST_MODULES: Final = (
     "gossamer.engine.observation.command_log",
     "gossamer.engine.effects",
     "gossamer.engine.engine",
-    "gossamer.engine.gates",
+    "gossamer.engine.server_flags",
     "gossamer.engine.keyspace_events",
     "gossamer.engine.lookup",
     "gossamer.engine.memory",

@@ -43,7 +43,7 @@ from gossamer.cluster.slot_commands import (
 from gossamer.cluster.slot_stats import slot_stats
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.table import Handler
-from gossamer.engine.client import GATE_ASKING
+from gossamer.engine.client import CLIENT_ASKING
 from gossamer.engine.engine import Caller
 from gossamer.engine.observation.command_commands import container_help
 from gossamer.resp.errors import SYNTAX, wrong_shape
@@ -284,7 +284,7 @@ def readwrite(client: Caller, argv: list[bytes]) -> None:
 def asking(client: Caller, argv: list[bytes]) -> None:
     """Let the client's next command use a slot that this node still imports."""
     core_of(client)
-    client.set_gate(GATE_ASKING, True)
+    client.set_flag(CLIENT_ASKING, True)
     client.reply.ok()
 
 

@@ -31,7 +31,7 @@ from gossamer.cluster.slot_usage import SlotUsage
 from gossamer.cluster.wire import NO_ID, PUBLISH, PUBLISHSHARD, TAKES_LIGHT, Message
 from gossamer.commands.key_positions import find_keys
 from gossamer.commands.table import WRITE, Command
-from gossamer.engine.client import GATE_ASKING, Client
+from gossamer.engine.client import CLIENT_ASKING, Client
 from gossamer.engine.cluster_door import ClusterRouting
 from gossamer.engine.observation.command_log import wire_bytes
 from gossamer.engine.request_flags import request_flags
@@ -344,9 +344,9 @@ class Router(ClusterRouting):
         if keys.slot < 0:
             return None
         client.reads_replica = running.caller.reads_replica
-        client.set_gate(GATE_ASKING, self.caller_asks)
+        client.set_flag(CLIENT_ASKING, self.caller_asks)
         refusal = self.answer(client, command, keys, command.flags & WRITE != 0)
-        client.set_gate(GATE_ASKING, False)
+        client.set_flag(CLIENT_ASKING, False)
         if refusal is not None:
             return self.told_in_script(command, refusal)
         if running.may_cross_slots():

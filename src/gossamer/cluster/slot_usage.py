@@ -8,9 +8,9 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.commands.key_positions import find_keys
-from gossamer.engine.gates import GATE_METERED
 from gossamer.engine.interfaces import HEARS_REPLICAS, WriteFeed
 from gossamer.engine.observation.command_log import wire_bytes
+from gossamer.engine.server_flags import SERVER_SLOT_STATS
 
 if TYPE_CHECKING:
     from gossamer.engine.engine import Engine
@@ -30,7 +30,7 @@ class SlotUsage(WriteFeed):
     def switch(self, on: bool) -> None:
         if on != self.is_on:
             self.is_on = on
-            self.engine.gates.set(GATE_METERED, on)
+            self.engine.server_flags.set(SERVER_SLOT_STATS, on)
             self.engine.effects.switch_feed(self, on)
 
     def reset(self, slots: list[int]) -> None:

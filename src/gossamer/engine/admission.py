@@ -1,7 +1,7 @@
-"""The gates: may this request run now, and what is the client told if not?
+"""The flags: may this request run now, and what is the client told if not?
 
-Owns the order in which the reasons are looked at, which is that of the real servers. `gates.py` has the reasons that
-lie with the server, `client.py` those of a client; with none of them set nobody comes here.
+Owns the order in which the reasons are looked at, which is that of the real servers. `server_flags.py` has the
+reasons that lie with the server, `client.py` those of a client; with none of them set nobody comes here.
 
 Admission answers, and the engine acts on the answer. It changes two things only: memory is freed where it must be, and
 ASKING is used up.
@@ -20,27 +20,13 @@ from gossamer.config.config import Config
 from gossamer.engine.access.enforcing import refusal_text
 from gossamer.engine.access.users import Acl
 from gossamer.engine.client import (
-    GATE_ACL,
-    GATE_ASKING,
-    GATE_AUTHENTICATION,
-    GATE_CLOSING,
-    GATE_REDIRECT,
-    GATE_SUBSCRIBED,
+    CLIENT_ACL_RESTRICTED,
+    CLIENT_ASKING,
+    CLIENT_CAPA_REDIRECT,
+    CLIENT_CLOSING,
+    CLIENT_NEEDS_AUTH,
+    CLIENT_PUBSUB,
     Client,
-)
-from gossamer.engine.gates import (
-    GATE_ASYNC_LOADING,
-    GATE_BUSY,
-    GATE_DISK_ERROR,
-    GATE_GUARDED,
-    GATE_LOADING,
-    GATE_MEMORY,
-    GATE_OUTDATED,
-    GATE_PAUSED,
-    GATE_READ_ONLY,
-    GATE_REPLICAS,
-    GATE_STALE,
-    Gates,
 )
 from gossamer.engine.interfaces import Backends
 from gossamer.engine.lookup import CommandTable
@@ -49,6 +35,20 @@ from gossamer.engine.protected import shut_reason
 from gossamer.engine.replica_clients import NO_KEYSPACE, may_ask
 from gossamer.engine.request_flags import may_write, request_flags
 from gossamer.engine.scripts.functions import Functions
+from gossamer.engine.server_flags import (
+    GATE_OUTDATED,
+    SERVER_ASYNC_LOADING,
+    SERVER_BUSY,
+    SERVER_DISK_ERROR,
+    SERVER_GUARDED,
+    SERVER_LOADING,
+    SERVER_MAXMEMORY,
+    SERVER_PAUSED,
+    SERVER_READ_ONLY,
+    SERVER_STALE,
+    SERVER_TOO_FEW_REPLICAS,
+    ServerFlags,
+)
 from gossamer.resp.errors import (
     GUARDED,
     OUT_OF_MEMORY,
@@ -91,7 +91,7 @@ class Admission:
 
     def __init__(
         self,
-        gates: Gates,
+        server_flags: ServerFlags,
         backends: Backends,
         commands: CommandTable,
         config: Config,
@@ -99,7 +99,7 @@ class Admission:
         functions: Functions,
         pausing: Pausing,
     ) -> None:
-        self.gates: Gates = gates
+        self.server_flags: ServerFlags = server_flags
         self.backends: Backends = backends
         self.commands: CommandTable = commands
         self.config: Config = config
@@ -109,7 +109,7 @@ class Admission:
 
     def answer(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
         """None where the command may be called now; else QUEUED, PAUSED, IGNORED or the error for the client."""
-        if client.gate & GATE_CLOSING:
+        if client.flags & CLIENT_CLOSING:
             return IGNORED
         if not client.brings_own_data:
             flags: i64 = request_flags(self.functions, client, command, argv)
@@ -118,13 +118,13 @@ class Admission:
                 redirection = self.redirection(client, command, argv)
                 if redirection is not None:
                     return redirection
-            elif refusal is None and client.gate & GATE_REDIRECT:
+            elif refusal is None and client.flags & CLIENT_CAPA_REDIRECT:
                 redirection = self.redirection_to_primary(client, flags)
                 if redirection is not None:
                     return redirection
             if refusal is None:
                 refusal = self.refusal_by_state(client, command, flags)
-            if refusal is None and self.gates.closed & GATE_DISK_ERROR and flags & WRITE:
+            if refusal is None and self.server_flags.bits & SERVER_DISK_ERROR and flags & WRITE:
                 space_refusal = self.backends.space_refusal
                 if space_refusal is not None:
                     refusal = space_refusal(client, argv, flags)
@@ -132,14 +132,14 @@ class Admission:
                 refusal = self.backends.replication.refusal(command, argv)
             if refusal is not None:
                 return for_command(command, refusal)
-            if self.gates.closed & GATE_PAUSED and self.must_wait(client, command, argv):
+            if self.server_flags.bits & SERVER_PAUSED and self.must_wait(client, command, argv):
                 return PAUSED
             if (
                 client.queued is not None
                 and client.limits.compat.refuses_idle_unsubscribe
                 and command.name in UNSUBSCRIBING
             ):
-                if not client.gate & GATE_SUBSCRIBED:
+                if not client.flags & CLIENT_PUBSUB:
                     return not_subscribed(command.name)
         if client.queued is not None and command.name not in MULTI_CONTEXT:
             return QUEUED
@@ -150,7 +150,7 @@ class Admission:
     ) -> bytes | None:
         """Why this client may not ask for this, whatever state the server is in."""
         needs_login: bool = (
-            client.gate & GATE_AUTHENTICATION != 0 and not flags & NO_AUTH and self.acl.default_needs_login()
+            client.flags & CLIENT_NEEDS_AUTH != 0 and not flags & NO_AUTH and self.acl.default_needs_login()
         )
         if flags & PROTECTED and not (needs_login and client.limits.compat.authenticates_first):
             shut = shut_reason(self.config, client, command.full_name.partition(b"|")[0])
@@ -161,7 +161,7 @@ class Admission:
         if client.queued is not None and flags & NO_MULTI:
             name = b" '" + command.full_name + b"'" if client.limits.compat.names_refused_command else b""
             return b"ERR Command" + name + b" not allowed inside a transaction"
-        if client.gate & GATE_ACL:
+        if client.flags & CLIENT_ACL_RESTRICTED:
             return refusal_text(self.acl, client, command, argv)
         return None
 
@@ -170,10 +170,10 @@ class Admission:
         cluster = self.backends.cluster
         assert cluster is not None
         refusal = cluster.refusal(client, command, argv)
-        if client.gate & GATE_ASKING:
+        if client.flags & CLIENT_ASKING:
             ends: bool = command.name == b"exec" or command.name == b"discard"
             if ends or (client.queued is None and command.name not in KEEPING_ASKING):
-                client.set_gate(GATE_ASKING, False)
+                client.set_flag(CLIENT_ASKING, False)
         return refusal
 
     def redirection_to_primary(self, client: Client, flags: i64) -> bytes | None:
@@ -189,36 +189,32 @@ class Admission:
         """Why the state of the server, or what the client is to it, does not let the request run."""
         if (client.is_replica or client.monitor) and not may_ask(command):
             return NO_KEYSPACE
-        if self.gates.closed & GATE_MEMORY and not self.has_memory(client, command, flags):
+        if self.server_flags.bits & SERVER_MAXMEMORY and not self.has_memory(client, command, flags):
             return OUT_OF_MEMORY
-        against: i64 = self.gates.against(flags)
+        against: i64 = self.server_flags.refusing(flags)
         if command.name == b"ping":  # it tells that writes would fail
-            against |= self.gates.closed & (GATE_DISK_ERROR | GATE_OUTDATED)
-        if against & GATE_DISK_ERROR:
+            against |= self.server_flags.bits & (SERVER_DISK_ERROR | GATE_OUTDATED)
+        if against & SERVER_DISK_ERROR:
             refusal = self.backends.hooks.disk_error()
             if refusal is not None:
                 return refusal
-        if against & (GATE_GUARDED | GATE_OUTDATED):
+        if against & (SERVER_GUARDED | GATE_OUTDATED):
             return GUARDED
-        if against & GATE_REPLICAS:
+        if against & SERVER_TOO_FEW_REPLICAS:
             return TOO_FEW_REPLICAS
-        if against & GATE_READ_ONLY:
+        if against & SERVER_READ_ONLY:
             return READ_ONLY_REPLICA
-        if (
-            client.gate & GATE_SUBSCRIBED
-            and client.reply.protocol == 2
-            and command.name not in PUBSUB_CONTEXT
-        ):
+        if client.flags & CLIENT_PUBSUB and client.reply.protocol == 2 and command.name not in PUBSUB_CONTEXT:
             text = b"ERR Can't execute '" + command.full_name
             text += (
                 b"': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
             )
             return text
-        if against & GATE_STALE:
+        if against & SERVER_STALE:
             return PRIMARY_DOWN
-        if against & (GATE_ASYNC_LOADING | GATE_LOADING):
+        if against & (SERVER_ASYNC_LOADING | SERVER_LOADING):
             return client.limits.compat.signed(LOADING_ERROR)
-        if against & GATE_BUSY:
+        if against & SERVER_BUSY:
             return self.functions.scripts.busy_error()
         return None
 

@@ -13,15 +13,15 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError
 from gossamer.commands.table import ADMIN, SKIP_MONITOR, Command
 from gossamer.engine.acknowledgements import Acknowledgements
-from gossamer.engine.client import GATE_LARGE_REQUEST, GATE_TRACKING, Client, LoopState
+from gossamer.engine.client import CLIENT_LARGE_REQUEST, CLIENT_TRACKING, Client, LoopState
 from gossamer.engine.effects import Effects
-from gossamer.engine.gates import GATE_HOT_KEYS, GATE_METERED, GATE_MONITORS, Gates
 from gossamer.engine.interfaces import Backends
 from gossamer.engine.observation.command_log import wire_bytes
 from gossamer.engine.observation.logs import Logs
 from gossamer.engine.observation.monitors import Monitors
 from gossamer.engine.observation.statistics import Statistics, record_latency
 from gossamer.engine.scripts.run import RUNNING_SCRIPTS
+from gossamer.engine.server_flags import SERVER_HOT_KEYS, SERVER_MONITORED, SERVER_SLOT_STATS, ServerFlags
 from gossamer.engine.tracking import Tracking
 from gossamer.keyspace.state import KeyspaceState
 
@@ -39,7 +39,7 @@ class Calls:
         self,
         state: KeyspaceState,
         loop_state: LoopState,
-        gates: Gates,
+        server_flags: ServerFlags,
         backends: Backends,
         statistics: Statistics,
         logs: Logs,
@@ -48,11 +48,11 @@ class Calls:
     ) -> None:
         self.state: KeyspaceState = state
         self.loop_state: LoopState = loop_state
-        self.gates: Gates = gates
+        self.server_flags: ServerFlags = server_flags
         self.backends: Backends = backends
         self.statistics: Statistics = statistics
         self.logs: Logs = logs
-        self.monitors: Monitors = Monitors(gates)
+        self.monitors: Monitors = Monitors(server_flags)
         self.tracking: Tracking = tracking
         self.acknowledgements: Acknowledgements = acknowledgements
         self.effects: Effects = acknowledgements.effects
@@ -70,7 +70,7 @@ class Calls:
         client.last_command = command
         function = command.function
         assert function is not None
-        if self.gates.closed & GATE_MONITORS and command.name in RUNNING_SCRIPTS:
+        if self.server_flags.bits & SERVER_MONITORED and command.name in RUNNING_SCRIPTS:
             self.monitors.feed(loop_state.unix_us(), client, command, argv)  # before what it runs
         try:
             function(client, argv)
@@ -81,7 +81,7 @@ class Calls:
         except Exception as bug:
             self.answer_bug(client, command, mark, bug)
         loop_state.running = outer
-        if self.gates.closed & GATE_MONITORS and not command.flags & (SKIP_MONITOR | ADMIN):
+        if self.server_flags.bits & SERVER_MONITORED and not command.flags & (SKIP_MONITOR | ADMIN):
             self.monitors.feed(loop_state.unix_us(), client, command, argv)
         now_us: i64 = loop_state.clock.now_us()
         loop_state.now_us = now_us
@@ -106,11 +106,11 @@ class Calls:
             self.statistics.note_error(reply.out, mark)
         if replied >= logs.large_replies.watch_above:
             logs.note_in(logs.large_replies, client, command, argv, replied)
-        if self.gates.closed & (GATE_METERED | GATE_HOT_KEYS):
+        if self.server_flags.bits & (SERVER_SLOT_STATS | SERVER_HOT_KEYS):
             self.meter(client, command, argv, elapsed_us, replied)
-        if client.gate & GATE_LARGE_REQUEST and loop_state.depth == 0:
+        if client.flags & CLIENT_LARGE_REQUEST and loop_state.depth == 0:
             logs.note_in(logs.large_requests, client, command, argv, wire_bytes(argv))
-        if client.gate & GATE_TRACKING:
+        if client.flags & CLIENT_TRACKING:
             self.tracking.after_call(client, command, argv)
         effects = self.effects
         if client.propagated is not None or (effects.feeds and (state.dirty > dirty or effects.waiting)):
@@ -121,12 +121,12 @@ class Calls:
     ) -> None:
         """Charge a command's cost to its slot and to its keys."""
         if (
-            self.gates.closed & GATE_METERED
+            self.server_flags.bits & SERVER_SLOT_STATS
             and self.loop_state.depth == 0
             and self.backends.cluster is not None
         ):
             self.backends.cluster.note_cost(client, command, argv, elapsed_us, replied)
-        if self.gates.closed & GATE_HOT_KEYS and self.logs.hot_keys is not None:
+        if self.server_flags.bits & SERVER_HOT_KEYS and self.logs.hot_keys is not None:
             self.logs.hot_keys.note(client, command, argv, elapsed_us, replied)
 
     def answer_bug(self, client: Client, command: Command, mark: i64, bug: Exception) -> None:

@@ -21,19 +21,19 @@ from gossamer.engine.access.users import SKIP_SANITIZE, User
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.resp.writer import ReplyWriter
 
-# Bits of Client.gate.
-GATE_AUTHENTICATION: Final = 1 << 0
-GATE_MULTI: Final = 1 << 1
-GATE_SUBSCRIBED: Final = 1 << 2
-GATE_REPLY: Final = 1 << 3  # CLIENT REPLY OFF or SKIP, or a replica
-GATE_NO_TOUCH: Final = 1 << 4
-GATE_CLOSING: Final = 1 << 5
-GATE_ACL: Final = 1 << 6  # its user may not do everything
-GATE_TRACKING: Final = 1 << 7
-GATE_LARGE_REQUEST: Final = 1 << 8  # what has arrived may hold a request for the log of large ones
+# Bits of Client.flags.
+CLIENT_NEEDS_AUTH: Final = 1 << 0
+CLIENT_MULTI: Final = 1 << 1
+CLIENT_PUBSUB: Final = 1 << 2
+CLIENT_REPLY_SUPPRESSED: Final = 1 << 3  # CLIENT REPLY OFF or SKIP, or a replica
+CLIENT_NO_TOUCH: Final = 1 << 4
+CLIENT_CLOSING: Final = 1 << 5
+CLIENT_ACL_RESTRICTED: Final = 1 << 6  # its user may not do everything
+CLIENT_TRACKING: Final = 1 << 7
+CLIENT_LARGE_REQUEST: Final = 1 << 8  # what has arrived may hold a request for the log of large ones
 
-GATE_REDIRECT: Final = 1 << 16  # CLIENT CAPA redirect: it follows -REDIRECT
-GATE_ASKING: Final = 1 << 9  # ASKING counts for its next command
+CLIENT_CAPA_REDIRECT: Final = 1 << 16  # CLIENT CAPA redirect: it follows -REDIRECT
+CLIENT_ASKING: Final = 1 << 9  # ASKING counts for its next command
 
 REPLY_ON: Final = 0
 REPLY_OFF: Final = 1
@@ -169,7 +169,7 @@ class Client(Session):
         self.loop_state: LoopState = loop_state
         self.client_id: i64 = client_id
         self.transport: ClientTransport = ClientTransport()
-        self.gate: i64 = 0
+        self.flags: i64 = 0
         self.authenticated: bool = True
         self.brings_own_data: bool = False  # it loads a file, or is the link to the primary
         self.user: User = user
@@ -241,7 +241,7 @@ class Client(Session):
 
         CLIENT REPLY silences replies, not pushes; and since 7.2 a message to oneself follows the reply.
         """
-        if self.gate & GATE_REPLY == 0 and (not is_message or not self.limits.compat.since_72):
+        if self.flags & CLIENT_REPLY_SUPPRESSED == 0 and (not is_message or not self.limits.compat.since_72):
             return self.reply
         return self.later_writer() if self.loop_state.served() is self else self.reply
 
@@ -274,15 +274,15 @@ class Client(Session):
         """Belong to a user from now on, who has logged in or not."""
         self.user = user
         self.authenticated = authenticated
-        self.set_gate(GATE_AUTHENTICATION, not authenticated)
-        self.set_gate(GATE_ACL, not user.unrestricted)
+        self.set_flag(CLIENT_NEEDS_AUTH, not authenticated)
+        self.set_flag(CLIENT_ACL_RESTRICTED, not user.unrestricted)
 
-    def set_tracking_gate(self, on: bool) -> None:
-        self.set_gate(GATE_TRACKING, on)
+    def set_tracking_flag(self, on: bool) -> None:
+        self.set_flag(CLIENT_TRACKING, on)
 
     def reads_every_key(self, argv: list[bytes]) -> bool:
         command = self.last_command
-        if self.gate & GATE_ACL == 0 or command is None:
+        if self.flags & CLIENT_ACL_RESTRICTED == 0 or command is None:
             return True
         return self.user.reads_every_key(command, argv, self.db.index)
 
@@ -313,26 +313,26 @@ class Client(Session):
         return self.over_unix_socket or self.address.startswith((b"127.", b"[::1]"))
 
     def is_subscribed(self) -> bool:
-        return self.gate & GATE_SUBSCRIBED != 0
+        return self.flags & CLIENT_PUBSUB != 0
 
     def set_no_touch(self, on: bool) -> None:
         """CLIENT NO-TOUCH: reads of this client do not renew access fields."""
-        self.set_gate(GATE_NO_TOUCH, on)
+        self.set_flag(CLIENT_NO_TOUCH, on)
 
     def asks(self) -> bool:
         """Whether the command may meet a slot that is still arriving here."""
-        return self.gate & GATE_ASKING != 0
+        return self.flags & CLIENT_ASKING != 0
 
-    def set_gate(self, bit: i64, on: bool) -> None:
+    def set_flag(self, bit: i64, on: bool) -> None:
         if on:
-            self.gate |= bit
+            self.flags |= bit
         else:
-            self.gate &= ~bit
+            self.flags &= ~bit
 
     def set_reply_mode(self, mode: i64) -> None:
         """CLIENT REPLY: REPLY_ON, REPLY_OFF or REPLY_SKIP."""
         self.reply_mode = mode
-        self.set_gate(GATE_REPLY, mode != REPLY_ON)
+        self.set_flag(CLIENT_REPLY_SUPPRESSED, mode != REPLY_ON)
 
     def drop_unwanted_reply(self, mark: i64) -> None:
         """A request has its reply, which begins at `mark`: drop it where CLIENT REPLY says so. That uses a SKIP up."""
@@ -348,10 +348,10 @@ class Client(Session):
         self.is_dropped = True
         self.reply.start_discarding()
         self.close_after_reply = True
-        self.set_gate(GATE_CLOSING, True)
+        self.set_flag(CLIENT_CLOSING, True)
 
     def close_soon(self) -> None:
         """Send what was replied so far, then close."""
         self.close_after_reply = True
-        self.set_gate(GATE_CLOSING, True)
+        self.set_flag(CLIENT_CLOSING, True)
         self.mark_pending()

@@ -8,7 +8,7 @@ from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64, to_int64
 from gossamer.commands.table import Command
 from gossamer.commands.timeouts import parse_integer_timeout_ms
-from gossamer.engine.client import GATE_REDIRECT, REPLY_OFF, REPLY_ON, REPLY_SKIP, Client
+from gossamer.engine.client import CLIENT_CAPA_REDIRECT, REPLY_OFF, REPLY_ON, REPLY_SKIP, Client
 from gossamer.engine.client_filters import ClientFilter
 from gossamer.engine.client_text import client_line
 from gossamer.engine.connection_commands import checked_client_name
@@ -191,7 +191,7 @@ def client_capa(client: Caller, argv: list[bytes]) -> None:
     """CLIENT CAPA capability [capability ...]: what the client can do; a word that is not known means nothing."""
     for word in argv[2:]:
         if word.lower() == b"redirect":
-            client.set_gate(GATE_REDIRECT, True)
+            client.set_flag(CLIENT_CAPA_REDIRECT, True)
     client.reply.ok()
 
 

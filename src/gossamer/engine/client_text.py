@@ -4,7 +4,7 @@ from typing import Final
 
 from mypy_extensions import i64
 
-from gossamer.engine.client import GATE_NO_TOUCH, GATE_REDIRECT, Client
+from gossamer.engine.client import CLIENT_CAPA_REDIRECT, CLIENT_NO_TOUCH, Client
 from gossamer.engine.client_memory import client_bytes, request_bytes
 
 QUEUED_BYTES: Final = 24  # of a queued command beside its arguments, as the real servers count it
@@ -54,7 +54,7 @@ def client_flags(client: Client) -> bytes:
         flags += b"r"
     if client.no_evict:
         flags += b"e"
-    if client.gate & GATE_NO_TOUCH:
+    if client.flags & CLIENT_NO_TOUCH:
         flags += b"T"
     if client.is_import_source:
         flags += b"I"
@@ -62,7 +62,7 @@ def client_flags(client: Client) -> bytes:
 
 
 def client_capabilities(client: Client) -> bytes:
-    return b"r" if client.gate & GATE_REDIRECT else b""
+    return b"r" if client.flags & CLIENT_CAPA_REDIRECT else b""
 
 
 def buffer_fields(client: Client) -> list[tuple[bytes, bytes | int]]:

@@ -14,8 +14,8 @@ from gossamer.commands.table import Command
 from gossamer.config.config import MOST, Config, SetError, bounded, pairs_of
 from gossamer.config.file import FileError, rewrite
 from gossamer.engine.engine import Caller, Engine
-from gossamer.engine.gates import GATE_ASYNC_LOADING, GATE_LOADING, GATE_MEMORY
 from gossamer.engine.observation.command_log import NEVER
+from gossamer.engine.server_flags import SERVER_ASYNC_LOADING, SERVER_LOADING, SERVER_MAXMEMORY
 from gossamer.keyspace.state import ACCESS_LFU, ACCESS_LRU
 
 HELP: Final = (
@@ -52,7 +52,7 @@ def config_set(client: Caller, argv: list[bytes]) -> None:
     try:
         pairs = pairs_of(argv)
         allowed = config.allows("enable-protected-configs", client.is_local())
-        config.set(pairs, allowed, engine.gates.closed & (GATE_LOADING | GATE_ASYNC_LOADING) != 0)
+        config.set(pairs, allowed, engine.server_flags.bits & (SERVER_LOADING | SERVER_ASYNC_LOADING) != 0)
     except SetError as error:
         raise CommandError(error.reply) from None
     finally:
@@ -179,7 +179,7 @@ class EngineSettings:
         engine.state.stopwatch = engine.clock if latency_ms > 0 else None
 
     def take_import_mode(self) -> None:
-        if self.engine.gates.closed & GATE_LOADING:
+        if self.engine.server_flags.bits & SERVER_LOADING:
             raise ConfigError("import-mode cannot be changed while the data set is loading")
         self.engine.update_expiry()
 
@@ -195,7 +195,7 @@ class EngineSettings:
         state.set_time(state.now_ms)
 
     def take_memory_limit(self) -> None:
-        self.engine.gates.set(GATE_MEMORY, self.config.settings.maxmemory != 0)
+        self.engine.server_flags.set(SERVER_MAXMEMORY, self.config.settings.maxmemory != 0)
         limit = self.config.settings.maxmemory_clients
         if limit < 0:
             limit = self.config.settings.maxmemory * -limit // 100

@@ -10,7 +10,7 @@ from gossamer.base.numbers import is_int64, to_int64
 from gossamer.commands.table import Command
 from gossamer.engine.access.enforcing import act_as_default, log_in
 from gossamer.engine.access.users import DEFAULT_USER
-from gossamer.engine.client import GATE_ASKING, REPLY_OFF, REPLY_ON
+from gossamer.engine.client import CLIENT_ASKING, REPLY_OFF, REPLY_ON
 from gossamer.engine.engine import Caller
 from gossamer.engine.module_commands import module_list
 from gossamer.resp.errors import DB_OUT_OF_RANGE, NOT_INTEGER, SYNTAX, quoted, wrong_arity
@@ -23,7 +23,7 @@ def ping(client: Caller, argv: list[bytes]) -> None:
     n: i64 = len(argv)
     if n > 2:
         raise CommandError(wrong_arity(b"ping"))
-    if client.gate != 0 and reply.protocol == 2 and client.is_subscribed():
+    if client.flags != 0 and reply.protocol == 2 and client.is_subscribed():
         reply.array(2)
         reply.bulk(b"pong")
         reply.bulk(argv[1] if n == 2 else b"")
@@ -172,7 +172,7 @@ def reset(client: Caller, argv: list[bytes]) -> None:
     client.no_evict = False
     client.is_import_source = False
     client.reads_replica = False
-    client.set_gate(GATE_ASKING, False)
+    client.set_flag(CLIENT_ASKING, False)
     client.set_no_touch(False)
     if client.reply_mode == REPLY_OFF:
         client.set_reply_mode(REPLY_ON)

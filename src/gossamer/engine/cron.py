@@ -14,9 +14,9 @@ from gossamer.config.config import Config
 from gossamer.engine.client import Client
 from gossamer.engine.client_text import closing_text
 from gossamer.engine.engine import Engine
-from gossamer.engine.gates import GATE_LOADING, GATE_MEMORY, GATE_PAUSED
 from gossamer.engine.memory import MemoryAccount
 from gossamer.engine.observation.hot_key_commands import stop_hot_keys_if_due
+from gossamer.engine.server_flags import SERVER_LOADING, SERVER_MAXMEMORY, SERVER_PAUSED
 from gossamer.keyspace.expiry import ExpireCycle
 
 
@@ -54,8 +54,8 @@ class Cron:
     def evict(self) -> int:
         """Evict while no command comes, after maxmemory was lowered; returns the ms until the next iteration."""
         engine = self.engine
-        idle: bool = engine.is_replica or engine.gates.closed & (GATE_LOADING | GATE_PAUSED) != 0
-        if engine.gates.closed & GATE_MEMORY and not idle and engine.backends.hooks.free_memory():
+        idle: bool = engine.is_replica or engine.server_flags.bits & (SERVER_LOADING | SERVER_PAUSED) != 0
+        if engine.server_flags.bits & SERVER_MAXMEMORY and not idle and engine.backends.hooks.free_memory():
             if self.memory.counted_for_eviction_bytes() > engine.limits.maxmemory_bytes:
                 return 1
         return 100

@@ -31,10 +31,10 @@ from gossamer.engine.acknowledgements import Acknowledgements
 from gossamer.engine.admission import IGNORED, PAUSED, QUEUED, Admission, for_command, unknown_command
 from gossamer.engine.calls import Calls
 from gossamer.engine.client import (
-    GATE_LARGE_REQUEST,
-    GATE_MULTI,
-    GATE_NO_TOUCH,
-    GATE_REPLY,
+    CLIENT_LARGE_REQUEST,
+    CLIENT_MULTI,
+    CLIENT_NO_TOUCH,
+    CLIENT_REPLY_SUPPRESSED,
     REPLY_SKIP,
     REPLY_SKIPPING,
     Client,
@@ -44,7 +44,6 @@ from gossamer.engine.client import (
 from gossamer.engine.client_memory import ClientMemory, request_bytes
 from gossamer.engine.debug.settings import DebugSettings
 from gossamer.engine.effects import Effects
-from gossamer.engine.gates import GATE_BUSY, GATE_IMPORTING, GATE_LOADING, GATE_MEMORY, GATE_UNTOUCHED, Gates
 from gossamer.engine.interfaces import Backends
 from gossamer.engine.keyspace_events import KeyspaceEvents
 from gossamer.engine.lookup import CommandTable
@@ -58,6 +57,14 @@ from gossamer.engine.replica_clients import drop_reply
 from gossamer.engine.request_flags import request_flags
 from gossamer.engine.scripts.functions import Functions
 from gossamer.engine.scripts.scripting import Scripts
+from gossamer.engine.server_flags import (
+    SERVER_BUSY,
+    SERVER_IMPORTING,
+    SERVER_LOADING,
+    SERVER_MAXMEMORY,
+    SERVER_NO_TOUCH,
+    ServerFlags,
+)
 from gossamer.engine.tracking import Tracking
 from gossamer.engine.waiting import Waiting
 from gossamer.engine.waiting_rooms import WaitingRooms
@@ -100,7 +107,7 @@ class Engine:
         self.config: Config = config if config is not None else Config(limits.compat)
         self.debug: DebugSettings = DebugSettings()
         self.backends: Backends = Backends()
-        self.gates: Gates = Gates()
+        self.server_flags: ServerFlags = ServerFlags()
         self.state: KeyspaceState = KeyspaceState(limits, rng, KeyspaceListener())
         self.state.set_time(clock.unix_us() // 1000)
         self.keyspace: Keyspace = Keyspace(self.state, databases)
@@ -142,7 +149,7 @@ class Engine:
         self.calls: Calls = Calls(
             self.state,
             self.loop_state,
-            self.gates,
+            self.server_flags,
             self.backends,
             self.statistics,
             self.logs,
@@ -150,13 +157,19 @@ class Engine:
             self.acknowledgements,
         )
         self.waiting: Waiting = Waiting(self.keyspace, rooms, self.calls, self.acl)
-        self.pausing: Pausing = Pausing(self.loop_state, self.gates, self.state)
+        self.pausing: Pausing = Pausing(self.loop_state, self.server_flags, self.state)
         self.scripts: Scripts = Scripts(
             self.calls, self.commands, self.acl, self.config.settings, self.debug, self.new_hidden_client()
         )
         self.functions: Functions = Functions(self.scripts)
         self.admission: Admission = Admission(
-            self.gates, self.backends, self.commands, self.config, self.acl, self.functions, self.pausing
+            self.server_flags,
+            self.backends,
+            self.commands,
+            self.config,
+            self.acl,
+            self.functions,
+            self.pausing,
         )
 
     def use_config(self, config: Config) -> None:
@@ -227,7 +240,7 @@ class Engine:
             state.hides_expired = True
         state.importing = self.config.settings.import_mode and not self.is_replica
         state.expires_now = not (self.is_replica or state.importing)
-        self.gates.set(GATE_IMPORTING, state.importing)
+        self.server_flags.set(SERVER_IMPORTING, state.importing)
 
     # -- an iteration: begin_iteration(), any number of requests, end_iteration() ------------------------------
 
@@ -261,7 +274,7 @@ class Engine:
         """Update indexes, and build them a slice further unless their keys are still being loaded."""
         modules = self.keyspace.modules
         try:
-            if self.gates.closed & GATE_LOADING:
+            if self.server_flags.bits & SERVER_LOADING:
                 modules.deliver()
             else:
                 is_awaited = len(self.waiting.rooms.polling) > 0 and modules.is_building()
@@ -273,7 +286,7 @@ class Engine:
 
     def has_unfinished_work(self) -> bool:
         """Whether the next iteration has something to do although no request arrives."""
-        if self.keyspace.modules.has_work and not self.gates.closed & GATE_LOADING:
+        if self.keyspace.modules.has_work and not self.server_flags.bits & SERVER_LOADING:
             return True
         if self.waiting.rooms.ready and self.waiting.may_serve():
             return True
@@ -349,7 +362,7 @@ class Engine:
 
     def execute(self, client: Client, argv: list[bytes]) -> None:
         """Run one request of a client; argv is not empty."""
-        if client.gate & GATE_REPLY:
+        if client.flags & CLIENT_REPLY_SUPPRESSED:
             self.execute_muted(client, argv)
         else:
             self.process(client, argv)
@@ -385,11 +398,11 @@ class Engine:
             self.refuse(client, command, for_command(command, wrong_arity(command.full_name)))
             return
         if (
-            client.gate != 0
+            client.flags != 0
             or command.needs_replica_support
-            or (self.gates.closed != 0 and not self.is_only_memory_limited(client, command))
+            or (self.server_flags.bits != 0 and not self.is_only_memory_limited(client, command))
         ):
-            if self.gates.closed & GATE_MEMORY:
+            if self.server_flags.bits & SERVER_MAXMEMORY:
                 self.client_memory.before_eviction(client)
             answer = self.admission.answer(client, command, argv)
             if answer is not None:
@@ -408,8 +421,13 @@ class Engine:
             self.waiting.serve_ready()
 
     def is_only_memory_limited(self, client: Client, command: Command) -> bool:
-        """The case of a cache: `maxmemory` is the only gate, and it is met after evicting."""
-        if self.gates.closed != GATE_MEMORY or client.brings_own_data or client.is_replica or client.monitor:
+        """The case of a cache: `maxmemory` is the only flag, and it is met after evicting."""
+        if (
+            self.server_flags.bits != SERVER_MAXMEMORY
+            or client.brings_own_data
+            or client.is_replica
+            or client.monitor
+        ):
             return False
         if self.backends.cluster is not None:
             return False
@@ -450,18 +468,18 @@ class Engine:
             client.queued_flags |= flags
             client.queued_lacks |= ~flags
             client.queued_bytes += request_bytes(argv)
-        if client.gate & GATE_LARGE_REQUEST:
+        if client.flags & CLIENT_LARGE_REQUEST:
             self.logs.note_in(self.logs.large_requests, client, command, argv, wire_bytes(argv))
         client.reply.simple(b"QUEUED")
 
     def follow_client_modes(self, client: Client) -> None:
         """Apply CLIENT NO-TOUCH and CLIENT IMPORT-SOURCE to the command that runs next."""
-        touches: bool = client.gate & GATE_NO_TOUCH == 0
+        touches: bool = client.flags & CLIENT_NO_TOUCH == 0
         self.state.touches = touches
-        self.gates.set(GATE_UNTOUCHED, not touches)
+        self.server_flags.set(SERVER_NO_TOUCH, not touches)
         if (
             self.state.importing
-            and not self.gates.closed & (GATE_LOADING | GATE_BUSY)
+            and not self.server_flags.bits & (SERVER_LOADING | SERVER_BUSY)
             and not client.brings_own_data
         ):
             self.state.hides_expired = not client.is_import_source
@@ -491,5 +509,5 @@ class Engine:
         client.queued_flags = 0
         client.queued_lacks = 0
         client.queue_broken = False
-        client.set_gate(GATE_MULTI, False)
+        client.set_flag(CLIENT_MULTI, False)
         self.watches.forget(client)

@@ -3,8 +3,8 @@
 Owns the clients that wait for the end of a pause, in the order of their requests. Must not know which requests a pause
 stops (admission.py), nor how they run afterwards: the engine takes them from `released`.
 
-Invariants: GATE_PAUSED is closed, and nothing expires, exactly while a pause lasts; a client in `clients` or `released`
-has `paused` set, and its request in `blocked_argv`.
+Invariants: SERVER_PAUSED is closed, and nothing expires, exactly while a pause lasts; a client in `clients` or
+`released` has `paused` set, and its request in `blocked_argv`.
 """
 
 from collections import deque
@@ -14,7 +14,7 @@ from mypy_extensions import i64
 
 from gossamer.commands.table import Command
 from gossamer.engine.client import Client, LoopState
-from gossamer.engine.gates import GATE_PAUSED, Gates
+from gossamer.engine.server_flags import SERVER_PAUSED, ServerFlags
 from gossamer.keyspace.state import KeyspaceState
 
 # Who holds writes: a bit for each, so that the end of one leaves the others' hold.
@@ -28,9 +28,9 @@ BY_SAFE_START: Final = 64
 class Pausing:
     """The pauses of one server."""
 
-    def __init__(self, loop_state: LoopState, gates: Gates, state: KeyspaceState) -> None:
+    def __init__(self, loop_state: LoopState, server_flags: ServerFlags, state: KeyspaceState) -> None:
         self.loop_state: LoopState = loop_state
-        self.gates: Gates = gates
+        self.server_flags: ServerFlags = server_flags
         self.state: KeyspaceState = state
         self.until_ms: i64 = 0  # of the engine's clock; 0: no CLIENT PAUSE
         self.writes_only: bool = False
@@ -53,7 +53,7 @@ class Pausing:
         if self.holders:
             return
         self.state.expiry_paused = False
-        self.gates.set(GATE_PAUSED, False)
+        self.server_flags.set(SERVER_PAUSED, False)
         self.released.extend(self.clients)
         self.clients = {}
 
@@ -76,7 +76,7 @@ class Pausing:
 
     def close(self) -> None:
         self.state.expiry_paused = True
-        self.gates.set(GATE_PAUSED, True)
+        self.server_flags.set(SERVER_PAUSED, True)
 
     def is_on(self) -> bool:
         """Whether a CLIENT PAUSE lasts."""

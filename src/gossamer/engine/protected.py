@@ -18,7 +18,7 @@ def shut_reason(config: Config, client: Client, name: bytes) -> bytes | None:
 
 
 def check_open(config: Config, client: Client, name: bytes) -> None:
-    """Raise the refusal, for a command that no gate was asked about."""
+    """Raise the refusal, for a command that no flag was asked about."""
     refusal = shut_reason(config, client, name)
     if refusal is not None:
         raise CommandError(refusal)

@@ -11,7 +11,7 @@ from mypy_extensions import i64
 from gossamer.base.crc16 import key_slot
 from gossamer.base.glob import match
 from gossamer.base.intrinsics import write_span
-from gossamer.engine.client import GATE_SUBSCRIBED, Client
+from gossamer.engine.client import CLIENT_PUBSUB, Client
 from gossamer.keyspace.events import (
     NOTIFY_KEYEVENT,
     NOTIFY_KEYSPACE,
@@ -34,27 +34,27 @@ class PubSub:
 
     def subscribe(self, client: Client, channel: bytes) -> None:
         add_subscriber(self.channels, client.channels, channel, client)
-        update_gate(client)
+        update_subscribed_flag(client)
 
     def subscribe_pattern(self, client: Client, pattern: bytes) -> None:
         add_subscriber(self.patterns, client.patterns, pattern, client)
-        update_gate(client)
+        update_subscribed_flag(client)
 
     def subscribe_shard(self, client: Client, channel: bytes) -> None:
         add_subscriber(self.shard_channels, client.shard_channels, channel, client)
-        update_gate(client)
+        update_subscribed_flag(client)
 
     def unsubscribe(self, client: Client, channel: bytes) -> None:
         remove_subscriber(self.channels, client.channels, channel, client)
-        update_gate(client)
+        update_subscribed_flag(client)
 
     def unsubscribe_pattern(self, client: Client, pattern: bytes) -> None:
         remove_subscriber(self.patterns, client.patterns, pattern, client)
-        update_gate(client)
+        update_subscribed_flag(client)
 
     def unsubscribe_shard(self, client: Client, channel: bytes) -> None:
         remove_subscriber(self.shard_channels, client.shard_channels, channel, client)
-        update_gate(client)
+        update_subscribed_flag(client)
 
     def forget(self, client: Client) -> None:
         """End every subscription of a client, silently."""
@@ -64,7 +64,7 @@ class PubSub:
             remove_subscriber(self.patterns, client.patterns, pattern, client)
         for channel in list(client.shard_channels):
             remove_subscriber(self.shard_channels, client.shard_channels, channel, client)
-        update_gate(client)
+        update_subscribed_flag(client)
 
     def publish(self, channel: bytes, message: bytes) -> i64:
         """Send a message to the subscribers of a channel and of patterns that match it; returns how many got it."""
@@ -152,8 +152,8 @@ def remove_subscriber(
         del table[name]
 
 
-def update_gate(client: Client) -> None:
-    client.set_gate(GATE_SUBSCRIBED, bool(client.channels or client.patterns or client.shard_channels))
+def update_subscribed_flag(client: Client) -> None:
+    client.set_flag(CLIENT_PUBSUB, bool(client.channels or client.patterns or client.shard_channels))
 
 
 def send_message(subscribers: dict[Client, None], kind: bytes, channel: bytes, message: bytes) -> i64:

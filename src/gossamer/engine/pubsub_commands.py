@@ -8,7 +8,7 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError
 from gossamer.base.glob import match
 from gossamer.commands.table import Command, KeySpec
-from gossamer.engine.client import GATE_SUBSCRIBED, Client
+from gossamer.engine.client import CLIENT_PUBSUB, Client
 from gossamer.engine.engine import Caller
 from gossamer.resp.errors import not_subscribed, wrong_shape
 
@@ -24,7 +24,7 @@ def confirm(client: Caller, kind: bytes, name: bytes | None, count: i64) -> None
 
 def check_subscribed(client: Caller, name: bytes) -> None:
     """Valkey 8 refuses to unsubscribe a client that subscribes to nothing."""
-    if client.limits.compat.refuses_idle_unsubscribe and not client.gate & GATE_SUBSCRIBED:
+    if client.limits.compat.refuses_idle_unsubscribe and not client.flags & CLIENT_PUBSUB:
         raise CommandError(not_subscribed(name))
 
 

@@ -7,7 +7,7 @@ CLIENT commands spell any of it (tracking_commands.py).
     CLIENT TRACKING on BCAST PREFIX p  a key that begins with p changes -> a message at the end of the iteration
 
 Invariants: `active` is false exactly while neither a key nor a prefix is tracked, so that writes cost one test then; a
-client has GATE_TRACKING exactly while it tracks. An entry may name a client that tracks no longer: it is passed over.
+client has CLIENT_TRACKING exactly while it tracks. An entry may name a client that tracks no longer: it is passed over.
 `by_slot` holds the keys of `table`, each in its slot.
 """
 
@@ -74,7 +74,7 @@ class Tracking:
             state.prefixes = list(dict.fromkeys(known.prefixes + state.prefixes))
             state.caching_said = known.caching_said
         client.tracking = state
-        client.set_tracking_gate(True)
+        client.set_tracking_flag(True)
         if state.broadcasting:
             for prefix in state.prefixes:
                 if prefix not in self.prefixes:
@@ -99,7 +99,7 @@ class Tracking:
                         del self.prefix_lengths[len(prefix)]
                     self.changed.pop(prefix, None)
         client.tracking = None
-        client.set_tracking_gate(False)
+        client.set_tracking_flag(False)
         self.tracking_clients -= 1
         self.note_whether_active()
 

@@ -7,7 +7,7 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError
 from gossamer.commands.table import Command, KeySpec
 from gossamer.engine.access.enforcing import refusal_at_exec
-from gossamer.engine.client import GATE_ACL, GATE_MULTI
+from gossamer.engine.client import CLIENT_ACL_RESTRICTED, CLIENT_MULTI
 from gossamer.engine.engine import Caller
 from gossamer.resp.errors import EXEC_ABORTED
 
@@ -17,7 +17,7 @@ def multi(client: Caller, argv: list[bytes]) -> None:
         raise CommandError(b"ERR MULTI calls can not be nested")
     client.queued = []
     client.queue_broken = False
-    client.gate |= GATE_MULTI
+    client.flags |= CLIENT_MULTI
     client.reply.ok()
 
 
@@ -70,7 +70,9 @@ def exec_command(client: Caller, argv: list[bytes]) -> None:
             command = engine.commands.find(request)
             assert command is not None, "an unknown command is never queued"
             refusal = (
-                refusal_at_exec(engine.acl, client, command, request) if client.gate & GATE_ACL else None
+                refusal_at_exec(engine.acl, client, command, request)
+                if client.flags & CLIENT_ACL_RESTRICTED
+                else None
             )
             if refusal is not None:
                 engine.reject(client, None, refusal)

@@ -16,8 +16,8 @@ from gossamer.engine.access.enforcing import refusal_text
 from gossamer.engine.access.users import Acl
 from gossamer.engine.acknowledgements import Acknowledgements
 from gossamer.engine.calls import Calls
-from gossamer.engine.client import GATE_ACL, GATE_REDIRECT, Client, LoopState
-from gossamer.engine.gates import GATE_LOADING
+from gossamer.engine.client import CLIENT_ACL_RESTRICTED, CLIENT_CAPA_REDIRECT, Client, LoopState
+from gossamer.engine.server_flags import SERVER_LOADING
 from gossamer.engine.waiting_rooms import Line, WaitingRooms, awaited_type
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.resp.errors import FORCED_UNBLOCK
@@ -56,7 +56,7 @@ class Waiting:
 
     def may_serve(self) -> bool:
         """A data set that is half loaded serves nobody: keys that changed stay noted until it is whole."""
-        return self.calls.gates.closed & GATE_LOADING == 0
+        return self.calls.server_flags.bits & SERVER_LOADING == 0
 
     def serve_ready(self) -> None:
         """Run again, in order of arrival, the commands that wait for keys which changed."""
@@ -183,7 +183,7 @@ class Waiting:
 
     def refusal(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
         """Why a request that waited may not run here any more."""
-        if client.gate & GATE_ACL:
+        if client.flags & CLIENT_ACL_RESTRICTED:
             denied = refusal_text(self.acl, client, command, argv)
             if denied is not None:
                 return denied
@@ -260,7 +260,7 @@ class Waiting:
             if primary is not None and command is not None and len(command.keys) > 0:
                 if client.reads_replica and not command.flags & WRITE:
                     continue
-                if client.gate & GATE_REDIRECT:
+                if client.flags & CLIENT_CAPA_REDIRECT:
                     self.end(client, b"REDIRECT " + primary[0] + b":%d" % primary[1])
                     continue
             self.end(client, FORCED_UNBLOCK)

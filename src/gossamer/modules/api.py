@@ -10,7 +10,7 @@ from gossamer.commands.session import Session
 from gossamer.datatypes.module_values import DataType, ModuleValue
 from gossamer.datatypes.value import Value
 from gossamer.engine.access.rules import READ, READ_WRITE, Selector
-from gossamer.engine.client import GATE_ACL
+from gossamer.engine.client import CLIENT_ACL_RESTRICTED
 from gossamer.engine.engine import Caller
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.events import NOTIFY_MODULE
@@ -148,7 +148,11 @@ def has_foreign_replica(session: Session) -> bool:
 
 def selectors_of(session: Session) -> list[Selector] | None:
     """The ACL selectors that allow the running command here; None if the client is not restricted."""
-    if not isinstance(session, Caller) or session.gate & GATE_ACL == 0 or session.last_command is None:
+    if (
+        not isinstance(session, Caller)
+        or session.flags & CLIENT_ACL_RESTRICTED == 0
+        or session.last_command is None
+    ):
         return None
     running = session.last_command
     return [

@@ -15,8 +15,8 @@ from gossamer.base.event_log import EventLog
 from gossamer.base.processes import Background, Processes
 from gossamer.config.config import Config
 from gossamer.engine.engine import Engine
-from gossamer.engine.gates import GATE_DISK_ERROR, GATE_LOADING
 from gossamer.engine.interfaces import DurabilityBackend
+from gossamer.engine.server_flags import SERVER_DISK_ERROR, SERVER_LOADING
 from gossamer.persistence.aof import AppendOnlyFile
 from gossamer.persistence.aof_loading import AofLoadError, AofLoading, prepare
 from gossamer.persistence.aof_rewrite import FIRST_REWRITE, OFF, ON, Rewrites
@@ -121,7 +121,7 @@ class Persistence:
             self.begin_loading_snapshot()
         if self.loading is not None:
             self.loading_since_us = self.engine.loop_state.now_us
-            self.engine.gates.set(GATE_LOADING, True)
+            self.engine.server_flags.set(SERVER_LOADING, True)
         else:
             self.end_loading()
 
@@ -289,7 +289,7 @@ class Persistence:
 
     def end_loading(self) -> None:
         self.loading = None
-        self.engine.gates.set(GATE_LOADING, False)
+        self.engine.server_flags.set(SERVER_LOADING, False)
         for call in self.when_loaded:
             call()
 
@@ -426,7 +426,9 @@ class Persistence:
 
     def refuse_or_allow_writes(self) -> None:
         self.aof_in_trouble = self.aof.trouble() != ""
-        self.engine.gates.set(GATE_DISK_ERROR, self.disk_is_nearly_full or self.refusal() is not None)
+        self.engine.server_flags.set(
+            SERVER_DISK_ERROR, self.disk_is_nearly_full or self.refusal() is not None
+        )
 
     # -- cron ---------------------------------------------------------------------------------------------
 

@@ -24,7 +24,7 @@ from gossamer.base.event_log import EventLog
 from gossamer.base.outgoing import OutgoingHandler
 from gossamer.config.config import Config
 from gossamer.engine.engine import Engine
-from gossamer.engine.gates import GATE_ASYNC_LOADING, GATE_LOADING
+from gossamer.engine.server_flags import SERVER_ASYNC_LOADING, SERVER_LOADING
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.persistence.loading import SnapshotLoading
 from gossamer.persistence.persistence import LoadingFailed, Persistence
@@ -212,7 +212,8 @@ class IncomingSnapshot(LinkBackend):
         if mode != b"disabled" and (mode != b"on-empty-db" or is_empty):
             self.begin_directly(size, mode == b"swapdb")
             return
-        self.path = f"temp-{int(self.engine.loop_state.now_us) // 1_000_000}.{int(self.persistence.processes.own_id())}.rdb"
+        now_s = int(self.engine.loop_state.now_us) // 1_000_000
+        self.path = f"temp-{now_s}.{int(self.persistence.processes.own_id())}.rdb"
         self.unsynced_bytes = 0
         try:
             self.file = self.persistence.disk.create(self.path)
@@ -333,7 +334,7 @@ class IncomingSnapshot(LinkBackend):
             if self.engine.keyspace.is_by_slot():
                 self.beside.keep_by_slot()
             self.persistence.replacing = True
-            self.engine.gates.set(GATE_ASYNC_LOADING if same else GATE_LOADING, True)
+            self.engine.server_flags.set(SERVER_ASYNC_LOADING if same else SERVER_LOADING, True)
             self.load_from(arriving, self.beside)
         else:
             self.load_from(arriving, self.engine.keyspace)
@@ -343,7 +344,7 @@ class IncomingSnapshot(LinkBackend):
         self.link.drop_history()
         self.persistence.replacing = True
         self.persistence.suspend_appending()
-        self.engine.gates.set(GATE_LOADING, True)
+        self.engine.server_flags.set(SERVER_LOADING, True)
         self.replaced = True
         self.log.notice("MASTER <-> REPLICA sync: Flushing old data")
         self.empty()
@@ -412,8 +413,8 @@ class IncomingSnapshot(LinkBackend):
             loading.install_modules(engine.keyspace)
             self.beside = None
             if not loading.step():
-                engine.gates.set(GATE_ASYNC_LOADING, False)
-                engine.gates.set(GATE_LOADING, True)
+                engine.server_flags.set(SERVER_ASYNC_LOADING, False)
+                engine.server_flags.set(SERVER_LOADING, True)
                 return False
         report = loading.report()
         self.persistence.snapshots.note_loaded(report)
@@ -435,7 +436,7 @@ class IncomingSnapshot(LinkBackend):
             snapshots.remove_temporary(snapshots.file_name())
 
     def end_loading(self, problem: str) -> None:
-        """The gate opens, on the new data set or on none."""
+        """The flag opens, on the new data set or on none."""
         loading = self.loading
         self.loading = None
         if loading is not None:
@@ -451,7 +452,7 @@ class IncomingSnapshot(LinkBackend):
             if self.replaced:
                 self.empty()
                 self.link.health.note_sync_error(self.link.health.sync_error or problem)
-        self.engine.gates.set(GATE_LOADING | GATE_ASYNC_LOADING, False)
+        self.engine.server_flags.set(SERVER_LOADING | SERVER_ASYNC_LOADING, False)
         self.replaced = False
         self.persistence.replacing = False
         self.resume_appending()

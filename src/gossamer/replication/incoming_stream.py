@@ -15,9 +15,9 @@ from mypy_extensions import i64
 from gossamer.base.errors import GossamerError, ServerEnds
 from gossamer.base.limits import REPLAYED_BULK_BYTES, Limits
 from gossamer.commands.table import WRITE
-from gossamer.engine.client import GATE_ACL, Client, ClientTransport
+from gossamer.engine.client import CLIENT_ACL_RESTRICTED, Client, ClientTransport
 from gossamer.engine.engine import Engine
-from gossamer.engine.gates import GATE_DISK_ERROR
+from gossamer.engine.server_flags import SERVER_DISK_ERROR
 from gossamer.persistence.replay_errors import error_for_log, loses_data, printable
 from gossamer.replication.stream import Stream
 from gossamer.resp.parser import RequestParser
@@ -69,7 +69,7 @@ class IncomingStream:
         client.brings_own_data = True
         client.authenticated = True
         client.act_as(engine.acl.default, True)
-        client.set_gate(GATE_ACL, False)
+        client.set_flag(CLIENT_ACL_RESTRICTED, False)
         client.address = address
         client.transport = backend
         client.db = engine.keyspace.databases[self.database]
@@ -129,7 +129,7 @@ class IncomingStream:
                 argv = parser.next()
                 if argv is None:
                     break
-                if engine.gates.closed & GATE_DISK_ERROR:
+                if engine.server_flags.bits & SERVER_DISK_ERROR:
                     self.check_disk(argv)
                 self.stream.note_requirements(argv, self.read_offset() - parser.buffered_bytes())
                 errors: i64 = engine.statistics.error_replies

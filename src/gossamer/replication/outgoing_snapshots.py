@@ -18,7 +18,7 @@ from gossamer.base.event_log import EventLog
 from gossamer.base.processes import ChildPipe, Job
 from gossamer.engine.client import Client
 from gossamer.engine.engine import Engine
-from gossamer.engine.gates import GATE_LOADING
+from gossamer.engine.server_flags import SERVER_LOADING
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.persistence.persistence import Persistence
 from gossamer.persistence.snapshot import READERS_REDIS, READERS_UNKNOWN, READERS_VALKEY, SnapshotContent
@@ -114,7 +114,7 @@ class OutgoingSnapshots(TransferBackend):
             self.child_id == -1
             and self.pipe is None
             and not busy
-            and not self.engine.gates.closed & GATE_LOADING
+            and not self.engine.server_flags.bits & SERVER_LOADING
         )
 
     def runs_to_disk(self) -> bool:

@@ -16,8 +16,8 @@ from gossamer.base.errors import ProtocolError
 from gossamer.base.event_log import EventLog
 from gossamer.engine.client import ClientTransport
 from gossamer.engine.engine import Engine
-from gossamer.engine.gates import GATE_READ_ONLY, GATE_STALE
 from gossamer.engine.interfaces import InfoFields
+from gossamer.engine.server_flags import SERVER_READ_ONLY, SERVER_STALE
 from gossamer.replication.health import ReplicaHealth
 from gossamer.replication.incoming_stream import IncomingStream, WriteFailed
 from gossamer.replication.interfaces import LinkBackend
@@ -123,7 +123,7 @@ class PrimaryLink:
         self.enter(CONNECT)
         self.down_since_us = self.engine.loop_state.now_us
         self.has_data = False
-        self.set_gates()
+        self.set_server_flags()
 
     def follow_nobody(self) -> None:
         """This server is a primary."""
@@ -181,7 +181,7 @@ class PrimaryLink:
         if before == CONNECTED:
             self.log.notice(f"Connection with master lost. ({reason})")
             self.down_since_us = self.engine.loop_state.now_us
-            self.set_gates()
+            self.set_server_flags()
             if self.engine.loop_state.now_us >= self.health.retry_at_us:
                 self.connect()  # at once: the bytes that we miss may soon leave the backlog
         else:
@@ -478,7 +478,7 @@ class PrimaryLink:
         self.has_data = True
         self.health.recover()
         self.guard.note_synchronized()
-        self.set_gates()
+        self.set_server_flags()
         if rest:
             self.apply(rest)
 
@@ -542,15 +542,15 @@ class PrimaryLink:
             self.health.note_connected(engine.loop_state.now_us)
             self.acknowledge()
 
-    def set_gates(self) -> None:
-        """Close or open the gates that follow from the role, the state of the link and the configuration."""
+    def set_server_flags(self) -> None:
+        """Close or open the flags that follow from the role, the state of the link and the configuration."""
         engine = self.engine
         config = engine.config
         is_replica: bool = self.state != NO_PRIMARY
-        engine.gates.set(GATE_READ_ONLY, is_replica and config.settings.replica_read_only)
+        engine.server_flags.set(SERVER_READ_ONLY, is_replica and config.settings.replica_read_only)
         engine.own_expiring.is_on = is_replica and not config.settings.replica_read_only
         stale: bool = is_replica and self.state != CONNECTED and not config.settings.replica_serve_stale_data
-        engine.gates.set(GATE_STALE, stale)
+        engine.server_flags.set(SERVER_STALE, stale)
 
     # -- what others see ----------------------------------------------------------------------------------
 

@@ -17,12 +17,12 @@ from mypy_extensions import i64, mypyc_attr
 from gossamer.base.event_log import EventLog
 from gossamer.commands.table import Command
 from gossamer.config.config import bounded
-from gossamer.engine.client import GATE_REPLY, Client
+from gossamer.engine.client import CLIENT_REPLY_SUPPRESSED, Client
 from gossamer.engine.engine import Engine
-from gossamer.engine.gates import GATE_REPLICAS
 from gossamer.engine.interfaces import InfoFields
 from gossamer.engine.pausing import BY_MIGRATION
 from gossamer.engine.replication_door import ReplicationBackend
+from gossamer.engine.server_flags import SERVER_TOO_FEW_REPLICAS
 from gossamer.replication.capabilities import Capabilities, explanation
 from gossamer.replication.replica import (
     BULK,
@@ -180,7 +180,7 @@ class Replicas(ReplicationBackend):
             client.reply.error(b"NOMASTERLINK Cannot send the data set: " + explanation(replica, lacking))
             return
         client.is_replica = True
-        client.set_gate(GATE_REPLY, True)
+        client.set_flag(CLIENT_REPLY_SUPPRESSED, True)
         self.log.notice(f"Replica {replica.label()} asks for synchronization")
         if by_psync and self.go_on(replica, replication_id, offset):
             return
@@ -339,7 +339,7 @@ class Replicas(ReplicationBackend):
             self.versions.accept(replica.endpoint())
         if replica.state == ONLINE:
             replica.awaits_acknowledgement = False
-            if self.engine.gates.closed & GATE_REPLICAS:
+            if self.engine.server_flags.bits & SERVER_TOO_FEW_REPLICAS:
                 self.refuse_or_allow_writes()
 
     def offset(self) -> i64:
@@ -378,7 +378,7 @@ class Replicas(ReplicationBackend):
         """Refuse writes while fewer replicas than `min-replicas-to-write` hear them."""
         least = self.engine.config.settings.min_replicas_to_write
         on = not self.engine.is_replica and least > 0 and self.engine.config.settings.min_replicas_max_lag > 0
-        self.engine.gates.set(GATE_REPLICAS, on and self.count_good() < least)
+        self.engine.server_flags.set(SERVER_TOO_FEW_REPLICAS, on and self.count_good() < least)
 
     # -- time ---------------------------------------------------------------------------------------------
 

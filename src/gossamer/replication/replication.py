@@ -15,8 +15,8 @@ from gossamer.base.event_log import EventLog
 from gossamer.config.config import REPLICA
 from gossamer.engine.client_text import closing_text
 from gossamer.engine.engine import Engine
-from gossamer.engine.gates import GATE_ASYNC_LOADING, GATE_LOADING
 from gossamer.engine.interfaces import InfoFields
+from gossamer.engine.server_flags import SERVER_ASYNC_LOADING, SERVER_LOADING
 from gossamer.persistence.info import add_loading_info_fields
 from gossamer.persistence.persistence import Persistence
 from gossamer.replication.file_guard import FileGuard
@@ -58,7 +58,7 @@ class Replication:
         persistence.snapshots.content.find_replication_aux = self.history_aux
         persistence.when_loaded.append(self.begin)
         for name in ("replica-read-only", "replica-serve-stale-data"):
-            engine.config.on_change(name, self.link.set_gates)
+            engine.config.on_change(name, self.link.set_server_flags)
         for name in ("min-replicas-to-write", "min-replicas-max-lag"):
             engine.config.on_change(name, self.replicas.refuse_or_allow_writes)
         engine.config.on_change("repl-backlog-size", self.resize_backlog)
@@ -199,7 +199,7 @@ class Replication:
             self.last_second = now_ms // 1000
             self.replicas.each_second()
             self.sync.deliver()  # before anybody thinks that the primary is silent
-            if not self.engine.gates.closed & GATE_LOADING or self.link.state >= CONNECTING:
+            if not self.engine.server_flags.bits & SERVER_LOADING or self.link.state >= CONNECTING:
                 self.link.each_second()
 
     def drop_replicas(self) -> None:
@@ -219,7 +219,7 @@ class Replication:
         self.link.add_info_fields(info_fields)
         sync = self.sync
         if sync.loading is not None:
-            beside = self.engine.gates.closed & GATE_ASYNC_LOADING
+            beside = self.engine.server_flags.bits & SERVER_ASYNC_LOADING
             info_fields[b"async_loading" if beside else b"loading"] = 1
             add_loading_info_fields(info_fields, sync.loading, self.persistence)
 

@@ -65,7 +65,7 @@ class Role(RoleBackend):
         link.follow_nobody()
         self.engine.become_primary()
         self.replicas.become_primary(goes_on)
-        link.set_gates()
+        link.set_server_flags()
         link.backend.role_changed()
 
     def begin_as_replica(self, host: bytes, port: i64, stood: Position) -> None:

@@ -21,9 +21,9 @@ from gossamer.base.copies import BEHIND, CONTINUES, UNRELATED, Copy, objection, 
 from gossamer.base.errors import CommandError
 from gossamer.base.event_log import EventLog
 from gossamer.engine.engine import Engine
-from gossamer.engine.gates import GATE_GUARDED, GATE_LOADING, GATE_OUTDATED
 from gossamer.engine.interfaces import InfoFields
 from gossamer.engine.pausing import BY_SAFE_START
+from gossamer.engine.server_flags import GATE_OUTDATED, SERVER_GUARDED, SERVER_LOADING
 from gossamer.replication.history import REASSIGNED, History, decode, encode, sync_objection
 from gossamer.replication.position import OFFSET_MAX, is_replication_id
 from gossamer.replication.replica import Replica
@@ -83,7 +83,7 @@ class SafeStart:
         if have_all or not self.expects_replicas(waited_us):
             self.log.notice(f"Safe start: accepting writes; {len(self.reported)} replicas have reported.")
             self.enter(False, False)
-        elif not self.engine.gates.closed & GATE_GUARDED:
+        elif not self.engine.server_flags.bits & SERVER_GUARDED:
             self.log.warning(
                 "Safe start: this server started empty, and refuses writes until its replicas have reported. "
                 "REPLICAOF NO ONE ends the wait."
@@ -104,8 +104,8 @@ class SafeStart:
     def enter(self, waiting: bool, holding: bool) -> None:
         self.waiting = waiting
         self.holding = holding
-        self.engine.gates.set(GATE_GUARDED, waiting or holding)
-        self.engine.gates.set(GATE_OUTDATED, holding)
+        self.engine.server_flags.set(SERVER_GUARDED, waiting or holding)
+        self.engine.server_flags.set(GATE_OUTDATED, holding)
         self.engine.pausing.release_writes(BY_SAFE_START)
 
     # -- replicas -----------------------------------------------------------------------------------------
@@ -117,7 +117,7 @@ class SafeStart:
             raise CommandError(b"ERR REPLCONF copy: malformed replication history")
         replica.copy = copy
         offered = self.history.offered()
-        if not self.engine.is_replica and not self.engine.gates.closed & GATE_LOADING:
+        if not self.engine.is_replica and not self.engine.server_flags.bits & SERVER_LOADING:
             reason = sync_objection(offered, copy, text.endswith(REASSIGNED))
             self.assess(replica, copy, reason or self.doubt(copy))
         return encode(offered)

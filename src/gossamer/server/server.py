@@ -19,10 +19,10 @@ from gossamer.engine.client import Client
 from gossamer.engine.client_text import closing_text
 from gossamer.engine.cron import Cron
 from gossamer.engine.engine import Engine
-from gossamer.engine.gates import GATE_BUSY, GATE_LOADING
 from gossamer.engine.interfaces import EngineHooks
 from gossamer.engine.memory import MemoryAccount
 from gossamer.engine.observation.info import EngineInfo
+from gossamer.engine.server_flags import SERVER_BUSY, SERVER_LOADING
 from gossamer.keyspace.eviction import Evictor
 from gossamer.persistence.info import PersistenceInfo
 from gossamer.persistence.persistence import LoadingFailed, Persistence
@@ -245,7 +245,7 @@ class Server:
         """Evict until `maxmemory` is met; False where it cannot be. A replica leaves that to its primary."""
         if self.engine.is_replica and self.config.settings.replica_ignore_maxmemory:
             return True
-        if self.engine.gates.closed & (GATE_BUSY | GATE_LOADING):
+        if self.engine.server_flags.bits & (SERVER_BUSY | SERVER_LOADING):
             return True  # a script is atomic, and a file that is being replayed still needs its keys
         used: i64 = self.memory.counted_for_eviction_bytes()
         if used > self.engine.limits.maxmemory_bytes and self.engine.scripts.running is None:

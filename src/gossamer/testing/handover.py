@@ -44,7 +44,7 @@ def is_idle(connection: Connection) -> bool:
     client: Client = connection.client
     if isinstance(connection.socket, MemorySocket) or connection.tls is not None or client.over_unix_socket:
         return False
-    if client.gate or client.watches or is_busy(client) or connection.processing:
+    if client.flags or client.watches or is_busy(client) or connection.processing:
         return False
     if connection.parser.buffered_bytes() or connection.unsent.size:
         return False

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import deque
 
-from gossamer.engine.client import GATE_MULTI, Client, ClientTransport, is_blocked
+from gossamer.engine.client import CLIENT_MULTI, Client, ClientTransport, is_blocked
 from gossamer.engine.client_text import client_line
 from gossamer.engine.engine import Engine
 
@@ -40,4 +40,4 @@ def busy_clients(engine: Engine) -> list[str]:
 
 
 def is_busy(client: Client) -> bool:
-    return is_blocked(client) or client.is_subscribed() or client.monitor or client.gate & GATE_MULTI != 0
+    return is_blocked(client) or client.is_subscribed() or client.monitor or client.flags & CLIENT_MULTI != 0

@@ -111,7 +111,7 @@ class Member:
         is_alone = not self.runs_script()  # else an iteration is under way, in another thread
         client = engine.new_client()
         client.address = b"127.0.0.1:0"
-        if client.gate:
+        if client.flags:
             client.act_as(engine.acl.open_user(), True)
         try:
             if is_alone:

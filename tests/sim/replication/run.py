@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from gossamer.engine.gates import GATE_LOADING
+from gossamer.engine.server_flags import SERVER_LOADING
 from gossamer.replication.primary_link import CONNECTED, NO_PRIMARY
 from gossamer.replication.replica import ONLINE
 from sim.replication.fingerprint import EMPTY
@@ -101,7 +101,7 @@ class Run:
         if not takers:
             return
         node = self.primary if self.primary in takers and rng.random() < 0.9 else rng.choice(takers)
-        if node.engine.gates.closed & GATE_LOADING:
+        if node.engine.server_flags.bits & SERVER_LOADING:
             return
         self.writes += 1
         client_words = self.command()
@@ -159,7 +159,7 @@ class Run:
         if not node.alive:
             return
         reply = node.call("DBSIZE")
-        if node.engine.gates.closed & GATE_LOADING and not reply.startswith(b"-LOADING"):
+        if node.engine.server_flags.bits & SERVER_LOADING and not reply.startswith(b"-LOADING"):
             self.violate("half", f"node {node.number} answered {reply!r} while it loaded")
 
     def scene(self) -> None:
@@ -171,7 +171,7 @@ class Run:
 
     def wait(self) -> None:
         node = self.primary
-        if node.alive and not node.engine.is_replica and not node.engine.gates.closed & GATE_LOADING:
+        if node.alive and not node.engine.is_replica and not node.engine.server_flags.bits & SERVER_LOADING:
             self.waits.begin(node)
 
     # -- faults -------------------------------------------------------------------------------------------
@@ -220,7 +220,7 @@ class Run:
 
     def promote(self, node: Node) -> None:
         """By hand: one becomes the primary, most of the others are told so."""
-        if not node.alive or node.engine.gates.closed & GATE_LOADING:
+        if not node.alive or node.engine.server_flags.bits & SERVER_LOADING:
             return
         self.world.count("promotions")
         self.primary = node
@@ -231,7 +231,12 @@ class Run:
 
     def attach(self, node: Node, to: Node) -> None:
         """Never in a circle: that can be had, but holds no data set."""
-        if node is to or not node.alive or node.engine.gates.closed & GATE_LOADING or node is self.primary:
+        if (
+            node is to
+            or not node.alive
+            or node.engine.server_flags.bits & SERVER_LOADING
+            or node is self.primary
+        ):
             return
         above: Node | None = to
         passed = {node}
@@ -267,7 +272,7 @@ class Run:
             node.lives,
             node.engine.state.dirty,
             node.place(),
-            node.engine.gates.closed & GATE_LOADING,
+            node.engine.server_flags.bits & SERVER_LOADING,
             node.knows(),
         )
         if node.checked == mark:
@@ -303,7 +308,7 @@ class Run:
         """What it has may be what it had when it last knew its history, or nothing."""
         if node.last_known is None:
             node.last_known = node.digest()
-        elif node.engine.is_replica and not node.engine.gates.closed & GATE_LOADING:
+        elif node.engine.is_replica and not node.engine.server_flags.bits & SERVER_LOADING:
             if node.digest() not in (EMPTY, node.last_known):
                 self.violate("half", f"node {node.number} serves what no history holds")
 
@@ -365,14 +370,14 @@ class Run:
             if node.replication.role.failover.state:
                 node.call("FAILOVER", "ABORT")
         world.run_until(world.now + 6_000)
-        if self.primary.engine.gates.closed & GATE_LOADING:
+        if self.primary.engine.server_flags.bits & SERVER_LOADING:
             world.run_until(world.now + 6_000)
         self.primary.follow(None)
         for node in world.nodes:
             if node is not self.primary and (
                 node.link.state == NO_PRIMARY or node.follows() is not self.primary
             ):
-                if node.engine.gates.closed & GATE_LOADING:
+                if node.engine.server_flags.bits & SERVER_LOADING:
                     world.run_until(world.now + 3_000)
                 node.follow(self.primary)
         self.primary.call("SET", "last", self.seed)

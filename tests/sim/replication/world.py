@@ -24,9 +24,9 @@ from gossamer.config.config import Config
 from gossamer.engine.client import Client, ClientTransport
 from gossamer.engine.cron import Cron
 from gossamer.engine.engine import Engine
-from gossamer.engine.gates import GATE_LOADING
 from gossamer.engine.interfaces import EngineHooks
 from gossamer.engine.memory import MemoryAccount
+from gossamer.engine.server_flags import SERVER_LOADING
 from gossamer.persistence.persistence import Persistence
 from gossamer.replication.interfaces import Surroundings
 from gossamer.replication.primary_link import CONNECTED, PrimaryLink
@@ -471,7 +471,7 @@ class Node:
 
     def knows(self) -> bool:
         """Whether its data set is that of a history at an offset."""
-        if not self.alive or self.engine.gates.closed & GATE_LOADING:
+        if not self.alive or self.engine.server_flags.bits & SERVER_LOADING:
             return False
         if self.engine.is_replica:
             return self.link.knows_history

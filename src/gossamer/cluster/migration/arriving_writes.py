@@ -1,6 +1,6 @@
 """The requests that the source of an atomic migration sends to its target: whether they run, and how.
 
-They pass none of the gates of engine/admission.py. Must not know the steps of a migration (migration/jobs.py).
+They pass none of the flags of engine/admission.py. Must not know the steps of a migration (migration/jobs.py).
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from gossamer.base.crc16 import key_slot
 from gossamer.commands.key_positions import find_keys
 from gossamer.commands.table import DENYOOM, WRITE, Command
 from gossamer.engine.client import Client
-from gossamer.engine.gates import GATE_MEMORY
+from gossamer.engine.server_flags import SERVER_MAXMEMORY
 
 if TYPE_CHECKING:
     from gossamer.engine.engine import Engine
@@ -40,7 +40,7 @@ def is_allowed(client: Client, command: Command, argv: list[bytes], slots: froze
 
 def has_memory(engine: Engine, command: Command) -> bool:
     """Evict before a command that adds to the memory; False if that stays above `maxmemory`."""
-    if engine.gates.closed & GATE_MEMORY and command.flags & DENYOOM:
+    if engine.server_flags.bits & SERVER_MAXMEMORY and command.flags & DENYOOM:
         return engine.backends.hooks.free_memory()
     return True
 

@@ -3,7 +3,8 @@
 Owns: the texts of refusals and the entries of ACL LOG. Must not know: the language of rules (rules.py), how users come
 and go (managing.py), ACL's own replies (commands.py).
 
-Invariant: a client has GATE_ACL exactly while its user may not do everything, so nobody else pays for the rules.
+Invariant: a client has CLIENT_ACL_RESTRICTED exactly while its user may not do everything, so nobody else pays for
+the rules.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from gossamer.engine.access.users import (
     Denial,
     User,
 )
-from gossamer.engine.client import GATE_ACL, Client
+from gossamer.engine.client import CLIENT_ACL_RESTRICTED, Client
 from gossamer.engine.client_text import client_line
 
 TOPLEVEL: Final = b"toplevel"
@@ -79,7 +80,7 @@ def refusal_in_script(
     acl: Acl, caller: Client, command: Command, argv: list[bytes], database: i64, logs: bool
 ) -> bytes | None:
     """As refusal_text(), for a command of a script that `caller` runs."""
-    if not caller.gate & GATE_ACL:
+    if not caller.flags & CLIENT_ACL_RESTRICTED:
         return None
     denial = caller.user.check(command, argv, database)
     if denial is None:

@@ -6,9 +6,9 @@ from gossamer.base.errors import CommandError
 from gossamer.commands.arguments import integer_argument_or
 from gossamer.commands.table import Command
 from gossamer.engine.engine import Caller, Engine
-from gossamer.engine.gates import GATE_HOT_KEYS
 from gossamer.engine.observation.command_commands import container_help
 from gossamer.engine.observation.hot_keys import HotKeys, Metric
+from gossamer.engine.server_flags import SERVER_HOT_KEYS
 from gossamer.resp.errors import SYNTAX
 from gossamer.resp.writer import ReplyWriter
 
@@ -63,7 +63,7 @@ def process_cpu_ms(engine: Engine) -> list[int]:
 def hotkeys_start(client: Caller, argv: list[bytes]) -> None:
     """HOTKEYS START METRICS count [CPU] [NET] [COUNT k] [DURATION s] [SAMPLE ratio] [SLOTS count slot ...]"""
     engine = client.engine
-    if engine.gates.closed & GATE_HOT_KEYS:
+    if engine.server_flags.bits & SERVER_HOT_KEYS:
         raise CommandError(b"ERR hotkey tracking session already in progress")
     session = HotKeys(client.state.now_ms)
     index = parse_metrics(session, argv)
@@ -87,7 +87,7 @@ def hotkeys_start(client: Caller, argv: list[bytes]) -> None:
         index += 2
     session.cpu_at_start_ms = process_cpu_ms(engine)
     engine.logs.hot_keys = session
-    engine.gates.set(GATE_HOT_KEYS, True)
+    engine.server_flags.set(SERVER_HOT_KEYS, True)
     client.reply.ok()
 
 
@@ -98,7 +98,7 @@ def stop(engine: Engine) -> bool:
         return False
     session.stopped_ms = engine.state.now_ms
     session.cpu_at_stop_ms = process_cpu_ms(engine)
-    engine.gates.set(GATE_HOT_KEYS, False)
+    engine.server_flags.set(SERVER_HOT_KEYS, False)
     return True
 
 
@@ -116,7 +116,7 @@ def hotkeys_stop(client: Caller, argv: list[bytes]) -> None:
 
 
 def hotkeys_reset(client: Caller, argv: list[bytes]) -> None:
-    if client.engine.gates.closed & GATE_HOT_KEYS:
+    if client.engine.server_flags.bits & SERVER_HOT_KEYS:
         raise CommandError(b"ERR hotkey tracking session in progress, stop tracking first")
     client.engine.logs.hot_keys = None
     client.reply.ok()

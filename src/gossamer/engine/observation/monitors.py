@@ -10,15 +10,15 @@ from gossamer.base.quoting import quote
 from gossamer.commands.table import Command
 from gossamer.engine.access.enforcing import without_secrets
 from gossamer.engine.client import REPLY_ON, Client
-from gossamer.engine.gates import GATE_MONITORS, Gates
+from gossamer.engine.server_flags import SERVER_MONITORED, ServerFlags
 
 
 @final
 class Monitors:
-    """The clients in MONITOR; GATE_MONITORS is closed while there are any."""
+    """The clients in MONITOR; SERVER_MONITORED is closed while there are any."""
 
-    def __init__(self, gates: Gates) -> None:
-        self.gates: Gates = gates
+    def __init__(self, server_flags: ServerFlags) -> None:
+        self.server_flags: ServerFlags = server_flags
         self.clients: list[Client] = []
 
     def begin(self, client: Client) -> None:
@@ -26,14 +26,14 @@ class Monitors:
         if not client.monitor:
             client.monitor = True
             self.clients.append(client)
-            self.gates.set(GATE_MONITORS, True)
+            self.server_flags.set(SERVER_MONITORED, True)
 
     def end(self, client: Client) -> None:
         """Leave MONITOR, if the client is in it."""
         if client.monitor:
             client.monitor = False
             self.clients.remove(client)
-            self.gates.set(GATE_MONITORS, bool(self.clients))
+            self.server_flags.set(SERVER_MONITORED, bool(self.clients))
 
     def feed(self, now_us: i64, client: Client, command: Command, argv: list[bytes]) -> None:
         """Send a command to every client in MONITOR."""

@@ -25,18 +25,8 @@ from gossamer.config.settings import Settings
 from gossamer.engine.access.enforcing import refusal_in_script
 from gossamer.engine.access.users import Acl
 from gossamer.engine.calls import Calls
-from gossamer.engine.client import GATE_ACL, GATE_TRACKING, Client, LoopState
+from gossamer.engine.client import CLIENT_ACL_RESTRICTED, CLIENT_TRACKING, Client, LoopState
 from gossamer.engine.debug.settings import DebugSettings
-from gossamer.engine.gates import (
-    GATE_BUSY,
-    GATE_DISK_ERROR,
-    GATE_GUARDED,
-    GATE_MEMORY,
-    GATE_READ_ONLY,
-    GATE_REPLICAS,
-    GATE_STALE,
-    Gates,
-)
 from gossamer.engine.interfaces import Backends
 from gossamer.engine.lookup import CommandTable
 from gossamer.engine.scripts.lua import (
@@ -63,6 +53,16 @@ from gossamer.engine.scripts.run import (
     ScriptRun,
     command_flags,
     read_first_line,
+)
+from gossamer.engine.server_flags import (
+    SERVER_BUSY,
+    SERVER_DISK_ERROR,
+    SERVER_GUARDED,
+    SERVER_MAXMEMORY,
+    SERVER_READ_ONLY,
+    SERVER_STALE,
+    SERVER_TOO_FEW_REPLICAS,
+    ServerFlags,
 )
 from gossamer.resp.errors import GUARDED, OUT_OF_MEMORY, PRIMARY_DOWN, READ_ONLY_REPLICA, TOO_FEW_REPLICAS
 
@@ -231,7 +231,7 @@ class Scripts:
         client: Client,
     ) -> None:
         self.calls: Calls = calls
-        self.gates: Gates = calls.gates
+        self.server_flags: ServerFlags = calls.server_flags
         self.loop_state: LoopState = calls.loop_state
         self.backends: Backends = calls.backends
         self.limits: Limits = client.limits
@@ -365,8 +365,8 @@ class Scripts:
         client.caller_request = argv
         client.db = caller.db
         client.user = caller.user
-        client.set_gate(GATE_ACL, caller.gate & GATE_ACL != 0)
-        client.set_gate(GATE_TRACKING, caller.gate & GATE_TRACKING != 0)
+        client.set_flag(CLIENT_ACL_RESTRICTED, caller.flags & CLIENT_ACL_RESTRICTED != 0)
+        client.set_flag(CLIENT_TRACKING, caller.flags & CLIENT_TRACKING != 0)
         client.reply.protocol = 2
         self.running = running
         self.first_tick_us = 0
@@ -378,7 +378,7 @@ class Scripts:
         if self.backends.cluster is not None and flags & NO_CLUSTER:
             raise CommandError(b"ERR Can not run script on cluster, 'no-cluster' flag is set.")
         does: i64 = command_flags(flags)
-        if self.gates.closed & GATE_MEMORY and not self.backends.hooks.free_memory():
+        if self.server_flags.bits & SERVER_MAXMEMORY and not self.backends.hooks.free_memory():
             if does & DENYOOM:
                 raise CommandError(OOM_SCRIPT)
             running.out_of_memory = flags & ALLOW_OOM == 0
@@ -396,7 +396,7 @@ class Scripts:
         self.calls.statistics.nested_us += self.loop_state.leave_unit(running.started_us)
         running.caller.commands_processed += self.client.commands_processed
         self.client.commands_processed = 0
-        self.gates.set(GATE_BUSY, False)
+        self.server_flags.set(SERVER_BUSY, False)
         running.caller.propagate_nothing()
         return running.killed
 
@@ -472,7 +472,11 @@ class Scripts:
             unsupported = self.backends.replication.refusal(command, argv)
             if unsupported is not None:
                 return b"-" + unsupported + b"\r\n"
-        if self.gates.closed == 0 and not running.out_of_memory and not running.caller.gate & GATE_ACL:
+        if (
+            self.server_flags.bits == 0
+            and not running.out_of_memory
+            and not running.caller.flags & CLIENT_ACL_RESTRICTED
+        ):
             if self.backends.cluster is None:
                 return b""  # neither the server's state nor the user's rights forbid it
         if not running.caller.brings_own_data:
@@ -490,18 +494,18 @@ class Scripts:
 
     def refusal_by_state(self, running: ScriptRun, flags: i64) -> bytes | None:
         """The error if the server's state refuses a script, or its command, with these flags of commands."""
-        against: i64 = self.gates.against(flags)
-        if against & GATE_STALE:
+        against: i64 = self.server_flags.refusing(flags)
+        if against & SERVER_STALE:
             return STALE_IN_SCRIPT
-        if against & GATE_READ_ONLY:
+        if against & SERVER_READ_ONLY:
             return READ_ONLY_REPLICA
-        if against & GATE_DISK_ERROR:
+        if against & SERVER_DISK_ERROR:
             refusal = self.backends.hooks.disk_error()
             if refusal is not None:
                 return refusal
-        if against & GATE_GUARDED:
+        if against & SERVER_GUARDED:
             return GUARDED
-        if against & GATE_REPLICAS and not running.wrote:
+        if against & SERVER_TOO_FEW_REPLICAS and not running.wrote:
             return TOO_FEW_REPLICAS
         return None
 
@@ -548,7 +552,7 @@ class Scripts:
             if elapsed_us < bounded(self.settings.busy_reply_threshold * 1000):
                 return 0
             running.is_slow = True
-            self.gates.set(GATE_BUSY, True)
+            self.server_flags.set(SERVER_BUSY, True)
             self.backends.log.notice(
                 f"Slow script detected: still in execution after {elapsed_us // 1000} milliseconds. "
                 "You can try killing the script using the SCRIPT KILL command."

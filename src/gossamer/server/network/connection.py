@@ -17,10 +17,10 @@ from gossamer.base.errors import GossamerError, ProtocolError
 from gossamer.base.intrinsics import receive, transmit, transmit_pieces
 from gossamer.engine.access.enforcing import log_in_by_certificate
 from gossamer.engine.client import (
-    GATE_AUTHENTICATION,
-    GATE_LARGE_REQUEST,
-    GATE_MULTI,
-    GATE_REPLY,
+    CLIENT_LARGE_REQUEST,
+    CLIENT_MULTI,
+    CLIENT_NEEDS_AUTH,
+    CLIENT_REPLY_SUPPRESSED,
     REPLY_ON,
     Client,
     ClientTransport,
@@ -202,9 +202,9 @@ class Connection(ClientEndpoint):
             if self.close_over_input_limit(argument_bytes):
                 return False
         if buffered >= engine.logs.large_requests.watch_above:
-            client.gate |= GATE_LARGE_REQUEST
-        elif client.gate & GATE_LARGE_REQUEST:
-            client.gate &= ~GATE_LARGE_REQUEST
+            client.flags |= CLIENT_LARGE_REQUEST
+        elif client.flags & CLIENT_LARGE_REQUEST:
+            client.flags &= ~CLIENT_LARGE_REQUEST
         if engine.client_memory.is_counting:
             engine.client_memory.note(client)
             engine.client_memory.evict()
@@ -234,7 +234,9 @@ class Connection(ClientEndpoint):
                 if parser.batch.taken == 1 and parser.batch.count > 1:
                     prefetch_keys(client.db, argv, parser.batch.requests)
                 reply.may_attach = (
-                    self.has_sendmsg and self.tls is None and not client.gate & (GATE_MULTI | GATE_REPLY)
+                    self.has_sendmsg
+                    and self.tls is None
+                    and not client.flags & (CLIENT_MULTI | CLIENT_REPLY_SUPPRESSED)
                 )
                 engine.execute(client, argv)
                 reply.may_attach = False
@@ -243,7 +245,7 @@ class Connection(ClientEndpoint):
                     if self.gathered_bytes > self.loop.gather_bytes:
                         engine.backends.hooks.before_flush()
                         self.flush()
-                if client.gate != 0 or is_blocked(client) or is_closed(self):
+                if client.flags != 0 or is_blocked(client) or is_closed(self):
                     if is_closed(self) or client.close_after_reply or is_blocked(client):
                         break
                 parser.authenticated = client.authenticated
@@ -346,7 +348,7 @@ class Connection(ClientEndpoint):
         Replies to a client that has not logged in count only once the kernel refuses them.
         """
         pending: i64 = writer_bytes + self.gathered_bytes
-        if pending <= FREE_REPLY_BYTES or self.client.gate & GATE_AUTHENTICATION:
+        if pending <= FREE_REPLY_BYTES or self.client.flags & CLIENT_NEEDS_AUTH:
             return False
         return self.loop.hooks.output_limit_reached(self.client, pending + self.unsent.size)
 

@@ -5,7 +5,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.config.config import MOST, NORMAL, PUBSUB, Config
-from gossamer.engine.client import GATE_AUTHENTICATION, GATE_SUBSCRIBED, Client, LoopState
+from gossamer.engine.client import CLIENT_NEEDS_AUTH, CLIENT_PUBSUB, Client, LoopState
 
 UNAUTHENTICATED_OUTPUT_BYTES: Final = 17 * 1024  # unread, as the real servers since 2025
 
@@ -38,9 +38,9 @@ class OutputLimits:
         """
         if client.is_replica:
             return False  # replication/replication.py applies the limit of replicas
-        if client.gate & GATE_AUTHENTICATION and pending_bytes > UNAUTHENTICATED_OUTPUT_BYTES:
+        if client.flags & CLIENT_NEEDS_AUTH and pending_bytes > UNAUTHENTICATED_OUTPUT_BYTES:
             return True
-        hard, soft, seconds = self.by_class[PUBSUB if client.gate & GATE_SUBSCRIBED else NORMAL]
+        hard, soft, seconds = self.by_class[PUBSUB if client.flags & CLIENT_PUBSUB else NORMAL]
         if hard and pending_bytes >= hard:
             return True
         if not soft or pending_bytes < soft:
