@@ -62,7 +62,7 @@ def test_keys_stay_if_their_source_wins_the_slot_back_unaware(source_knew: bool)
         assert moves.order(source, SLOT, b"importing", target) and moves.order(source, SLOT, b"node", source)
     else:
         source.state.current_epoch = target.state.current_epoch
-        epochs.take_without_vote(source.machine.core)  # as for a slot that it imports itself
+        epochs.bump_without_consensus(source.machine.core)  # as for a slot that it imports itself
         gossip.announce(source.machine.core)
     world.run_until(world.now + 2 * world.node_timeout_ms)
     assert source.serves(SLOT)
@@ -88,7 +88,7 @@ def test_the_only_copy_stays_after_a_restart_or_a_failover(fails_over: bool) -> 
     else:
         target.start()
     source.state.current_epoch = keeper.state.current_epoch
-    epochs.take_without_vote(source.machine.core)
+    epochs.bump_without_consensus(source.machine.core)
     world.run_until(world.now + 8000)
     assert source.state.myself.owns(SLOT) and holds(keeper, SLOT) and SLOT in keeper.state.importing
 

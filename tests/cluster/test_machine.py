@@ -175,6 +175,6 @@ def test_a_new_node_that_gets_slots_does_not_wait_as_one_from_a_minority() -> No
     node = world.processes[0]
     node.start()
     world.run_until(world.now + 500)
-    node.state.take_over(node.state.myself, list(range(SLOTS)), b"")
+    node.state.assign_slots(node.state.myself, list(range(SLOTS)), b"")
     world.run_until(world.now + 1800)
     assert node.serves(0)

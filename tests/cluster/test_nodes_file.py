@@ -39,8 +39,8 @@ def cluster(compat: Compat) -> State:
     for node in (other, replica):
         state.add(node)
     state.attach(replica, other)
-    state.take_over(me, [0, 1, 2, 9, 16383], b"")
-    state.take_over(other, list(range(100, 200)), b"")
+    state.assign_slots(me, [0, 1, 2, 9, 16383], b"")
+    state.assign_slots(other, list(range(100, 200)), b"")
     state.migrating[2] = other
     state.importing[150] = other
     state.current_epoch, state.last_vote_epoch, me.config_epoch = 8, 6, 3

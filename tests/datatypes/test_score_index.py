@@ -92,12 +92,12 @@ class Twin:
         insort(self.model, (score, member))
         self.scores[member] = score
 
-    def take(self) -> None:
+    def pop_range(self) -> None:
         start = self.rng.randrange(len(self.model) + 2)
         count = self.rng.choice([1, 3, 90])
         members: list[bytes] = []
         scores: list[float] = []
-        self.index.take(start, count, members, scores)
+        self.index.pop_range(start, count, members, scores)
         assert list(zip(scores, members, strict=True)) == self.model[start : start + count]
         del self.model[start : start + count]
         for member in members:
@@ -110,7 +110,7 @@ class Twin:
         elif draw < 0.97:
             self.remove(*self.rng.choice(self.model))
         else:
-            self.take()
+            self.pop_range()
 
     def compare(self) -> None:
         rng, model, index = self.rng, self.model, self.index

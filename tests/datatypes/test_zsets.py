@@ -123,7 +123,7 @@ def test_random_edits_against_a_dict(form: str, seed: int) -> None:
             start, count = rng.randrange(len(model) + 1), rng.randrange(4)
             taken: list[bytes] = []
             scores: list[float] = []
-            value.take(start, count, taken, scores)
+            value.pop_range(start, count, taken, scores)
             assert [model.pop(name) for name in taken] == scores
         ordered = sorted(model.items(), key=lambda item: (item[1], item[0]))
         assert content(value) == ordered
@@ -191,7 +191,7 @@ def test_memory_follows_the_content() -> None:
         value.add(b"element:%08d" % n, float(n * 7919 % 2003), 0)
     assert 40 < (value.memory_bytes() - empty) / 2000 < 100
     members: list[bytes] = []
-    value.take(0, 1990, members, [])
+    value.pop_range(0, 1990, members, [])
     assert value.memory_bytes() < empty + 5000
 
 

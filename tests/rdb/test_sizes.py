@@ -152,7 +152,7 @@ def test_nodes_of_a_radix_tree_are_those_where_keys_part_and_the_runs_between() 
         tree = RadixTree()
         for key in keys:
             tree.add(key.rjust(16, b"0"))
-        return (tree.bytes_taken() - 16 * len(keys)) // 244
+        return (tree.total_bytes() - 16 * len(keys)) // 244
 
     assert nodes(b"1") == 2  # the run, and its end
     assert nodes(b"1", b"2") == 4  # the run, where they part, two ends

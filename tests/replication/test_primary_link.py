@@ -42,7 +42,7 @@ class Bridge(LinkBackend):
     def begin_snapshot(self, size: int) -> None:
         self.told.append(f"begin {size}")
 
-    def take_snapshot(self, data: bytes) -> None:
+    def on_snapshot_bytes(self, data: bytes) -> None:
         self.told.append(f"take {len(data)}")
 
     def complete_snapshot(self) -> None:

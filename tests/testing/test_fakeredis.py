@@ -257,7 +257,7 @@ def test_a_reused_server_starts_at_the_present_time() -> None:
     spare = spares.Reusable("redis:7.2")
     spare.server.clock.shift(86400)  # stands for a day of real time
     spare.give_back()
-    assert spares.take("redis:7.2") is spare
+    assert spares.acquire("redis:7.2") is spare
     with spare.server as server:
         assert b"uptime_in_days:0" in server.execute("INFO")
         assert server.execute("LASTSAVE") == pytest.approx(server.clock.time(), abs=3600)

@@ -291,7 +291,7 @@ def replace_primary(core: Core) -> None:
     succession.note_replaced(old, myself.term)
     inherit_claims(core, old)
     roles.promote(core)
-    state.take_ranges(myself, ranges_in(old.slots), old.slots)
+    state.assign_ranges(myself, ranges_in(old.slots), old.slots)
     core.election = Election()
     failure.update_state(core)
     core.save_now()

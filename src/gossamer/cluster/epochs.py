@@ -41,7 +41,7 @@ def next_for_me(core: Core) -> None:
     core.changed()
 
 
-def take_without_vote(core: Core) -> None:
+def bump_without_consensus(core: Core) -> None:
     """Give this node a new greatest config epoch.
 
     This node sends the epoch to all before a claim with it is saved. Else, after a crash, a replica would be elected in
@@ -62,7 +62,7 @@ def bump(core: Core) -> bool:
     own: i64 = core.state.myself.config_epoch
     if own != 0 and own == greatest(core):
         return False
-    take_without_vote(core)
+    bump_without_consensus(core)
     return True
 
 

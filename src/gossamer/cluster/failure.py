@@ -129,10 +129,10 @@ def on_answer(core: Core, node: Node) -> None:
         core.told_suspects = b""
         core.changed()
     elif node.flags & FAILED:
-        take_back(core, node)
+        clear_failure(core, node)
 
 
-def take_back(core: Core, node: Node) -> None:
+def clear_failure(core: Core, node: Node) -> None:
     """A failed node answers again. Take it back at once if it has no slots, else if nobody took its place."""
     if not node.votes():
         kind = b"replica" if node.is_replica() else b"master without slots"

@@ -42,7 +42,8 @@ def begin(core: Core, forced: bool) -> None:
 def take_over(core: Core) -> None:
     """Take the primary's place without any vote."""
     core.log(LOG_WARNING, b"Taking over the master (user request).")
-    epochs.take_without_vote(core)  # the epoch from its time as a primary is not newer than its primary's
+    # the epoch from its time as a primary is not newer than its primary's
+    epochs.bump_without_consensus(core)
     election.replace_primary(core)
 
 

@@ -344,11 +344,11 @@ class State:
             node.slots = with_bit(node.slots, slot, True)
             node.slot_count += 1
 
-    def take_over(self, node: Node, slots: list[int], bitmap: bytes) -> None:
-        """Give many slots, in ascending order, to a node. `bitmap` as in take_ranges()."""
-        self.take_ranges(node, ranges_of(slots), bitmap)
+    def assign_slots(self, node: Node, slots: list[int], bitmap: bytes) -> None:
+        """Give many slots, in ascending order, to a node. `bitmap` as in assign_ranges()."""
+        self.assign_ranges(node, ranges_of(slots), bitmap)
 
-    def take_ranges(self, node: Node, ranges: list[tuple[int, int]], bitmap: bytes) -> None:
+    def assign_ranges(self, node: Node, ranges: list[tuple[int, int]], bitmap: bytes) -> None:
         """Give ranges of slots to a node. `bitmap`: its claim, an object that is reused if it matches."""
         losers: dict[Node | None, None] = {}
         taken = 0

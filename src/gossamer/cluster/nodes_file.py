@@ -373,7 +373,7 @@ def read_relations(state: State, node: Node, fields: list[bytes], number: int) -
         high: i64 = slot_of(last, number) if dash else low
         if state.owners[low : high + 1].count(None) != high + 1 - low:
             raise damaged(number, "a slot has two owners")
-        state.take_ranges(node, [(int(low), int(high))], b"")
+        state.assign_ranges(node, [(int(low), int(high))], b"")
 
 
 def slot_of(text: bytes, number: int) -> i64:

@@ -40,7 +40,7 @@ def read_claim(core: Core, message: Message, sender: Node) -> None:
             core.state.not_claimed = {slot for slot in core.state.not_claimed if not sender.owns(slot)}
         return
     if sender.is_primary():
-        take_claim(core, sender, message.config_epoch, message.slots)
+        apply_claim(core, sender, message.config_epoch, message.slots)
         succession.defend(core, sender, message.slots)
         for owner in succession.outranked_owners(core.state, sender, message.slots):
             if owner is not core.state.myself or not core.state.is_in_doubt():
@@ -74,7 +74,7 @@ def adopt_released(core: Core, message: Message, source: Node) -> None:
             core.log(LOG_WARNING, b"Taking importing slot %d: its source no longer claims it." % slot)
             imported.note(core, source, slot)
             del state.importing[slot]
-        state.take_over(state.myself, slots, b"")
+        state.assign_slots(state.myself, slots, b"")
         core.changed()
         core.save()
         gossip.announce(core)
@@ -86,7 +86,7 @@ def has_only_copy(core: Core, claimant: Node, slot: i64) -> bool:
     return is_moving and core.backend.holds_keys(slot)
 
 
-def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> None:
+def apply_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> None:
     """Accept what is new in a claim, and act on it."""
     state = core.state
     myself = state.myself
@@ -138,7 +138,7 @@ def take_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> Non
 def transfer(state: State, node: Node, taken: list[int], claimed: bytes, losers: list[Node]) -> None:
     """Record the slots' new owner. Open moves continue with it."""
     had_no_slots: bool = node.slot_count == 0
-    state.take_over(node, taken, claimed)
+    state.assign_slots(node, taken, claimed)
     for slot in taken:
         if not (state.settings.compat.replicates_setslot and node.shard_id == state.myself.shard_id):
             state.migrating.pop(slot, None)
@@ -264,7 +264,7 @@ def on_update(core: Core, message: Message) -> None:
             roles.note_primary(core, node)
         node.config_epoch = message.about_epoch
         core.changed()
-        take_claim(core, node, message.about_epoch, message.about_slots)
+        apply_claim(core, node, message.about_epoch, message.about_slots)
     elif node.config_epoch == message.about_epoch and node.is_primary():
         assign_fenced(core, node, without(message.about_slots, node.slots))
     succession.defend(core, node, message.about_slots)
@@ -276,5 +276,5 @@ def assign_fenced(core: Core, node: Node, claimed: bytes) -> None:
     for record in state.handovers.values():
         slots = [slot for slot in slots_of(common(record.bitmap, claimed)) if state.is_unclaimed(slot)]
         if slots:
-            state.take_over(node, slots, b"")
+            state.assign_slots(node, slots, b"")
             core.changed()

@@ -67,7 +67,7 @@ def checked(core: Core, slots: list[int], taking: bool) -> list[int]:
 def assign(core: Core, slots: list[int]) -> None:
     for slot in slots:
         core.state.importing.pop(slot, None)
-    core.state.take_over(core.state.myself, slots, b"")
+    core.state.assign_slots(core.state.myself, slots, b"")
     core.changed()
 
 

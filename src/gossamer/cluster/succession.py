@@ -81,7 +81,7 @@ def defend(core: Core, node: Node, claimed: bytes) -> None:
         core.log(
             LOG_WARNING, b"Node %b was replaced in a failover, but still claims my slots." % node.node_id
         )
-        epochs.take_without_vote(core)
+        epochs.bump_without_consensus(core)
         if core.save_now():
             gossip.announce(core)
 

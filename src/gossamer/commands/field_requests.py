@@ -126,7 +126,7 @@ def parse_any_order(request: FieldRequest, argv: list[bytes], index: i64, now_ms
     while index < len(argv):
         word = upper(argv[index])
         if word == b"FIELDS":
-            take_fields(request, argv, index)
+            parse_fields_block(request, argv, index)
             index += 1 + i64(len(request.items))
         elif request.is_expire and expire_option(word) != 0:
             request.conditions |= expire_option(word)
@@ -146,7 +146,7 @@ def parse_any_order(request: FieldRequest, argv: list[bytes], index: i64, now_ms
         raise CommandError(b"ERR Multiple condition flags specified")
 
 
-def take_fields(request: FieldRequest, argv: list[bytes], index: i64) -> None:
+def parse_fields_block(request: FieldRequest, argv: list[bytes], index: i64) -> None:
     """Read the FIELDS block at `index`, which options may follow."""
     if request.items:
         raise CommandError(b"ERR FIELDS keyword specified multiple times")

@@ -214,12 +214,12 @@ class Found:
             low = cover.lows[i]
             high = cover.highs[i]
             if zset.table is None:
-                self.take_packed(zset, low, high, shape, limit)
+                self.search_packed(zset, low, high, shape, limit)
             else:
-                self.take_large(ScoreCursor(zset.index, low), high, shape, limit)
+                self.search_large(ScoreCursor(zset.index, low), high, shape, limit)
             i += 1
 
-    def take_large(self, cursor: ScoreCursor, high: float, shape: Shape, limit: i64) -> None:
+    def search_large(self, cursor: ScoreCursor, high: float, shape: Shape, limit: i64) -> None:
         """Search the members of a large sorted set, from the cursor up to the score `high`."""
         while cursor.next_near(shape, high):
             if shape.holds(cursor.score):
@@ -229,7 +229,7 @@ class Found:
                 if limit > 0 and len(self.members) >= limit:
                     return
 
-    def take_packed(self, zset: ZSet, low: float, high: float, shape: Shape, limit: i64) -> None:
+    def search_packed(self, zset: ZSet, low: float, high: float, shape: Shape, limit: i64) -> None:
         """Search the members of a small sorted set between two scores."""
         start: i64 = zset.cut(BEFORE_SCORE, low, b"")
         members: list[bytes] = []

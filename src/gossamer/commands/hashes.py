@@ -425,7 +425,7 @@ def hscan(session: Session, argv: list[bytes]) -> None:
     size: i64 = len(flat)
     index: i64 = 0
     while index < size:
-        if options.takes(flat[index]) and (value.hidden_before_ms == 0 or not value.hides(flat[index])):
+        if options.accepts(flat[index]) and (value.hidden_before_ms == 0 or not value.hides(flat[index])):
             items.append(flat[index])
             if not options.novalues:
                 items.append(flat[index + 1])

@@ -49,7 +49,7 @@ class ScanOptions:
         self.novalues: bool = False
         self.noscores: bool = False
 
-    def takes(self, name: bytes) -> bool:
+    def accepts(self, name: bytes) -> bool:
         """Whether a key, field or member passes MATCH."""
         pattern = self.pattern
         return pattern is None or match(pattern, name, False)
@@ -172,10 +172,10 @@ def matching_keys(db: Database, names: list[bytes], options: ScanOptions, compat
     """The keys among `names` that a scan with these options shows."""
     type_name = options.type_name
     if len(type_name) == 0 and not db.may_have_due_keys():
-        return [name for name in db.shown(names) if options.takes(name)]
+        return [name for name in db.shown(names) if options.accepts(name)]
     live: list[bytes] = []
     for name in db.shown(names):
-        if not options.takes(name):
+        if not options.accepts(name):
             continue
         if type_name and compat.scan_filters_type_first and not db.is_of_type(name, type_name):
             continue

@@ -178,7 +178,7 @@ def sscan(session: Session, argv: list[bytes]) -> None:
         cursor = 0
     else:
         cursor = scan_table(table, cursor, options, members)
-    reply_scan(session.reply, cursor, [member for member in members if options.takes(member)])
+    reply_scan(session.reply, cursor, [member for member in members if options.accepts(member)])
 
 
 # -- random members ---------------------------------------------------------------------------------------
@@ -219,7 +219,7 @@ def spop_count(session: Session, key: bytes, argument: bytes) -> None:
         session.notify(NOTIFY_GENERIC, b"del", key)
         session.propagate_removal(key, session.limits.lazyfree_lazy_server_del)
         return
-    members = value.take_random(session.rng, count)
+    members = value.pop_random(session.rng, count)
     session.db.store(key, value)
     session.changed(key, NOTIFY_SET, b"spop", count)
     step: i64 = _CHUNK if session.limits.compat.since_72 else 1

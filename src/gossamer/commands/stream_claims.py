@@ -106,7 +106,9 @@ class Claim:
             self.propagate(group, group.owner_name(entry), stream_id, entry)
         group.acknowledge(stream_id)
 
-    def take(self, stream: Stream, group: ConsumerGroup, stream_id: bytes, entry: PendingEntry) -> None:
+    def claim_entry(
+        self, stream: Stream, group: ConsumerGroup, stream_id: bytes, entry: PendingEntry
+    ) -> None:
         """Give an entry to the claiming consumer, and reply it."""
         consumer = self.find_consumer(group)
         entry.delivery_time_ms = self.deliver_time_ms
@@ -204,9 +206,9 @@ def xclaim(session: Session, argv: list[bytes]) -> None:
                 claim.forget(group, stream_id, entry)
         elif entry is not None:
             if claim.is_idle(entry):
-                claim.take(stream, group, stream_id, entry)
+                claim.claim_entry(stream, group, stream_id, entry)
         elif options.forces:
-            claim.take(stream, group, stream_id, PendingEntry(session.state.now_ms, 1, NOBODY))
+            claim.claim_entry(stream, group, stream_id, PendingEntry(session.state.now_ms, 1, NOBODY))
     if moved and claim.changes == 0:
         propagate_group_id(session, argv[1], argv[2], group)
         claim.changes = 1
@@ -277,7 +279,7 @@ def claim_idle(
                 gone.append(stream_id)
                 count -= 1
             elif claim.is_idle(entry):
-                claim.take(stream, group, stream_id, entry)
+                claim.claim_entry(stream, group, stream_id, entry)
                 count -= 1
         if len(rows) < _STEP or rows[len(rows) - 1][:ID_BYTES] == ID_MAX:
             return ID_MIN

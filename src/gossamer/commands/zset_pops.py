@@ -31,9 +31,9 @@ def pop_members(
     if count > length:
         count = length
     if lowest:
-        zset.take(0, count, members, scores)
+        zset.pop_range(0, count, members, scores)
     else:
-        zset.take(length - count, count, members, scores)
+        zset.pop_range(length - count, count, members, scores)
         members.reverse()
         scores.reverse()
     save_removed(session, key, zset, b"zpopmin" if lowest else b"zpopmax", count)

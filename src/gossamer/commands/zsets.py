@@ -272,7 +272,7 @@ def zscan(session: Session, argv: list[bytes]) -> None:
     items: list[bytes] = []
     i: i64 = 0
     while i < len(flat):
-        if options.takes(flat[i]):
+        if options.accepts(flat[i]):
             items.append(flat[i])
             if not options.noscores:
                 items.append(flat[i + 1] if table is None else format_double_17(read_f64_le(flat[i + 1], 0)))

@@ -82,7 +82,7 @@ class ConfigBackend:
 class SentinelLines:
     """The `sentinel` lines of a configuration file. Only a Sentinel understands them."""
 
-    def take_line(self, number: int, line: bytes, words: list[bytes]) -> None:
+    def apply_line(self, number: int, line: bytes, words: list[bytes]) -> None:
         """A line while a file is read; raises ConfigError."""
         raise NotImplementedError
 

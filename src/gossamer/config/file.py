@@ -224,35 +224,35 @@ class Loader:
                     raise FileError(number, line, BAD_DIRECTIVE)  # text behind a zero byte
                 continue
             try:
-                self.take_line(number, line, words)
+                self.apply_line(number, line, words)
             except (FileError, UnreadableFile):
                 raise
             except ConfigError as error:
                 raise FileError(number, line, str(error)) from None
 
-    def take_line(self, number: int, line: bytes, words: list[bytes]) -> None:
+    def apply_line(self, number: int, line: bytes, words: list[bytes]) -> None:
         """One line's directive."""
         config = self.config
         directive = config.find(words[0])
         if directive is not None:
-            self.take_value(directive, words[1:])
+            self.apply_value(directive, words[1:])
             return
         name = words[0].lower()
         count = len(words)
         if name == b"include" and count == 2:
             self.include(words[1])
         elif name == b"user" and count >= 2:
-            self.take_user(number, line, words)
+            self.apply_user_line(number, line, words)
         elif name == b"rename-command" and count == 3:
             config.renamed_commands.append((number, line, words))
         elif name == b"loadmodule" and count >= 2:
             config.modules.append((number, line, words))
         elif name == b"sentinel":
-            self.take_sentinel(number, line, words)
+            self.apply_sentinel_line(number, line, words)
         elif name not in OBSOLETE or count != 2:
-            self.take_foreign(words)
+            self.apply_foreign(words)
 
-    def take_value(self, directive: Directive, words: list[bytes]) -> None:
+    def apply_value(self, directive: Directive, words: list[bytes]) -> None:
         config = self.config
         current = config.values[directive.name]
         if directive.flags & MULTIPLE and len(words) == 1:
@@ -270,7 +270,7 @@ class Loader:
             self.saw_save = True
         config.store(directive, value)
 
-    def take_user(self, number: int, line: bytes, words: list[bytes]) -> None:
+    def apply_user_line(self, number: int, line: bytes, words: list[bytes]) -> None:
         for _, _, known in self.config.users:
             if known[1] == words[1]:
                 name = words[1].decode("utf-8", "replace")
@@ -280,16 +280,16 @@ class Loader:
                 )
         self.config.users.append((number, line, words))
 
-    def take_sentinel(self, number: int, line: bytes, words: list[bytes]) -> None:
+    def apply_sentinel_line(self, number: int, line: bytes, words: list[bytes]) -> None:
         """A line about what a Sentinel watches; the bare word is what `--sentinel` leaves here."""
         if len(words) == 1:
             return
         lines = self.config.sentinel_lines
         if lines is None:
             raise ConfigError("sentinel directive while not in sentinel mode")
-        lines.take_line(number, line, words)
+        lines.apply_line(number, line, words)
 
-    def take_foreign(self, words: list[bytes]) -> None:
+    def apply_foreign(self, words: list[bytes]) -> None:
         """A directive of another version takes effect too, and is known from then on; any other name is an error."""
         directive = find_in_any_version(words[0])
         if directive is None:
@@ -301,7 +301,7 @@ class Loader:
             learn(config, directive)
         else:
             config.names[directive.name] = known
-        self.take_value(known or directive, words[1:])
+        self.apply_value(known or directive, words[1:])
 
     def include(self, pattern: bytes) -> None:
         """All files of a pattern, in order; a pattern with wildcards may have none."""

@@ -154,7 +154,7 @@ class Arena:
             if handle & 15 == 0:
                 self.places += _NEW_PLACES
             self.handles += 1
-        self.fill(handle, self.take_cell(handle, cell_bytes(len(value))), value)
+        self.fill(handle, self.allocate_cell(handle, cell_bytes(len(value))), value)
         return handle
 
     def replace(self, handle: i64, value: bytes) -> i64:
@@ -165,7 +165,7 @@ class Arena:
         if new == old:
             self.fill(handle, place & ~VALUE_MAX_BYTES, value)
         else:
-            self.fill(handle, self.take_cell(handle, new), value)
+            self.fill(handle, self.allocate_cell(handle, new), value)
             self.free_cell(place, old)
         return new - old
 
@@ -210,7 +210,7 @@ class Arena:
             self.classes[index] = row
         return row
 
-    def take_cell(self, handle: i64, size: i64) -> i64:
+    def allocate_cell(self, handle: i64, size: i64) -> i64:
         """The next free cell of a class, as a place without a length."""
         row = self.size_class(size)
         hole: i64 = row.hole

@@ -31,7 +31,7 @@ def sweep(table: PackedTable, now_ms: i64, buckets: i64, keys: list[bytes]) -> b
     while at < end and not found:
         earliest: i64 = table.earliest[at]
         if earliest < now_ms:
-            earliest = take_expired(table, at, now_ms, keys)
+            earliest = collect_expired(table, at, now_ms, keys)
             found = len(keys) > 0
         if earliest < table.sweep_earliest:
             table.sweep_earliest = earliest
@@ -45,7 +45,7 @@ def sweep(table: PackedTable, now_ms: i64, buckets: i64, keys: list[bytes]) -> b
     return table.earliest_of_all < now_ms
 
 
-def take_expired(table: PackedTable, index: i64, now_ms: i64, keys: list[bytes]) -> i64:
+def collect_expired(table: PackedTable, index: i64, now_ms: i64, keys: list[bytes]) -> i64:
     """Append the keys of bucket `index` that are due; answer the earliest expire time of the others."""
     earliest: i64 = NEVER
     there: bool = table.note_first(index)

@@ -118,9 +118,9 @@ class PendingRows:
 
     def remove(self, stream_id: bytes) -> bool:
         """Remove the row of that id; False if there is none."""
-        return self.take(stream_id) is not None
+        return self.pop(stream_id) is not None
 
-    def take(self, stream_id: bytes) -> bytes | None:
+    def pop(self, stream_id: bytes) -> bytes | None:
         """Remove the row of that id and answer it; None if there is none."""
         i = self.chunk_of(stream_id)
         if i >= len(self.chunks):

@@ -332,7 +332,7 @@ class ScoreIndex:
         self._cut_chunk(number, at, position, entry_end(chunk, position), 1)
         return True
 
-    def take(self, start: i64, count: i64, members: list[bytes], scores: list[float]) -> None:
+    def pop_range(self, start: i64, count: i64, members: list[bytes], scores: list[float]) -> None:
         """Take out up to `count` entries from rank `start` on and append them to the two lists."""
         while count > 0 and start < self.length:
             number: i64 = 0

@@ -316,7 +316,7 @@ class Set(Value):
                 drawn.append(member)
         return drawn
 
-    def take_random(self, rng: Random64, count: i64) -> list[bytes]:
+    def pop_random(self, rng: Random64, count: i64) -> list[bytes]:
         """Take out `count` uniformly chosen members; the set must have more.
 
         Where few remain, those are drawn instead. They begin a new set, whose form may be a smaller one.

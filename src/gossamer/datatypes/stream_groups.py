@@ -276,7 +276,7 @@ class ConsumerGroup:
 
     def acknowledge(self, stream_id: bytes) -> bool:
         """Forget a pending entry; False if it is not pending."""
-        row = self.pending.take(stream_id)
+        row = self.pending.pop(stream_id)
         if row is None:
             return False
         self._disown(stream_id, PendingEntry.of_row(row))

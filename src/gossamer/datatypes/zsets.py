@@ -399,7 +399,7 @@ class ZSet(Value):
             position = listpack.next_position(pairs, position)
             count -= 1
 
-    def take(self, start: i64, count: i64, members: list[bytes], scores: list[float]) -> None:
+    def pop_range(self, start: i64, count: i64, members: list[bytes], scores: list[float]) -> None:
         """Take out up to `count` ranks from `start` on; append what was there, from the lowest."""
         table = self.table
         if table is None:
@@ -407,7 +407,7 @@ class ZSet(Value):
             self.drop(start, count)
             return
         taken: i64 = len(members)
-        self.index.take(start, count, members, scores)
+        self.index.pop_range(start, count, members, scores)
         while taken < len(members):
             table.remove(members[taken])
             taken += 1
@@ -417,7 +417,7 @@ class ZSet(Value):
         if self.table is None:
             self.pairs = listpack.delete_at(self.pairs, listpack.seek(self.pairs, 2 * start), 2 * count)
         else:
-            self.take(start, count, [], [])
+            self.pop_range(start, count, [], [])
 
     # -- the two forms ------------------------------------------------------------------------------------
 

@@ -7,7 +7,7 @@ A command may also wait here for replicas before it runs (CLUSTER SETSLOT). `hol
 have it, its client is `confirmed` and it runs.
 
 Invariants: `Client.last_write` is the position behind the client's last write in what was fed to the append only
-file. A client in `waiting` waits in WAIT or WAITAOF or is held, or its wait has ended since take_served() last ran.
+file. A client in `waiting` waits in WAIT or WAITAOF or is held, or its wait has ended since pop_served() last ran.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ class Acknowledgements:
             return False
         return True
 
-    def take_served(self) -> list[tuple[Client, bytes | None, bool]]:
+    def pop_served(self) -> list[tuple[Client, bytes | None, bool]]:
         """The clients whose wait is over, each with its error, if any, and whether its held command is to run now."""
         served: list[tuple[Client, bytes | None, bool]] = []
         still: list[Client] = []

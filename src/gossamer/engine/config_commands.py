@@ -135,30 +135,30 @@ class EngineSettings:
         self.engine.use_config(config)
         config.attach(self.engine.limits)
         for name in LOG_DIRECTIVES:
-            config.on_change(name, self.take_thresholds)
-        config.on_change("notify-keyspace-events", self.take_events)
-        config.on_change("latency-tracking", self.take_latency_tracking)
-        config.on_change("maxmemory-policy", self.take_policy)
-        config.on_change("maxmemory", self.take_memory_limit)
-        config.on_change("maxmemory-clients", self.take_memory_limit)
-        config.on_change("requirepass", self.take_password)
-        config.on_change("acllog-max-len", self.take_acl)
-        config.on_change("acl-pubsub-default", self.take_acl)
+            config.on_change(name, self.apply_thresholds)
+        config.on_change("notify-keyspace-events", self.apply_events)
+        config.on_change("latency-tracking", self.apply_latency_tracking)
+        config.on_change("maxmemory-policy", self.apply_policy)
+        config.on_change("maxmemory", self.apply_memory_limit)
+        config.on_change("maxmemory-clients", self.apply_memory_limit)
+        config.on_change("requirepass", self.apply_password)
+        config.on_change("acllog-max-len", self.apply_acl)
+        config.on_change("acl-pubsub-default", self.apply_acl)
         if config.find(b"extended-redis-compatibility") is not None:
-            config.on_change("extended-redis-compatibility", self.take_name)
-            self.take_name()
+            config.on_change("extended-redis-compatibility", self.apply_name)
+            self.apply_name()
         config.on_change("tracking-table-max-keys", self.engine.tracking.limit)
-        config.on_change("import-mode", self.take_import_mode)
+        config.on_change("import-mode", self.apply_import_mode)
         self.engine.update_expiry()
-        self.take_thresholds()
-        self.take_events()
-        self.take_latency_tracking()
-        self.take_policy()
-        self.take_memory_limit()
-        self.take_password()
-        self.take_acl()
+        self.apply_thresholds()
+        self.apply_events()
+        self.apply_latency_tracking()
+        self.apply_policy()
+        self.apply_memory_limit()
+        self.apply_password()
+        self.apply_acl()
 
-    def take_thresholds(self) -> None:
+    def apply_thresholds(self) -> None:
         config = self.config
         latency_ms = bounded(config.settings.latency_monitor_threshold)
         engine = self.engine
@@ -178,37 +178,37 @@ class EngineSettings:
         engine.logs.latency.threshold_ms = latency_ms
         engine.state.stopwatch = engine.clock if latency_ms > 0 else None
 
-    def take_import_mode(self) -> None:
+    def apply_import_mode(self) -> None:
         if self.engine.server_flags.bits & SERVER_LOADING:
             raise ConfigError("import-mode cannot be changed while the data set is loading")
         self.engine.update_expiry()
 
-    def take_events(self) -> None:
+    def apply_events(self) -> None:
         self.engine.state.notify_mask = self.config.settings.notify_keyspace_events
 
-    def take_latency_tracking(self) -> None:
+    def apply_latency_tracking(self) -> None:
         self.engine.logs.measures_commands = self.config.settings.latency_tracking
 
-    def take_policy(self) -> None:
+    def apply_policy(self) -> None:
         state = self.engine.state
         state.access_mode = ACCESS_LFU if self.engine.limits.maxmemory_policy & POLICY_LFU else ACCESS_LRU
         state.set_time(state.now_ms)
 
-    def take_memory_limit(self) -> None:
+    def apply_memory_limit(self) -> None:
         self.engine.server_flags.set(SERVER_MAXMEMORY, self.config.settings.maxmemory != 0)
         limit = self.config.settings.maxmemory_clients
         if limit < 0:
             limit = self.config.settings.maxmemory * -limit // 100
         self.engine.client_memory.configure(min(limit, MOST), self.config.settings.maxmemory != 0)
 
-    def take_password(self) -> None:
+    def apply_password(self) -> None:
         self.engine.acl.set_default_password(self.config.settings.requirepass)
 
-    def take_name(self) -> None:
+    def apply_name(self) -> None:
         limits = self.engine.limits
         limits.compat = limits.compat.posing(self.config.settings.extended_redis_compatibility)
 
-    def take_acl(self) -> None:
+    def apply_acl(self) -> None:
         acl = self.engine.acl
         acl.log.set_max_len(self.config.settings.acllog_max_len)
         acl.all_channels_at_first = self.config.settings.acl_pubsub_default == b"allchannels"

@@ -294,7 +294,7 @@ class Engine:
 
     def run_released(self) -> None:
         """Run the first request that a pause held back and holds no longer."""
-        client = self.pausing.take_released()
+        client = self.pausing.pop_released()
         argv = client.blocked_argv
         client.blocked_argv = None
         if client.closed or argv is None:

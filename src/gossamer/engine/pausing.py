@@ -104,7 +104,7 @@ class Pausing:
         del self.clients[client]
         self.released.append(client)
 
-    def take_released(self) -> Client:
+    def pop_released(self) -> Client:
         """Take out the first client that waits no longer; its request is in blocked_argv."""
         client = self.released.popleft()
         client.paused = False

@@ -193,7 +193,7 @@ class Waiting:
     def serve_acknowledged(self) -> bool:
         """End the waits for replicas and the disk that have what they wait for; whether a held command has run."""
         ran = False
-        for client, error, was_held in self.acknowledgements.take_served():
+        for client, error, was_held in self.acknowledgements.pop_served():
             self.end(client, error)
             ran = ran or was_held
         return ran

@@ -443,7 +443,7 @@ class Database(Storage):
         self.discard_found()
         return True
 
-    def take(self, key: bytes) -> bytes | Value | None:
+    def pop(self, key: bytes) -> bytes | Value | None:
         """Remove a live key and return its value, which may then be stored elsewhere."""
         if not self.find(key):
             return None

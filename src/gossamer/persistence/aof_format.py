@@ -170,7 +170,7 @@ class AofScanner:
         if self.waiting:
             if self.needed > self.origin + i64(len(self.buffer)) + self.waiting_bytes:
                 return NEED_MORE
-            self._take_waiting()
+            self._join_pending()
         if self.hopeless:
             return NEED_MORE
         if self.remaining == 0:
@@ -206,7 +206,7 @@ class AofScanner:
         """The file ends here. Raises CorruptError where that, or an item that is incomplete, shows damage."""
         if not self.hopeless:
             if self.waiting:
-                self._take_waiting()
+                self._join_pending()
                 if self.remaining > 0:
                     self._read_arguments()  # for what is wrong in the part of an argument that is there
             start: i64 = self.sums.covered_from - self.origin
@@ -410,7 +410,7 @@ class AofScanner:
             self._sum_up_to(self.offset)
             self.item_sums = self.sums.copy()
 
-    def _take_waiting(self) -> None:
+    def _join_pending(self) -> None:
         """Join what was fed to what is not read yet, and to so much before it as a checksum line has."""
         if self.remaining > 0:
             self._sum_item_begin()

@@ -422,7 +422,7 @@ class Rewrites:
         if status == 0:
             self.log.notice("Background AOF rewrite terminated with success")
             try:
-                self.take_base(temporary)
+                self.install_base(temporary)
             except OSError as error:
                 self.log.warning(f"Error putting the rewritten AOF in place: {error.strerror or error}")
                 self.remove_quietly(temporary)
@@ -441,7 +441,7 @@ class Rewrites:
         if status != CALLED_OFF or self.state == FIRST_REWRITE:
             self.note_failure()
 
-    def take_base(self, temporary: str) -> None:
+    def install_base(self, temporary: str) -> None:
         """Put the new base in its place. Raises OSError, and then the old list counts."""
         disk = self.disk
         listed = self.manifest.copy()

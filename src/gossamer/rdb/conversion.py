@@ -106,7 +106,7 @@ class Converter(Passer):
             writer.raw(source.end_copy())
 
     def _copy_listpack(self, source: Input, key: bytes, attributes: KeyAttributes, writer: Writer) -> None:
-        value = source.take(8) if attributes.value_type == TYPE_HASH_LISTPACK_EX else b""
+        value = source.read_exactly(8) if attributes.value_type == TYPE_HASH_LISTPACK_EX else b""
         value += stored_string(source)
         if source.passed_bytes >= LEAST_BYTES and form_of_value(attributes.value_type, value) != UNKNOWN:
             self._rewrite(Input(value), key, attributes, writer)

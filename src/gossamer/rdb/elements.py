@@ -98,7 +98,7 @@ class ElementReader(Passer):
     def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
         keys = self.keys
         value_type = attributes.value_type
-        if keys is not None and not keys.takes(key, attributes):
+        if keys is not None and not keys.accepts(key, attributes):
             skip_value(source, value_type, self.is_valkey_file)
             return
         visitor = self.visitor
@@ -207,7 +207,7 @@ def _zset(source: Input, visitor: ElementVisitor, value_type: i64) -> None:
         else:
             size = source.byte()
             if size < SCORE_NAN:
-                visitor.pair(member, _checked_score(source, source.take(size)), 0)
+                visitor.pair(member, _checked_score(source, source.read_exactly(size)), 0)
             elif size == SCORE_NAN:
                 raise source.fail("Sorted set has a score that is no number")
             else:

@@ -166,7 +166,7 @@ class Input:
         self._summed = 0
         self.end = len(self.data)
 
-    def take(self, size: i64) -> bytes:
+    def read_exactly(self, size: i64) -> bytes:
         """The next `size` bytes."""
         position = self.position
         if size > self.end - position:
@@ -293,7 +293,7 @@ class Input:
             compressed_bytes = self.length()
             size = self.length()
             start = self.offset()
-            return decompress(self.take(compressed_bytes), size, start)
+            return decompress(self.read_exactly(compressed_bytes), size, start)
         number: i64 = 0
         if form == ENCODING_INT8:
             number = self.byte()
@@ -399,4 +399,4 @@ class Input:
                 self.skip(packed)
                 return head
         start = self.offset()
-        return decompress(self.take(packed), self.passed_bytes, start)[:HEAD_BYTES]
+        return decompress(self.read_exactly(packed), self.passed_bytes, start)[:HEAD_BYTES]

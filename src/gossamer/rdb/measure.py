@@ -149,7 +149,7 @@ class KeyFilter:
         self.shares: i64 = shares
         self.seen: i64 = 0
 
-    def takes(self, key: bytes, attributes: KeyAttributes) -> bool:
+    def accepts(self, key: bytes, attributes: KeyAttributes) -> bool:
         self.seen += 1
         if self.shares > 1 and (self.seen >> SHARE_BITS) % self.shares != self.share:
             return False
@@ -185,7 +185,7 @@ class Measurer(Passer):
     def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
         keys = self.keys
         value_type = attributes.value_type
-        if keys is not None and not keys.takes(key, attributes):
+        if keys is not None and not keys.accepts(key, attributes):
             skip_value(source, value_type, self.is_valkey_file)
             return
         stats = self.stats
@@ -513,7 +513,7 @@ def _stream(source: Input, stats: KeyStats, value_type: i64, is_valkey: bool) ->
         if stats.largest < size:
             stats.largest = size
         nodes -= 1
-    memory += tree.bytes_taken()
+    memory += tree.total_bytes()
     stats.elements = source.length()
     numbers: i64 = 2 if value_type == TYPE_STREAM_LISTPACKS else 7
     while numbers > 0:
@@ -539,11 +539,11 @@ def _group(source: Input, value_type: i64, consumer_bytes: i64) -> i64:
     pending = source.count(STREAM_ID_BYTES + 9)
     memory = GROUP_BYTES + pending * PENDING_BYTES
     while pending > 0:
-        tree.add(source.take(STREAM_ID_BYTES))
+        tree.add(source.read_exactly(STREAM_ID_BYTES))
         source.skip(8)
         source.unsigned()
         pending -= 1
-    memory += tree.bytes_taken()
+    memory += tree.total_bytes()
     consumers = source.count(10)
     while consumers > 0:
         memory += consumer_bytes + source.pass_string()
@@ -551,8 +551,8 @@ def _group(source: Input, value_type: i64, consumer_bytes: i64) -> i64:
         owed = RadixTree()
         pending = source.count(STREAM_ID_BYTES)
         while pending > 0:
-            owed.add(source.take(STREAM_ID_BYTES))
+            owed.add(source.read_exactly(STREAM_ID_BYTES))
             pending -= 1
-        memory += owed.bytes_taken()
+        memory += owed.total_bytes()
         consumers -= 1
     return memory

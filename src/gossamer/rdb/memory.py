@@ -159,7 +159,7 @@ class RadixTree:
         if not depths or depths[len(depths) - 1] < depth:
             depths.append(depth)
 
-    def bytes_taken(self) -> i64:
+    def total_bytes(self) -> i64:
         """The size of the whole tree; nothing can be added after that."""
         if self.keys == 0:
             return RADIX_NODE_BYTES

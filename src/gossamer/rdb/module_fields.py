@@ -48,7 +48,7 @@ class FieldReader:
 
     def single(self) -> float:
         self.expect(MODULE_FLOAT)
-        return read_f32_le(self.source.take(4), 0)
+        return read_f32_le(self.source.read_exactly(4), 0)
 
     def string(self) -> bytes:
         self.expect(MODULE_STRING)

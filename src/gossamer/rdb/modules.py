@@ -45,9 +45,9 @@ def skip_module(source: Input) -> bytes:
         if opcode == MODULE_SINT or opcode == MODULE_UINT:
             source.unsigned()
         elif opcode == MODULE_FLOAT:
-            source.take(4)
+            source.read_exactly(4)
         elif opcode == MODULE_DOUBLE:
-            source.take(8)
+            source.read_exactly(8)
         elif opcode == MODULE_STRING:
             source.skip_string()
         else:

@@ -193,7 +193,7 @@ class Reader:
 
     def _read_header(self) -> None:
         source = self.source
-        header = source.take(HEADER_BYTES)
+        header = source.read_exactly(HEADER_BYTES)
         self.is_valkey = header.startswith(MAGIC_VALKEY)
         if not self.is_valkey and not header.startswith(MAGIC_REDIS):
             raise source.fail_at("Not an RDB file: wrong magic", 0)

@@ -157,7 +157,7 @@ def _read_group(source: Input, stream: Stream, value_type: i64) -> None:
     group = stream.add_group(name, last_id, entries_read)
     pending = source.count(ID_BYTES + 9)
     while pending > 0:
-        stream_id = source.take(ID_BYTES)
+        stream_id = source.read_exactly(ID_BYTES)
         delivery_time_ms = source.int64()
         owed = PendingEntry(delivery_time_ms, signed64(source.unsigned()), NOBODY)
         if not group.pending.put(owed.row(stream_id)):
@@ -170,7 +170,7 @@ def _read_group(source: Input, stream: Stream, value_type: i64) -> None:
         consumers -= 1
     released: i64 = source.count(ID_BYTES) if value_type >= TYPE_STREAM_LISTPACKS_5 else 0
     while len(group.released) < released:
-        stream_id = source.take(ID_BYTES)
+        stream_id = source.read_exactly(ID_BYTES)
         entry = group.find_pending(stream_id)
         if entry is None or entry.consumer_number != NOBODY or stream_id in group.released:
             raise source.fail("Stream has a released entry that is not pending, or has an owner")
@@ -192,7 +192,7 @@ def _read_consumer(source: Input, group: ConsumerGroup, value_type: i64) -> i64:
     pending = source.count(ID_BYTES)
     left: i64 = pending
     while left > 0:
-        stream_id = source.take(ID_BYTES)
+        stream_id = source.read_exactly(ID_BYTES)
         owed = group.find_pending(stream_id)
         if owed is None:
             raise source.fail("Stream consumer owes an entry that its group does not know")

@@ -54,7 +54,7 @@ class Tally:
         if is_expiring:
             self.expiring += 1
 
-    def take(self, other: "Tally") -> None:
+    def add_summary(self, other: "Tally") -> None:
         self.keys += other.keys
         self.memory_bytes += other.memory_bytes
         self.elements += other.elements
@@ -212,7 +212,7 @@ class Summary(KeyStatsVisitor):
             if found is None:
                 self.prefixes[above] = tally
             else:
-                found.take(tally)
+                found.add_summary(tally)
 
     def _keep(self, key: bytes, stats: KeyStats, attributes: KeyAttributes) -> None:
         """Keep a key that is one of the largest of its type."""

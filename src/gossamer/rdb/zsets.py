@@ -102,7 +102,7 @@ def _read_score_text(source: Input) -> float:
         return -_INFINITY
     if size == SCORE_NAN:
         raise source.fail(_BAD_SCORE)
-    return _parse_score(source, source.take(size))
+    return _parse_score(source, source.read_exactly(size))
 
 
 def _parse_score(source: Input, text: bytes) -> float:

@@ -142,7 +142,7 @@ class IncomingSnapshot(LinkBackend):
         self.stepping: bool = False  # a piece of it is being loaded, perhaps waiting for bytes
         self.kept: list[bytes] = []  # what the primary said while a command ran
         self.lost_because: str = ""  # and why the connection ended behind it, if it did
-        self.take_moves: Callable[[dict[bytes, bytes]], None] = pass_over
+        self.inherit_moves: Callable[[dict[bytes, bytes]], None] = pass_over
 
     # -- the connection -----------------------------------------------------------------------------------
 
@@ -222,7 +222,7 @@ class IncomingSnapshot(LinkBackend):
                 f"Opening the temp file needed for MASTER <-> REPLICA synchronization: {error}"
             )
 
-    def take_snapshot(self, data: bytes) -> None:
+    def on_snapshot_bytes(self, data: bytes) -> None:
         arriving = self.arriving
         if arriving is not None:
             arriving.pieces.append(data)
@@ -422,7 +422,7 @@ class IncomingSnapshot(LinkBackend):
             self.remove_sync_file()
         engine.state.dirty = 0
         self.end_loading("")
-        self.take_moves(report.aux)
+        self.inherit_moves(report.aux)
         engine.state.primary_compat = primary_compat_of(report.aux)
         stands = position_of(report.aux, len(engine.keyspace.databases))
         self.link.snapshot_loaded(True, stands.database)

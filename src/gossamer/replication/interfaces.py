@@ -84,7 +84,7 @@ class LinkBackend:
         """A snapshot of so many bytes comes, or one of unknown size (-1)."""
         raise NotImplementedError
 
-    def take_snapshot(self, data: bytes) -> None:
+    def on_snapshot_bytes(self, data: bytes) -> None:
         """Bytes of it."""
         raise NotImplementedError
 

@@ -224,7 +224,7 @@ class PrimaryLink:
                 if not self.receive_snapshot():
                     return
                 continue
-            line = self.take_line()
+            line = self.pop_line()
             if line is None:
                 return
             if not line:
@@ -234,7 +234,7 @@ class PrimaryLink:
             else:
                 self.hear_header(line)
 
-    def take_line(self) -> bytes | None:
+    def pop_line(self) -> bytes | None:
         """The next line without its end, or None where it is not complete."""
         end = self.buffer.find(b"\n")
         if end < 0:
@@ -416,7 +416,7 @@ class PrimaryLink:
     def pass_snapshot_on(self, data: bytes) -> None:
         if data:
             self.taken_bytes += len(data)
-            self.backend.take_snapshot(data)
+            self.backend.on_snapshot_bytes(data)
 
     def end_before_mark(self, data: bytes) -> i64:
         """The end of the bytes that are certainly snapshot: the rest may be the beginning of the mark."""

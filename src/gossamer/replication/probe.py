@@ -55,7 +55,7 @@ class Probe(OutgoingHandler):
                 if reply is NOTHING:
                     return
                 self.steps += 1
-                self.take(self.awaited.pop(0), reply)
+                self.handle_reply(self.awaited.pop(0), reply)
         except ProtocolError:
             self.on_lost("the reply is not valid RESP")
         if self.unasked:
@@ -64,7 +64,7 @@ class Probe(OutgoingHandler):
         else:
             self.is_over = True
 
-    def take(self, request: bytes, reply: object) -> None:
+    def handle_reply(self, request: bytes, reply: object) -> None:
         if request == _ROLE:
             if isinstance(reply, list) and reply[:1] != [b"slave"]:
                 self.on_lost("another server answers at its address")

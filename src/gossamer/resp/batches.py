@@ -82,7 +82,7 @@ class Batch:
         while 0 <= position < len(data) and self.count < BATCH_REQUESTS:
             position = self.read_request(data, position)
 
-    def take(self) -> list[bytes]:
+    def pop_request(self) -> list[bytes]:
         argv = self.requests[self.taken]
         self.requests[self.taken] = _TAKEN
         self.taken += 1
@@ -90,7 +90,7 @@ class Batch:
 
     def drop(self) -> None:
         while self.taken < self.count:
-            self.take()
+            self.pop_request()
 
     def read_request(self, data: bytes, position: i64) -> i64:
         """Add one request and return its end, or return -1."""

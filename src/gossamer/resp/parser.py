@@ -131,7 +131,7 @@ class RequestParser:
             self.waiting.append(data)
             self.waiting_bytes += size
 
-    def take_waiting(self) -> None:
+    def join_pending(self) -> None:
         """Join an incomplete request and what has arrived behind it."""
         self.batch.drop()
         self.waiting.insert(0, self.buffer[self.position :])
@@ -156,7 +156,7 @@ class RequestParser:
     def next(self) -> list[bytes] | None:
         """The next complete request, never empty; None until more bytes are fed. Raises ProtocolError."""
         if self.waiting:
-            self.take_waiting()
+            self.join_pending()
         batch = self.batch
         if not self.authenticated:
             batch.drop()
@@ -164,7 +164,7 @@ class RequestParser:
             batch.read(self.buffer, self.position)
         if batch.taken < batch.count:
             self.position = batch.ends[batch.taken]
-            return batch.take()
+            return batch.pop_request()
         return self.next_by_steps()
 
     def next_by_steps(self) -> list[bytes] | None:

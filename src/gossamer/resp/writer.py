@@ -149,7 +149,7 @@ class ReplyWriter:
         self.attached_bytes = len(content)
         self.may_attach = False
 
-    def take_pieces(self) -> list[bytes]:
+    def pop_pieces(self) -> list[bytes]:
         """All replies, with what is attached; the writer is empty afterwards."""
         data = self.out.getvalue()
         pieces = [data[: self.attached_at], self.attached, data[self.attached_at :]]

@@ -91,7 +91,7 @@ class SentinelConfig(SentinelLines):
 
     # -- reading ------------------------------------------------------------------------------------------
 
-    def take_line(self, number: int, line: bytes, words: list[bytes]) -> None:
+    def apply_line(self, number: int, line: bytes, words: list[bytes]) -> None:
         """Keep a line until the whole file is read. load() refuses lines that are no directive."""
         shape = _SHAPES.get(name_of(words))
         self.queues[shape[1] if shape is not None else 2].append((number, line, words))

@@ -137,10 +137,10 @@ def receive(core: SentinelCore, message: bytes) -> None:
     sentinel = known_sentinel(core, primary, hello)
     if sentinel is None:
         sentinel = meet(core, primary, hello)
-    take_current_epoch(core, primary, hello.current_epoch)
+    adopt_current_epoch(core, primary, hello.current_epoch)
     if sentinel is None:
         return
-    take_configuration(core, primary, sentinel, hello)
+    adopt_configuration(core, primary, sentinel, hello)
     sentinel.last_hello_ms = core.now_ms
 
 
@@ -233,14 +233,14 @@ def move_everywhere(core: SentinelCore, sentinel: Instance) -> None:
         core.event(LOG_NOTICE, b"+sentinel-address-update", sentinel, text)
 
 
-def take_current_epoch(core: SentinelCore, primary: Instance, epoch: int) -> None:
+def adopt_current_epoch(core: SentinelCore, primary: Instance, epoch: int) -> None:
     if epoch > core.state.current_epoch:
         core.state.current_epoch = epoch
         core.has_news = True
         core.announce(LOG_WARNING, b"+new-epoch", b"%d" % epoch, primary)
 
 
-def take_configuration(core: SentinelCore, primary: Instance, sentinel: Instance, hello: Hello) -> None:
+def adopt_configuration(core: SentinelCore, primary: Instance, sentinel: Instance, hello: Hello) -> None:
     """Accept a newer configuration, whatever this Sentinel is doing.
 
     That may come during a failover of its own, and name the address that it still watches: then its own

@@ -44,13 +44,13 @@ def refresh(core: SentinelCore, instance: Instance, info: bytes) -> bytes:
         if field == b"role":
             role = value
         elif field == b"run_id":
-            take_run_id(core, instance, value)
+            apply_run_id(core, instance, value)
         elif field == b"master_link_down_since_seconds":
             instance.primary_link_down_ms = leading_integer(value) * 1000
         elif role == ROLE_REPLICA:
-            take_replica_field(core, instance, field, value)
+            apply_replica_field(core, instance, field, value)
         elif field[:5] == b"slave" and field[5:].isdigit() and instance.flags & PRIMARY:
-            take_replica_of_primary(core, instance, value)
+            apply_replica_of_primary(core, instance, value)
     instance.info_refreshed_ms = core.now_ms
     if role not in (ROLE_PRIMARY, ROLE_REPLICA):
         return instance.role_reported
@@ -72,7 +72,7 @@ def note_role(core: SentinelCore, instance: Instance, role: bytes) -> None:
     core.event(LOG_VERBOSE, kind, instance, b" new reported role is " + role)
 
 
-def take_run_id(core: SentinelCore, instance: Instance, run_id: bytes) -> None:
+def apply_run_id(core: SentinelCore, instance: Instance, run_id: bytes) -> None:
     run_id = run_id[:RUN_ID_BYTES]
     if len(run_id) < RUN_ID_BYTES or run_id == instance.run_id:
         return
@@ -84,7 +84,7 @@ def take_run_id(core: SentinelCore, instance: Instance, run_id: bytes) -> None:
     instance.run_id = run_id
 
 
-def take_replica_field(core: SentinelCore, instance: Instance, field: bytes, value: bytes) -> None:
+def apply_replica_field(core: SentinelCore, instance: Instance, field: bytes, value: bytes) -> None:
     """A line below role:slave."""
     if field == b"master_host":
         if value.lower() != instance.replica_primary_host.lower():
@@ -105,7 +105,7 @@ def take_replica_field(core: SentinelCore, instance: Instance, field: bytes, val
         instance.replica_announced = leading_integer(value) != 0
 
 
-def take_replica_of_primary(core: SentinelCore, primary: Instance, value: bytes) -> None:
+def apply_replica_of_primary(core: SentinelCore, primary: Instance, value: bytes) -> None:
     """slave0:ip=..,port=.., or as servers before 2.8 wrote it: slave0:<ip>,<port>,<state>."""
     parts = value.split(b",")
     named = dict(part.split(b"=", 1) for part in parts if b"=" in part)

@@ -195,7 +195,7 @@ def config_set(core: SentinelCore, word: bytes, value: bytes, reply: ReplyWriter
     if problem:
         reply.error(problem)
         return
-    take_setting(core, option, value)
+    apply_setting(core, option, value)
     save_and_reply(core, reply)
 
 
@@ -218,7 +218,7 @@ def config_set_several(core: SentinelCore, words: list[bytes], reply: ReplyWrite
             return
         settings[option] = words[at + 1]
     for option, value in settings.items():
-        take_setting(core, option, value)
+        apply_setting(core, option, value)
     save_and_reply(core, reply)
 
 
@@ -239,7 +239,7 @@ def setting_problem(option: bytes, word: bytes, value: bytes) -> bytes:
     return b"" if fits else b"ERR Invalid value '%s' to SENTINEL CONFIG SET '%s'" % (value, word)
 
 
-def take_setting(core: SentinelCore, option: bytes, value: bytes) -> None:
+def apply_setting(core: SentinelCore, option: bytes, value: bytes) -> None:
     """Apply a setting whose value was checked."""
     state = core.state
     if option == b"resolve-hostnames":

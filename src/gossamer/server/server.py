@@ -292,7 +292,7 @@ class Server:
         if self.cluster is not None:
             self.replication.find_primary = self.cluster.primary_address
             self.replication.transfers.find_moves = self.cluster.moves
-            self.replication.sync.take_moves = self.cluster.take_moves
+            self.replication.sync.inherit_moves = self.cluster.inherit_moves
             self.persistence.when_loaded.append(self.cluster.data_loaded)
             self.persistence.starts_as_replica = self.cluster.is_replica()
         self.persistence.when_loaded.append(when_loaded)

@@ -81,7 +81,7 @@ class Cluster(Topology):
         super().__init__(seed, real_time, options)
         self.shards = shards
         for number in range(shards * (replicas + 1)):
-            port = self.world.ports.take()
+            port = self.world.ports.reserve_port()
             node = ClusterNode(self.world, port, **{**DEFAULTS, "cluster_port": number + 1, **self.options})
             node.bus_port = number + 1
             node.node_id = self.world.random.randbytes(20).hex()

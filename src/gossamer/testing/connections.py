@@ -104,7 +104,7 @@ class SyncInProcess(InProcess):
         """A short reply that has arrived completely needs no parser. The library's parser reads all others."""
         sock: ClientSocket | None = self._sock
         if sock is not None and not self.health_check_interval:
-            value = sock.take_short_reply()
+            value = sock.pop_short_reply()
             if value is not NOT_SHORT:
                 return value if disable_decoding else self.encoder.decode(value)
         try:

@@ -36,7 +36,7 @@ RETRIES = 3  # as many as redis-py makes, but without a pause
 NO_TIMEOUT = {"socket_timeout": None}  # redis-py 8 has five seconds, which would cut a longer BLPOP short
 
 
-def take_lua_modules(options: dict[str, Any]) -> None:
+def pop_lua_modules(options: dict[str, Any]) -> None:
     """Remove the argument `lua_modules`. Raises ValueError unless scripts have these modules anyway."""
     missing = sorted(set(options.pop("lua_modules", None) or ()).difference(LUA_MODULES))
     if missing:
@@ -59,7 +59,7 @@ class FakeConnectionBase(InProcess):
         connected: bool = True,
         **options: Any,
     ) -> None:
-        take_lua_modules(options)
+        pop_lua_modules(options)
         for name in UNUSED_ARGUMENTS:
             options.pop(name, None)
         super().__init__(*args, **{**NO_TIMEOUT, **options})
@@ -116,7 +116,7 @@ class FakeClient:
     def __init__(self, *args: Any, **options: Any) -> None:
         names, defaults, takes_any = signature_of(type(self))  # type: ignore[arg-type]
         options.update(zip(names, args, strict=False))
-        take_lua_modules(options)
+        pop_lua_modules(options)
         own = {name: options.pop(name) for name in OWN_ARGUMENTS if name in options}
         own.setdefault("server_type", self.default_server_type)
         kind = options.pop("connection_pool_class", None)
@@ -143,7 +143,7 @@ class FakeClient:
 
     @classmethod
     def from_url(cls, url: str, *args: Any, **options: Any) -> Self:
-        take_lua_modules(options)
+        pop_lua_modules(options)
         defaults = {"server_type": cls.default_server_type, "retry": signature_of(cls)[1]["retry"]}  # type: ignore[arg-type]
         options = {**defaults, **{OLD_NAMES.get(name, name): value for name, value in options.items()}}
         ours = in_process_class(options.pop("connection_class", None), cls.connection_class)

@@ -90,7 +90,7 @@ class FakeServer:
                     directives.setdefault("allow-newer-data", "yes")
                     self.started = Server(compat=self.compat, **directives).start()
                 else:
-                    self.reusable = spares.take(self.compat)
+                    self.reusable = spares.acquire(self.compat)
                     self.started = self.reusable.server
                 self.started.world.is_sealed = True
             return self.started

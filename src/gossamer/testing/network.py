@@ -81,10 +81,10 @@ class MemorySocket(Socket):
         if self.network is not None and self.network.is_cut(self.owner, peer.owner):
             self.network.late.append((peer, bytes(data)))
         else:
-            peer.take_in(bytes(data))
+            peer.on_bytes(bytes(data))
         return len(data)
 
-    def take_in(self, data: bytes) -> None:
+    def on_bytes(self, data: bytes) -> None:
         """Receive bytes. No bytes mean that the other end is closed."""
         if self.is_closed:
             return
@@ -109,7 +109,7 @@ class MemorySocket(Socket):
             if self.network is not None and self.network.is_cut(self.owner, peer.owner):
                 self.network.late.append((peer, b""))
             else:
-                peer.take_in(b"")
+                peer.on_bytes(b"")
 
     def has_arrivals(self) -> bool:
         """Whether a read would return data or the end."""
@@ -165,7 +165,7 @@ class MemoryListener(MemorySocket):
         if not self.waiting:
             raise BlockingIOError(errno.EAGAIN, "nobody has come")
         accepted = self.waiting.popleft()
-        self.poller.take(accepted)
+        self.poller.register_socket(accepted)
         return accepted, accepted.remote
 
 
@@ -201,7 +201,7 @@ class MemoryPoller(Poller):
         self.next_number = FIRST_NUMBER
         self.free_numbers: list[int] = []
 
-    def take(self, sock: MemorySocket) -> None:
+    def register_socket(self, sock: MemorySocket) -> None:
         """Give a socket of this server its number."""
         if self.free_numbers:
             number = self.free_numbers.pop()
@@ -310,7 +310,7 @@ class Network:
                 f"{os.strerror(errno.EADDRINUSE)}"
             )
         listener = MemoryListener(address, poller)
-        poller.take(listener)
+        poller.register_socket(listener)
         self.listeners[address] = listener
         closed = listener.on_close
 
@@ -362,7 +362,7 @@ class Network:
         self.cut_off = set()
         late, self.late = self.late, []
         for sock, data in late:
-            sock.take_in(data)
+            sock.on_bytes(data)
         connecting, self.connecting = self.connecting, []
         for sock in connecting:
             sock.is_connecting = False

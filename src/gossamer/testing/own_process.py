@@ -69,7 +69,7 @@ def run_test_server(words: list[str]) -> int:
     words = [word for word in words if word != "--json"]
     ports = Ports()
     kind = "--tls-port" if "--tls-port" in words else "--port"
-    port = int(value_of(kind, words) or 0) or ports.take()
+    port = int(value_of(kind, words) or 0) or ports.reserve_port()
     directory = Directory(value_of("--dir", words))
     log_file = directory.place(value_of("--logfile", words) or LOG_FILE)
     told = {

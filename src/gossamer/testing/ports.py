@@ -31,7 +31,7 @@ class Ports:
     def __init__(self) -> None:
         self.bound: dict[int, PlainSocket] = {}
 
-    def take(self, host: str = LOCAL, port: int = 0) -> int:
+    def reserve_port(self, host: str = LOCAL, port: int = 0) -> int:
         """Reserve this port, or a free one. Raises OSError."""
         sock = PlainSocket()
         try:

@@ -49,7 +49,7 @@ class SentinelNode(Node):
 
     def open_member(self, directory: Directory) -> None:
         with self.world.lock:
-            member = self.world.take_in(SentinelMember(self.world, directory))
+            member = self.world.add_member(SentinelMember(self.world, directory))
             self.member = cast(DataMember, member)  # both kinds have all that a Node uses
 
 
@@ -72,11 +72,11 @@ class SentinelGroup(Topology):
         super().__init__(seed, real_time, options)
         self.service = service
         self.servers = [
-            Node(self.world, self.world.ports.take(), **self.options) for _ in range(replicas + 1)
+            Node(self.world, self.world.ports.reserve_port(), **self.options) for _ in range(replicas + 1)
         ]
         for replica in self.servers[1:]:
             replica.options.directives["replicaof"] = (LOCAL, self.servers[0].port)
-        self.sentinels = [SentinelNode(self.world, self.world.ports.take()) for _ in range(sentinels)]
+        self.sentinels = [SentinelNode(self.world, self.world.ports.reserve_port()) for _ in range(sentinels)]
         self.nodes = [*self.servers, *self.sentinels]
 
     def start(self) -> Self:

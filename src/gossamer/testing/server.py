@@ -29,7 +29,7 @@ from gossamer.testing.history import History, busy_clients
 from gossamer.testing.neighbours import MOCKS, Neighbours
 from gossamer.testing.sockets import ClientSocket
 from gossamer.testing.startable import Startable
-from gossamer.testing.state import Snapshot, restore, take
+from gossamer.testing.state import Snapshot, capture, restore
 from gossamer.testing.world import LOCAL, DataMember, World
 
 if TYPE_CHECKING:
@@ -116,7 +116,7 @@ class Server(Startable):
         world, options = self.world, self.options
         world.clock.lag()
         while len(self.replicas) < options.replicas:
-            self.replicas.append(Node(world, world.ports.take(), seed=0))
+            self.replicas.append(Node(world, world.ports.reserve_port(), seed=0))
         for replica in self.replicas:
             replica.options = options.for_replica((LOCAL, self.port))
             replica.start()
@@ -311,7 +311,7 @@ class Server(Startable):
         """Listen at a port; at the same one as before, if there was one."""
         with self.world.lock:
             if not self.wanted_port:
-                self.wanted_port = self.own_port = self.world.ports.take()
+                self.wanted_port = self.own_port = self.world.ports.reserve_port()
             if self.running().is_gone:
                 return
             name = b"port" if self.options.tls is None else b"tls-port"
@@ -420,7 +420,7 @@ class Server(Startable):
     def snapshot(self) -> Snapshot:
         """A copy of everything that the server holds now, for rollback()."""
         with self.world.lock:
-            return self.running().run(lambda: take(self.running().server, self.execute))
+            return self.running().run(lambda: capture(self.running().server, self.execute))
 
     def rollback(self, snapshot: Snapshot) -> None:
         """Restore a snapshot: keys with their expire times, functions, users and settings."""

@@ -55,7 +55,7 @@ class ClientSocket(MemorySocket):
         """Whether it is open, and nothing is left to read."""
         return not (self.inbox or self.ended or self.was_read_in_part)
 
-    def take_short_reply(self) -> object:
+    def pop_short_reply(self) -> object:
         """The next reply, if it is a string, a number or null and nothing else has arrived; else NOT_SHORT."""
         inbox = self.inbox
         if len(inbox) != 1 or self.offset or self.was_read_in_part:

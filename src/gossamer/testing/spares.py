@@ -82,7 +82,7 @@ def has_lasting_effect(command: Command) -> bool:
     )
 
 
-def take(compat: str) -> Reusable:
+def acquire(compat: str) -> Reusable:
     """An empty server. No lock guards the list, since the garbage collector may call give_back() at any moment."""
     for spare in spares[::-1]:
         if spare.compat == compat:

@@ -27,7 +27,7 @@ class Snapshot:
         self.settings = settings
 
 
-def take(inside: Server, execute: Execute) -> Snapshot:
+def capture(inside: Server, execute: Execute) -> Snapshot:
     pieces: list[bytes] = []
     inside.engine.begin_iteration()
     inside.persistence.snapshots.content.write(

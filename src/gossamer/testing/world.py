@@ -165,7 +165,7 @@ class Member:
         """Accept a client, whose end of the connection has no other end yet."""
         theirs = MemorySocket(ours.remote, ours.local)
         ours.peer, theirs.peer = theirs, ours
-        self.poller.take(theirs)
+        self.poller.register_socket(theirs)
         peer, local = (printable_address(socket.AF_INET, end, None) for end in (theirs.remote, theirs.local))
         self.run(lambda: self.server.reception.welcome(theirs, peer, local, False))
 
@@ -271,9 +271,9 @@ class World:
     ) -> DataMember:
         """Start a server. `directives` are lines of a configuration file."""
         with self.lock:
-            return self.take_in(DataMember(self, directives, compat, directory or Directory()))
+            return self.add_member(DataMember(self, directives, compat, directory or Directory()))
 
-    def take_in(self, member: M) -> M:
+    def add_member(self, member: M) -> M:
         """Add a server, which runs with the others from now on."""
         self.members.append(member)
         return member
@@ -425,7 +425,7 @@ class World:
         if (host, port) in self.outside_targets:
             return Host().reach(host.encode(), port, b"")
         sock = self.network.connect(poller, (host, port))
-        poller.take(sock)
+        poller.register_socket(sock)
         return sock
 
     def listen(

@@ -30,7 +30,7 @@ def findings(
     quorums: dict[str, str] | None = None,
     is_open: bool = False,
 ) -> dict[str, Finding]:
-    reading = Readings().take(Sample(1.0, [SystemSample("s", kind)], list(nodes)))
+    reading = Readings().add_sample(Sample(1.0, [SystemSample("s", kind)], list(nodes)))
     addresses = [found.address for found in nodes]
     evidence = Evidence(
         reading,

@@ -42,7 +42,7 @@ class Story:
         for node in nodes:
             node.at = self.at
         sample = Sample(self.at, [SystemSample("s", kind, uncovered)], list(nodes))
-        return {alert.kind: alert for alert in self.readings.take(sample).alerts}
+        return {alert.kind: alert for alert in self.readings.add_sample(sample).alerts}
 
 
 def test_a_healthy_system_has_no_alerts() -> None:
@@ -132,5 +132,5 @@ def test_an_answer_that_lay_unread_makes_no_peak() -> None:
     for at, second, commands in ((10.0, 9, 0), (19.99, 10, 1000), (20.0, 20, 11_000)):
         node = primary(server_time_usec=second * 1_000_000, total_commands_processed=commands)
         node.at = at
-        reading = readings.take(Sample(at, [SystemSample("s", "single")], [node]))
+        reading = readings.add_sample(Sample(at, [SystemSample("s", "single")], [node]))
     assert reading.columns["cmd/s"] == reading.rows[0].commands == 1000

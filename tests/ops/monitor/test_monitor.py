@@ -36,7 +36,7 @@ class Watching:
         self.monitor.close()
 
     def look(self) -> Reading:
-        self.last = self.readings.take(self.monitor.poll())
+        self.last = self.readings.add_sample(self.monitor.poll())
         return self.last
 
     def nodes(self) -> dict[str, NodeSample]:

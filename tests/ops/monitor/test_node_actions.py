@@ -52,11 +52,11 @@ def test_the_shell_gets_the_whole_access(stage, monkeypatch):
 def test_key_sampling_does_not_count_as_traffic(stage):
     with monitor_of(stage.primary) as monitor:
         readings, sampler = Readings(), KeySampler(monitor, 200)
-        readings.take(first := monitor.poll())
+        readings.add_sample(first := monitor.poll())
         for _ in range(3):
             sampler.step(first.nodes)
         stage.primary.call("MGET", "k1", "missing")
-        columns = readings.take(second := monitor.poll()).columns
+        columns = readings.add_sample(second := monitor.poll()).columns
     assert sampler.findings.looked_at > 200 and columns["hit%/s"] == 50
     assert (
         round(columns["cmd/s"] * seconds_between(first.nodes[0], second.nodes[0])) == 2
@@ -67,9 +67,9 @@ def test_the_costliest_command_comes_first_and_is_exported(stage):
     with monitor_of(stage.primary) as monitor:
         monitor.asks_commands = monitor.asks_slow_log = True
         readings = Readings()
-        readings.take(monitor.poll())
+        readings.add_sample(monitor.poll())
         stage.primary.call("DEBUG", "SLEEP", "0.5")
-        reading = readings.take(monitor.poll())
+        reading = readings.add_sample(monitor.poll())
     top = reading.commands[0]
     assert top.name == "debug" and min(top.time_us / top.calls, top.p99_us) > 400_000
     assert "set" not in [cost.name for cost in reading.commands], "it ran before the first sample"

@@ -39,9 +39,9 @@ def test_a_replay_has_the_readings_of_the_live_view(tmp_path: Path) -> None:
     shown = []
     for sample in samples():
         recorder.write(sample)
-        shown.append(live.take(sample))
+        shown.append(live.add_sample(sample))
     recorder.close()
-    assert [replay.take(sample) for sample in read_recording(tmp_path / "a")] == shown
+    assert [replay.add_sample(sample) for sample in read_recording(tmp_path / "a")] == shown
     assert shown[1].columns["cmd/s"] == 100
 
 

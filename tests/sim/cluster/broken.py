@@ -220,11 +220,11 @@ def serves_at_once(original: Original) -> Original:
 def takes_back_at_once(original: Original) -> Original:
     """Who answers again has not failed, whatever the others are deciding."""
 
-    def take_back(core: Core, node: Node) -> None:
+    def clear_failure(core: Core, node: Node) -> None:
         node.flags &= ~FAILED
         core.changed()
 
-    return take_back
+    return clear_failure
 
 
 def counts_twice(original: Original) -> Original:
@@ -430,7 +430,7 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "counts voters beside a primary that counts none": [(quorum, "all_count_alike", answers(True))],
     "never resolves equal epochs": [(epochs, "resolve_collision", nothing)],
     "takes a new epoch of its own accord": [(epochs, "resolve_collision", larger_bumps_too)],
-    "takes slots at equal epochs": [(ownership, "take_claim", takes_equal_claims)],
+    "takes slots at equal epochs": [(ownership, "apply_claim", takes_equal_claims)],
     "does not answer old claims": [(ownership, "answer_old_claim", nothing)],
     "does not take over the current epoch": [(epochs, "hear", nothing)],
     "does not keep epochs": [(cluster_world, "file_text", forgets_epochs)],
@@ -438,8 +438,8 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "gives nodes up alone": [(failure, "judge", fails_alone)],
     "never suspects": [(failure, "watch", never_suspects)],
     "never gives up": [(failure, "judge", nothing)],
-    "never takes back": [(failure, "take_back", nothing)],
-    "takes back at once": [(failure, "take_back", takes_back_at_once)],
+    "never takes back": [(failure, "clear_failure", nothing)],
+    "takes back at once": [(failure, "clear_failure", takes_back_at_once)],
     "believes reports for ever": [(failure, "report_ms", answers(1 << 50))],
     "counts every report twice": [(failure, "most_suspect", counts_twice)],
     "believes strangers": [(Cluster, "on_heartbeat", believes_strangers)],

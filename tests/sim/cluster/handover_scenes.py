@@ -196,7 +196,7 @@ def outrank_target_unseen(stage: Stage, *unseen: int) -> list[Process]:
     start_handover(stage)
     wait_for(stage, lambda: not nodes[0].state.handovers and not nodes[1].state.handovers)
     stage.cut(nodes[1], nodes[0], nodes[3])
-    epochs.take_without_vote(nodes[0].machine.core)
+    epochs.bump_without_consensus(nodes[0].machine.core)
     gossip.announce(nodes[0].machine.core)
     stage.wait(TIMEOUT_MS)
     return nodes

@@ -197,7 +197,7 @@ class ScaleWorld(Timeline):
         for index, member in enumerate(self.members):
             state = member.state
             if index < self.shards:
-                state.take_over(state.myself, list(range(*self.range_of(index))), b"")
+                state.assign_slots(state.myself, list(range(*self.range_of(index))), b"")
                 state.myself.config_epoch = state.current_epoch = index + 1
             if index:
                 member.machine.core.now_ms = self.now

@@ -21,7 +21,7 @@ def replace_unheard(stage: Stage, *with_it: Process) -> Process:
     assert moves.order(nodes[0], slot, b"importing", nodes[2])
     assert moves.order(nodes[0], slot, b"node", nodes[0])
     for _ in range(stage.seed % 2 * 5):
-        epochs.take_without_vote(nodes[0].machine.core)  # as when it trades slots within its minority
+        epochs.bump_without_consensus(nodes[0].machine.core)  # as when it trades slots within its minority
     stage.wait(2 * FAILOVER_MS)
     (successor,) = stage.takers()
     stage.write(10)
@@ -102,6 +102,6 @@ def the_old_primary_is_elected_again(stage: Stage) -> None:
     stage.wait(FAILOVER_MS)
     nodes[3].crash()
     stage.wait(FAILOVER_MS)
-    epochs.take_without_vote(nodes[0].machine.core)
+    epochs.bump_without_consensus(nodes[0].machine.core)
     nodes[4].start()
     stage.expect_calm(nodes[0], FAILOVER_MS)

@@ -530,7 +530,7 @@ class World(Timeline):
             process.machine.core.now_ms = self.now
             if index < self.shards:
                 slots = list(range(SLOTS * index // self.shards, SLOTS * (index + 1) // self.shards))
-                process.state.take_over(process.state.myself, slots, b"")
+                process.state.assign_slots(process.state.myself, slots, b"")
                 process.state.myself.config_epoch = process.state.current_epoch = index + 1
             if index:
                 membership.meet(process.machine.core, self.processes[0].ip, PORT, BUS_PORT)

@@ -297,7 +297,7 @@ class SentinelNode(Node):
         state = SentinelState()
         config = SentinelConfig(state)
         for number, line in enumerate(self.disk):
-            config.take_line(number, line, split_arguments(line) or [])
+            config.apply_line(number, line, split_arguments(line) or [])
         config.load(WorldBackend(self), lambda path: True, self.now)
         self.world.record(self, b"start", b"")
         self.run(state)

@@ -273,7 +273,7 @@ def claim(core: Core, record: Handover) -> None:
         return
     state.myself.config_epoch = record.epoch
     state.myself.term = record.epoch
-    state.take_over(state.myself, record.slots, b"")
+    state.assign_slots(state.myself, record.slots, b"")
     enter(core, record, CLAIMED)
     failure.update_state(core)
     if core.make_durable():

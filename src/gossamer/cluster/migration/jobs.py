@@ -379,11 +379,11 @@ class SlotJobs:
         source = state.nodes.get(job.source)
         former_epoch: i64 = state.myself.config_epoch
         former_slots = state.myself.slots
-        epochs.take_without_vote(core)
-        state.take_over(state.myself, sorted(job.slots), b"")
+        epochs.bump_without_consensus(core)
+        state.assign_slots(state.myself, sorted(job.slots), b"")
         unheard.note(core, without(state.myself.slots, former_slots), job.source, former_epoch)
         if not core.save_now() and source is not None:
-            state.take_over(source, sorted(job.slots), b"")
+            state.assign_slots(source, sorted(job.slots), b"")
             self.fail(job, b"Cannot save the cluster configuration")
             return
         failure.update_state(core)

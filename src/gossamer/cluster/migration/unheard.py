@@ -65,7 +65,7 @@ def give_up(core: Core, claim: UnheardClaim, slots: list[int], owner: Node) -> N
     """Another primary still serves these slots."""
     state = core.state
     core.log(LOG_WARNING, b"Giving up %d imported slots: %b still serves them." % (len(slots), owner.node_id))
-    state.take_over(owner, slots, b"")
+    state.assign_slots(owner, slots, b"")
     core.changed()
     core.backend.slots_changed(slots)
     shard = [node for node in state.order if node.shard_id and node.shard_id == state.myself.shard_id]

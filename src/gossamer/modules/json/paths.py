@@ -125,7 +125,7 @@ class _Parser:
             self.at += 1
         return self.code()
 
-    def take(self, word: bytes) -> bool:
+    def accept(self, word: bytes) -> bool:
         length: i64 = len(word)
         self.peek()
         if self.at + length > len(self.text) or not same_bytes(self.text, self.at, word, 0, length):
@@ -142,16 +142,16 @@ class _Parser:
     def steps(self) -> list[Term]:
         steps: list[Term] = []
         while True:
-            descends = self.take(b"..")
+            descends = self.accept(b"..")
             if descends:
                 steps.append(Term(DESCENT, []))
-            dotted = descends or self.take(b".")
-            if self.take(b"["):
+            dotted = descends or self.accept(b".")
+            if self.accept(b"["):
                 steps.append(self.bracket())
-                if not self.take(b"]"):
+                if not self.accept(b"]"):
                     raise self.fail(b"']'")
             elif dotted:
-                steps.append(Term(WILDCARD, []) if self.take(b"*") else self.name())
+                steps.append(Term(WILDCARD, []) if self.accept(b"*") else self.name())
             else:
                 return steps
 
@@ -167,27 +167,27 @@ class _Parser:
         return step
 
     def bracket(self) -> Term:
-        if self.take(b"*"):
+        if self.accept(b"*"):
             return Term(WILDCARD, [])
-        if self.take(b"?"):
+        if self.accept(b"?"):
             return Term(FILTER, [self.condition()])
         if self.at_string():
             step = Term(NAMES, [])
-            while not step.texts or self.take(b","):
+            while not step.texts or self.accept(b","):
                 step.texts.append(self.string(_EXPECTED_IN_BRACKET))
             step.definite = len(step.texts) == 1
             return step
         step = Term(INDEXES, [])
         step.numbers.append(0 if self.peek() == 58 else self.index(_EXPECTED_IN_BRACKET))
-        if self.take(b":"):
+        if self.accept(b":"):
             step.kind = SLICE
             step.numbers.append(self.index(b"'<number>'") if self.at_number() else FAR)
-            strided = self.take(b":") and self.at_number()
+            strided = self.accept(b":") and self.at_number()
             if strided and self.peek() <= 48:
                 raise self.fail(b"pos_number")
             step.numbers.append(self.index(b"pos_number") if strided else 1)
             return step
-        while self.take(b","):
+        while self.accept(b","):
             step.numbers.append(self.index(b"'<number>'"))
         step.definite = len(step.numbers) == 1
         return step
@@ -209,7 +209,7 @@ class _Parser:
         return value
 
     def index(self, expected: bytes) -> i64:
-        negative = self.take(b"-")
+        negative = self.accept(b"-")
         start = self.at
         value = self.digits(expected)
         if self.text[start] == 48 and self.at > start + 1:
@@ -244,29 +244,29 @@ class _Parser:
         if self.nesting > MAX_NESTING:
             raise CommandError(b"ERR JSON path has more than %d nested filters and parentheses" % MAX_NESTING)
         alternatives: list[Term] = []
-        while not alternatives or self.take(b"||"):
+        while not alternatives or self.accept(b"||"):
             tests = [self.test()]
-            while self.take(b"&&"):
+            while self.accept(b"&&"):
                 tests.append(self.test())
             alternatives.append(Term(ALL, tests) if len(tests) > 1 else tests[0])
         self.nesting -= 1
         return Term(ANY, alternatives) if len(alternatives) > 1 else alternatives[0]
 
     def test(self) -> Term:
-        if self.take(b"("):
+        if self.accept(b"("):
             inner = self.condition()
-            if not self.take(b")"):
+            if not self.accept(b")"):
                 raise self.fail(b"and, or")
             return inner
         left = self.operand(b"single_filter")
         for number, operator in enumerate(_OPERATORS):
-            if self.take(operator):
+            if self.accept(operator):
                 return Term(EQUAL + number, [left, self.operand(_EXPECTED_OPERAND)])
         return Term(EXISTS, [left])
 
     def operand(self, expected: bytes) -> Term:
-        relative = self.take(b"@")
-        if relative or self.take(b"$"):
+        relative = self.accept(b"@")
+        if relative or self.accept(b"$"):
             term = Term(CURRENT if relative else ROOT, self.steps())
             term.definite = _all_definite(term.parts)
             return term
@@ -277,7 +277,7 @@ class _Parser:
             if self.code() == 46:
                 self.at += 1
                 self.digits(expected)
-        elif not (self.take(b"true") or self.take(b"false") or self.take(b"null")):
+        elif not (self.accept(b"true") or self.accept(b"false") or self.accept(b"null")):
             term.texts.append(self.string(expected))
             return term
         term.texts.append(canonical(cut(self.text, start, self.at)))

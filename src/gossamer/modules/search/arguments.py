@@ -43,7 +43,7 @@ class Arguments:
             return True
         return False
 
-    def take(self, option: bytes) -> bytes:
+    def value_of(self, option: bytes) -> bytes:
         if not self.more():
             raise bad_argument(option, b"Expected an argument, but none provided")
         self.at += 1
@@ -51,7 +51,7 @@ class Arguments:
 
     def integer(self, option: bytes) -> i64:
         """An integer that is not negative."""
-        valid, value = parse_int64(self.take(option))
+        valid, value = parse_int64(self.value_of(option))
         if not valid:
             raise bad_argument(option, b"Could not convert argument to expected type")
         if value < 0:
@@ -59,7 +59,7 @@ class Arguments:
         return value
 
     def number(self, option: bytes) -> float:
-        value = number_or_nan(self.take(option))
+        value = number_or_nan(self.value_of(option))
         if math.isnan(value):
             raise bad_argument(option, b"Could not convert argument to expected type")
         return value

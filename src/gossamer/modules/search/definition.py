@@ -55,24 +55,24 @@ def parse_schema(argv: list[bytes]) -> Schema:
 
 
 def _parse_index_option(schema: Schema, args: Arguments) -> None:
-    given = args.take(b"FT.CREATE")
+    given = args.value_of(b"FT.CREATE")
     word = given.upper()
     if word in INDEX_FLAGS or word == b"SKIPINITIALSCAN":
         schema.flags.add(word)
     elif word in (b"FILTER", b"LANGUAGE_FIELD", b"SCORE_FIELD", b"PAYLOAD_FIELD"):
-        setattr(schema, word.decode().lower(), args.take(word))
+        setattr(schema, word.decode().lower(), args.value_of(word))
     elif word == b"ON":
         schema.on_json = args.accept(b"JSON")
         if not (schema.on_json or args.accept(b"HASH")):
-            raise CommandError(b"Invalid rule type: " + args.take(word))
+            raise CommandError(b"Invalid rule type: " + args.value_of(word))
     elif word == b"PREFIX":
         schema.prefixes = args.counted(word) or [b""]
     elif word == b"LANGUAGE":
-        schema.language = args.take(word).lower()
+        schema.language = args.value_of(word).lower()
         if schema.language not in LANGUAGES:
             raise CommandError(b"Invalid language")
     elif word == b"SCORE":
-        schema.score = number_or_nan(args.take(word))
+        schema.score = number_or_nan(args.value_of(word))
         if not 0 <= schema.score <= 1:
             raise CommandError(b"Invalid score")
     elif word == b"TEMPORARY":
@@ -96,11 +96,11 @@ def parse_fields(args: Arguments, on_json: bool) -> list[Field]:
 
 
 def _parse_field(args: Arguments, on_json: bool) -> Field:
-    path = args.take(b"SCHEMA")
-    name = args.take(b"AS") if args.accept(b"AS") else path
+    path = args.value_of(b"SCHEMA")
+    name = args.value_of(b"AS") if args.accept(b"AS") else path
     if not args.more():
         raise CommandError(b"Field `%b` does not have a type" % name)
-    field = Field(path, name, args.take(b"SCHEMA").upper())
+    field = Field(path, name, args.value_of(b"SCHEMA").upper())
     if field.kind not in _KINDS:
         raise CommandError(b"Invalid field type for field `%b`" % name)
     if on_json:
@@ -128,10 +128,10 @@ def _parse_field_option(field: Field, args: Arguments) -> bool:
         if not 0 <= field.weight < math.inf:
             raise bad_argument(b"weight", b"Value is outside acceptable bounds")
     elif field.kind == TEXT and args.accept(b"PHONETIC"):
-        field.phonetic = args.take(word)
+        field.phonetic = args.value_of(word)
         load_part("phonetics").check_matcher(field.phonetic)
     elif field.kind == TAG and args.accept(b"SEPARATOR"):
-        separator = args.take(word)
+        separator = args.value_of(word)
         if len(separator) != 1:
             raise CommandError(b"Tag separator must be a single character. Got `%b`" % separator)
         field.separator = separator.strip(b"\0")

@@ -88,7 +88,7 @@ class Highlighter:
 
 
 def _mark(args: Arguments, option: bytes) -> bytes:
-    mark = args.take(option)
+    mark = args.value_of(option)
     if len(mark) > MARK_LIMIT:
         raise CommandError(b"%b is limited to %d bytes" % (option, MARK_LIMIT))
     return mark

@@ -40,7 +40,7 @@ class QueryOptions:
         word = args.peek()
         args.at += 1
         if word == b"DIALECT":
-            self.dialect = parse_int64(args.take(word))[1]
+            self.dialect = parse_int64(args.value_of(word))[1]
             if not 1 <= self.dialect <= 4:
                 raise CommandError(b"DIALECT requires a non negative integer >=1 and <= 4")
         elif word == b"PARAMS":
@@ -54,11 +54,11 @@ class QueryOptions:
         elif word == b"SLOP":
             self.slop = -1 if args.accept(b"-1") else args.integer(word)
         elif word == b"TIMEOUT":
-            valid, self.timeout_ms = parse_int64(args.take(word))
+            valid, self.timeout_ms = parse_int64(args.value_of(word))
             if not valid or self.timeout_ms < 0:
                 raise CommandError(b"TIMEOUT requires a non negative integer")
         elif word == b"SCORER":
-            self.scorer = args.take(word)
+            self.scorer = args.value_of(word)
             if self.scorer not in SCORERS:
                 raise CommandError(b"No such scorer " + self.scorer)
         elif word == b"BM25STD_TANH_FACTOR":
@@ -66,11 +66,11 @@ class QueryOptions:
             if self.tanh_factor < 1.0:
                 raise bad_argument(word, b"Value is outside acceptable bounds")
         elif word == b"LANGUAGE":
-            self.language = args.take(word).lower()
+            self.language = args.value_of(word).lower()
             if self.language not in LANGUAGES:
                 raise CommandError(b"No such language")
         elif word == b"EXPANDER":
-            self.expander = args.take(word).upper()
+            self.expander = args.value_of(word).upper()
             if self.expander not in (b"DEFAULT", b"SYNONYM", b"SBSTEM", b"PHONETIC"):
                 raise CommandError(b"No such expander " + self.expander)
         else:

@@ -56,7 +56,7 @@ class Request:
         elif word == b"SORTBY":
             if self.sort_by is not None:
                 raise CommandError(b"Multiple SORTBY steps are not allowed")
-            self.sort_by = args.take(word)
+            self.sort_by = args.value_of(word)
             self.descending = not args.accept(b"ASC") and args.accept(b"DESC")
         elif word == b"WITHSCORES":
             self.with_scores = True
@@ -75,7 +75,7 @@ class Request:
                 self.highlighter.parse_summarize(args)
         elif word == b"FORMAT":
             if not args.accept(b"STRING"):
-                raise CommandError(b"FORMAT " + args.take(word) + b" is not supported")
+                raise CommandError(b"FORMAT " + args.value_of(word) + b" is not supported")
         else:
             return word == b"WITHCOUNT" or word == b"WITHOUTCOUNT"  # the count is always exact
         return True
@@ -83,22 +83,22 @@ class Request:
     def parse_filter(self, word: bytes, args: Arguments) -> bool:
         options = self.options
         if word == b"FILTER":
-            options.filters.append(range_node(args.take(word), args.take(word), args.take(word)))
+            options.filters.append(range_node(args.value_of(word), args.value_of(word), args.value_of(word)))
         elif word == b"GEOFILTER":
-            options.filters.append(circle_node(args.take(word), [args.take(word) for _ in range(4)]))
+            options.filters.append(circle_node(args.value_of(word), [args.value_of(word) for _ in range(4)]))
         elif word == b"INKEYS":
             options.in_keys = args.counted(word)
         elif word == b"INFIELDS":
             options.in_fields = args.counted(word)
         elif word == b"PAYLOAD":
-            options.payload = args.take(word)
+            options.payload = args.value_of(word)
         else:
             return False
         return True
 
     def parse_limit(self, args: Arguments) -> None:
-        has_offset, self.offset = parse_int64(args.take(b"LIMIT"))
-        has_count, self.count = parse_int64(args.take(b"LIMIT"))
+        has_offset, self.offset = parse_int64(args.value_of(b"LIMIT"))
+        has_count, self.count = parse_int64(args.value_of(b"LIMIT"))
         if not (has_offset and has_count) or self.offset < 0 or self.count < 0:
             raise CommandError(b"LIMIT needs two numeric arguments")
         most = self.options.settings[b"MAXSEARCHRESULTS"]
@@ -113,5 +113,5 @@ class Request:
         if not args.more():
             self.content = False
         while args.more():
-            path = args.take(b"RETURN")
-            self.returned.setdefault(args.take(b"RETURN ... AS") if args.accept(b"AS") else path, path)
+            path = args.value_of(b"RETURN")
+            self.returned.setdefault(args.value_of(b"RETURN ... AS") if args.accept(b"AS") else path, path)

@@ -31,7 +31,7 @@ def _parse(session: Session, args: Arguments, options: QueryOptions) -> tuple[in
             if not 1 <= distance <= 4:
                 raise CommandError(b"bad distance given, distance must be a natural number between 1 to 4")
         elif args.accept(b"TERMS"):
-            use, name = args.take(b"TERMS").upper(), args.take(b"TERMS")
+            use, name = args.value_of(b"TERMS").upper(), args.value_of(b"TERMS")
             words = module_state(session, Dictionaries).by_name.get(name)
             if use not in chosen:
                 raise CommandError(b"Bad arguments for TERMS: expected INCLUDE or EXCLUDE")

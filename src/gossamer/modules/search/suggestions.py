@@ -144,7 +144,7 @@ def sugadd(session: Session, argv: list[bytes]) -> None:
         if args.accept(b"INCR"):
             base = before
         elif args.accept(b"PAYLOAD"):
-            payload = args.take(b"PAYLOAD")
+            payload = args.value_of(b"PAYLOAD")
         else:
             raise CommandError(b"Unknown argument `%b`" % argv[args.at][:64])
     try:
@@ -164,7 +164,7 @@ def sugget(session: Session, argv: list[bytes]) -> None:
     most = 5
     args = Arguments(argv, 3)
     while args.more():
-        word = args.take(b"FT.SUGGET").upper()
+        word = args.value_of(b"FT.SUGGET").upper()
         if word == b"MAX":
             most = args.integer(b"MAX")
             if not most:

@@ -51,7 +51,7 @@ def _selected(db: Database, key: bytes) -> Series:
     return series
 
 
-def _take_flag(words: list[bytes], flag: bytes) -> bool:
+def _parse_flag(words: list[bytes], flag: bytes) -> bool:
     count = len(words)
     words[:] = [word for word in words if word.upper() != flag]
     return len(words) < count
@@ -73,7 +73,7 @@ class LabelChoice:
         if start < len(options) and not self.names:
             raise failure(b"SELECT_LABELS should have at least 1 parameter")
         del options[start:end]
-        self.everything = _take_flag(options, b"WITHLABELS")
+        self.everything = _parse_flag(options, b"WITHLABELS")
         if self.everything and self.names:
             raise failure(b"cannot accept WITHLABELS and SELECT_LABELS together")
 
@@ -117,7 +117,7 @@ def mget(session: Session, argv: list[bytes]) -> None:
         raise arity_error(argv)
     options = argv[1:at]
     choice = LabelChoice(options)
-    latest = _take_flag(options, b"LATEST")
+    latest = _parse_flag(options, b"LATEST")
     if options:
         refuse_option(session, options[0])
     selected = select(session, argv[0], argv[at + 1 :], True)
@@ -178,7 +178,7 @@ def mrange(session: Session, argv: list[bytes], reverse: bool = False) -> None:
     if grouping and (len(grouping) < 4 or grouping[2].upper() != b"REDUCE"):
         raise arity_error(argv)
     options += grouping[4:]
-    exclude_empty = _take_flag(options, b"EXCLUDEEMPTY")
+    exclude_empty = _parse_flag(options, b"EXCLUDEEMPTY")
     if grouping and exclude_empty:
         raise failure(b"EXCLUDEEMPTY is not allowed with GROUPBY")
     choice = LabelChoice(options)

@@ -107,10 +107,10 @@ def gather(targets: list[Target], connect: Connect) -> Evidence:
     try:
         readings = Readings()
         first = monitor.poll()
-        readings.take(first)
+        readings.add_sample(first)
         time.sleep(LOOK_FOR_S)
         second = monitor.poll()
-        evidence = Evidence(readings.take(second))
+        evidence = Evidence(readings.add_sample(second))
         for node in second.nodes:
             before = next((n for n in first.nodes if n.address == node.address and n.fields), None)
             if before is not None and node.fields and node.at > before.at:

@@ -136,7 +136,7 @@ class Applier:
         with self.lock:
             self.stale.update(name for name in names if self.scope.covers(*name))
 
-    def take_stale(self) -> list[Name]:
+    def pop_stale(self) -> list[Name]:
         with self.lock:
             names, self.stale = self.stale, set()
             return self.hold(names)
@@ -149,7 +149,7 @@ class Applier:
                 self.touched |= names
             return sorted(names)
 
-    def take_touched(self) -> set[Name]:
+    def pop_touched(self) -> set[Name]:
         """The keys that changed since the last call."""
         with self.lock:
             names, self.touched = self.touched or set(), set()

@@ -42,19 +42,19 @@ class KeyMoves:
                 self.databases[shard] = argv[1]
             elif name in (b"DEL", b"UNLINK"):
                 for key in argv[1:]:
-                    self.take_half(key, True, shard, at_ms)
+                    self.apply_half(key, True, shard, at_ms)
             elif name == b"RESTORE-ASKING":
-                self.take_half(argv[1], False, shard, at_ms)
+                self.apply_half(argv[1], False, shard, at_ms)
             elif name in (b"CLUSTER", b"TRIMSLOTS"):
                 self.migration_ms = at_ms
                 if event := migration_event(argv):
-                    self.take_migration(shard, event)
+                    self.apply_migration(shard, event)
             elif self.halves and len(argv) > 1:
                 written = (self.databases[shard], argv[1])
                 if self.halves.get(written, ())[:2] == (True, shard):
                     del self.halves[written]  # a client had deleted it
 
-    def take_half(self, key: bytes, is_deletion: bool, shard: int, at_ms: int) -> None:
+    def apply_half(self, key: bytes, is_deletion: bool, shard: int, at_ms: int) -> None:
         other = self.halves.pop((self.databases[shard], key), None)
         if other is None or other[0] == is_deletion or other[1] == shard:
             self.halves[self.databases[shard], key] = (is_deletion, shard, at_ms)
@@ -63,7 +63,7 @@ class KeyMoves:
                 first_ms = min(first_ms, self.spans.pop()[0])
             self.spans.append((first_ms, at_ms))
 
-    def take_migration(self, shard: int, event: MigrationEvent) -> None:
+    def apply_migration(self, shard: int, event: MigrationEvent) -> None:
         if event.is_over:
             self.is_ambiguous |= event.is_valkey_protocol and shard in self.switched
             self.migrations.discard((shard, event.name))

@@ -147,7 +147,7 @@ class LiveCopy:
     def switch(self) -> str:
         """Compare, pause the source's writes, and compare what changed. A failure lifts the pause."""
         self.say(f"comparing {self.source} with {self.target}")
-        self.applier.take_touched()
+        self.applier.pop_touched()
         self.applier.has_new_libraries = True
         with closing(self.mirror.compare()) as comparison, ExitStack() as on_failure:
             self.repair(comparison, set())
@@ -158,7 +158,7 @@ class LiveCopy:
                 self.reading.on_primaries(lambda link: link.call("CLIENT", "PAUSE", PAUSE_MS, "WRITE"))
                 paused = set(self.reading.addresses)
                 self.mirror.synchronize()
-                touched = self.applier.take_touched()
+                touched = self.applier.pop_touched()
                 if (
                     attempt
                     and not touched

@@ -54,7 +54,7 @@ class Mirror:
                 self.applier.mark_stale(self.in_source(name) for name, _ in comparison.differing_keys())
         if self.applier.has_new_libraries:
             self.copy_libraries()
-        if names := self.applier.take_stale():
+        if names := self.applier.pop_stale():
             self.copy_with_linked(names)
             self.shards.catch_up()
             with self.applier.lock:

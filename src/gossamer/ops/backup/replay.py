@@ -105,7 +105,7 @@ class Replayed:
                 continue
             for unit in writes.units(data):
                 for db_index, argv in unit:
-                    self.take(db_index, argv)
+                    self.apply_write(db_index, argv)
         self.wait()
         if self.server.info("stats").get("unexpected_error_replies", "0") != "0":
             raise self.server.failure(f"could not replay some writes ({ADVICE})")
@@ -119,7 +119,7 @@ class Replayed:
         elif keys > source.keys and not self.importing():  # a server does not count what it is importing
             self.surplus = self.surplus or text
 
-    def take(self, db_index: int, argv: list[bytes]) -> None:
+    def apply_write(self, db_index: int, argv: list[bytes]) -> None:
         match argv:
             case [b"TRIMSLOTS", _, _, *bounds] | [b"SFLUSH", *bounds]:
                 self.delete_slots(slots_in(bounds))

@@ -180,14 +180,14 @@ class Fixer:
         self.session.say(f"*** Configuring {owner} as the slot owner")
         reason = f"it has {keys[owner.node_id]} keys of the slot, and no other node has more"
         if self.act(f"Making {owner} the owner of slot {slot}", reason):
-            self.take(slot, owner)
+            self.claim_slot(slot, owner)
         return owner
 
     def stabilise(self, slot: int, members: Sequence[Member]) -> None:
         for member in members:
             member.cluster("SETSLOT", slot, "STABLE")
 
-    def take(self, slot: int, owner: Member) -> None:
+    def claim_slot(self, slot: int, owner: Member) -> None:
         """Make a node the owner of a slot with a new config epoch, against all other claims."""
         if could_undo_failover(self.view, owner):
             require_contact(self.view, owner)
@@ -262,7 +262,7 @@ class Fixer:
         self.session.say(f">>> Covering slot {slot} {how} {owner}")
         self.actions.append(f"Covering slot {slot} {how} {owner}")
         if not self.session.options.dry_run:
-            self.take(slot, owner)
+            self.claim_slot(slot, owner)
             owner.me.slots.append((slot, slot))
             if strays:
                 self.bring_home(slot, owner, strays)

@@ -51,7 +51,7 @@ def run_add_node(session: Session) -> int:
             problem = journal.write({"id": member.node_id, "primary": primary.node_id if primary else ""})
             if problem:
                 session.complain(problem)
-            take_in(session, others, member, primary)
+            admit_node(session, others, member, primary)
         except (Refused, Unreachable) as error:
             raise Stop(f"[ERR] {error}") from None
         finally:
@@ -87,7 +87,7 @@ def connect_new(session: Session, view: ClusterView, new: Address) -> Member:
         raise Stop(f"[ERR] Node {place(new)} is not configured as a cluster node.") from None
 
 
-def take_in(session: Session, others: list[Member], new: Member, primary: Member | None) -> None:
+def admit_node(session: Session, others: list[Member], new: Member, primary: Member | None) -> None:
     """Introduce a node to the cluster. If a primary is given, the node becomes its replica."""
     if primary is None:
         give_functions(session, others[0], new)

@@ -140,7 +140,7 @@ class Digester(ElementVisitor):
         items: list[int | bytes] = [source.unsigned()]
         while opcode := source.length():
             if opcode in (MODULE_FLOAT, MODULE_DOUBLE):
-                items.append(source.take(4 if opcode == MODULE_FLOAT else 8))
+                items.append(source.read_exactly(4 if opcode == MODULE_FLOAT else 8))
             else:
                 items.append(source.string() if opcode == MODULE_STRING else source.unsigned())
         if module_type == b"vectorset":

@@ -26,7 +26,7 @@ REPLAY_SEQUEL: Final = "slots moved between the snapshots of this backup; `gossa
 
 def sequel_of(source: Input) -> str:
     """Describe the data that follows a snapshot. Padding and the end mark of a diskless sync are no data."""
-    first = b"" if source.at_end() else source.take(1)
+    first = b"" if source.at_end() else source.read_exactly(1)
     if first in (b"*", b"#"):
         return AOF_SEQUEL
     return "another snapshot follows the first; name each file" if first in (b"R", b"V") else ""

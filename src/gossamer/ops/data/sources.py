@@ -82,7 +82,7 @@ class Stream:
         self.head = b""
         with self.failures():
             while len(self.head) < len(MAGIC_ZSTD):
-                data = self.take_raw(CHUNK_BYTES)
+                data = self.read_raw(CHUNK_BYTES)
                 if not data:
                     break
                 self.head += data
@@ -95,7 +95,7 @@ class Stream:
     def failures(self) -> Failures:
         return Failures(self.name)
 
-    def take_raw(self, size: int) -> bytes:
+    def read_raw(self, size: int) -> bytes:
         data = self.raw.read(size)
         self.taken_bytes += len(data)
         return data
@@ -106,7 +106,7 @@ class Stream:
             data = self.head[:size]
             self.head = self.head[size:]
             return data
-        return self.take_raw(size)
+        return self.read_raw(size)
 
     def read(self, size: int) -> bytes:
         """Up to `size` bytes of the snapshot, none at its end."""

@@ -159,11 +159,11 @@ class AofScan:
                 self.progress.advance(len(data))
                 scanner.feed(data)
             elif kind == COMMAND:
-                self.take_command()
+                self.scan_command()
             else:
-                self.take_annotation(int(kind), until_s)
+                self.scan_annotation(int(kind), until_s)
 
-    def take_command(self) -> None:
+    def scan_command(self) -> None:
         findings = self.findings
         scanner = self.scanner
         if len(scanner.argv) == 1:
@@ -180,7 +180,7 @@ class AofScan:
         findings.commands += 1
         self.note_prefix()
 
-    def take_annotation(self, kind: int, until_s: int) -> None:
+    def scan_annotation(self, kind: int, until_s: int) -> None:
         findings = self.findings
         scanner = self.scanner
         if kind == TIMESTAMP:

@@ -40,7 +40,7 @@ class Chosen(Passer):
 
     def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
         self.records.is_valkey_file = self.is_valkey_file
-        if self.keys is None or self.keys.takes(key, attributes):
+        if self.keys is None or self.keys.accepts(key, attributes):
             self.records.take(source, key, attributes)
         else:
             skip_value(source, attributes.value_type, self.is_valkey_file)

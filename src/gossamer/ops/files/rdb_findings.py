@@ -102,7 +102,7 @@ class RdbFindings(Visitor):
     def on_end(self) -> None:
         self.complete = True
 
-    def take(self, counts: KeyCounts) -> None:
+    def add_counts(self, counts: KeyCounts) -> None:
         """Add the counts of the keys."""
         self.databases = counts.databases
         self.forms = {value_type: keys for value_type, keys in enumerate(counts.forms) if keys}
@@ -143,9 +143,9 @@ def scan_rdb(file: BinaryIO, name: str, size_bytes: int, now_ms: int, progress: 
     reader = Reader(source, counts, Limits())
     try:
         reader.read_all()
-        findings.take(counts)
+        findings.add_counts(counts)
     except CorruptError as error:
-        findings.take(counts)
+        findings.add_counts(counts)
         findings.damage = damage_of(file, findings, reader, error)
     end_offset = int(source.offset())
     rest = source.data[source.position : source.end]

@@ -114,7 +114,7 @@ class KeysPasser(Passer):
         self.is_valkey_file = False
 
     def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
-        if self.keys is None or self.keys.takes(key, attributes):
+        if self.keys is None or self.keys.accepts(key, attributes):
             self.text.begin(key, 0, attributes)
         skip_value(source, attributes.value_type, self.is_valkey_file)
 

@@ -50,7 +50,7 @@ class Feed:
         """Make the readings, and yield each one."""
         readings = Readings()
         for sample in self.samples:
-            reading = readings.take(sample)
+            reading = readings.add_sample(sample)
             reading.keys = self.keys() if self.keys is not None else None
             with self.news:
                 self.latest = reading

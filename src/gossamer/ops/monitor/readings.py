@@ -99,7 +99,7 @@ class Readings:
         self.before: dict[str, NodeSample] = {}
         self.watchman = Watchman()
 
-    def take(self, sample: Sample) -> Reading:
+    def add_sample(self, sample: Sample) -> Reading:
         rows = [self.row(node, sample) for node in sample.nodes]
         reading = Reading(sample.at, sample.systems, rows, self.columns(sample), sample=sample)
         known = [

@@ -158,9 +158,9 @@ class BusConnection(OutgoingHandler):
         if self.waits or bus.engine.loop_state.runs_command():
             self.keep(messages)
         else:
-            self.take(messages)
+            self.handle_messages(messages)
 
-    def take(self, messages: list[Message]) -> None:
+    def handle_messages(self, messages: list[Message]) -> None:
         bus = self.bus
         for message in messages:
             if bus.connections.get(self.link) is not self:
@@ -186,7 +186,7 @@ class BusConnection(OutgoingHandler):
         messages = self.kept
         self.kept = []
         self.waits = False
-        self.take(messages)
+        self.handle_messages(messages)
         if self.lost_because and self.bus.connections.get(self.link) is self:
             self.on_lost(self.lost_because)
 

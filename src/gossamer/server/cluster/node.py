@@ -326,7 +326,7 @@ class ClusterNode:
         fields = [(OPEN_SLOTS, open_slots_text(self.state)), (IMPORTS, self.router.slot_jobs.imports_text())]
         return [field for field in fields if field[1]]
 
-    def take_moves(self, fields: dict[bytes, bytes]) -> None:
+    def inherit_moves(self, fields: dict[bytes, bytes]) -> None:
         """Take over the primary's moving slots, which its snapshot tells."""
         if self.state.myself.is_replica():
             self.machine.core.left_slots.clear()  # its keys may be new ones

@@ -380,7 +380,7 @@ class Connection(ClientEndpoint):
         self.keep_rest(data, self.send_now(data))
 
     def gather(self) -> None:
-        for piece in self.client.reply.take_pieces():
+        for piece in self.client.reply.pop_pieces():
             if piece:
                 self.gathered.append(piece)
                 self.gathered_bytes += len(piece)

@@ -59,12 +59,12 @@ class SentinelConnection(OutgoingHandler):
             if value is NOTHING:
                 return
             try:
-                self.take_reply(value)
+                self.handle_reply(value)
             except Exception as bug:  # our bug: it costs one connection, not the Sentinel
                 self.links.log.bug("what follows a reply", bug)
                 self.lose("the reply could not be taken")
 
-    def take_reply(self, reply: Reply) -> None:
+    def handle_reply(self, reply: Reply) -> None:
         """One reply or message."""
         links = self.links
         machine = links.machine

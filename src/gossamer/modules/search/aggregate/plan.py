@@ -62,10 +62,10 @@ class Plan:
         if args.accept(b"LOAD"):
             self.parse_load()
         elif args.accept(b"APPLY"):
-            text = args.take(b"APPLY/FILTER")
+            text = args.value_of(b"APPLY/FILTER")
             self.steps.append(Evaluate(text, _alias(args, text)))
         elif args.accept(b"FILTER"):
-            self.steps.append(Evaluate(args.take(b"APPLY/FILTER"), None))
+            self.steps.append(Evaluate(args.value_of(b"APPLY/FILTER"), None))
         elif args.accept(b"GROUPBY"):
             self.parse_group()
         elif args.accept(b"SORTBY"):
@@ -90,7 +90,7 @@ class Plan:
         elif self.page_rows and args.accept(b"MAXIDLE"):
             self.idle_ms = min(positive(args, b"MAXIDLE"), self.idle_ms)
         elif args.accept(b"FORMAT"):
-            if (form := args.take(b"FORMAT").upper()) != b"STRING":
+            if (form := args.value_of(b"FORMAT").upper()) != b"STRING":
                 raise CommandError(b"FORMAT %b is not supported in FT.AGGREGATE" % form[:64])
         else:
             return args.accept(b"WITHCOUNT") or args.accept(b"WITHOUTCOUNT")  # the count is always exact
@@ -111,7 +111,7 @@ class Plan:
         words = Arguments(self.args.counted(b"LOAD"), 0)
         fields = []
         while words.more():
-            source = words.take(b"LOAD").removeprefix(b"@")
+            source = words.value_of(b"LOAD").removeprefix(b"@")
             fields.append((source, _alias(words, source)))
         self.steps.append(Load(fields))
 
@@ -139,7 +139,7 @@ class Plan:
                 raise bad_argument(b"GROUPBY", b"Unknown property `%b`. Did you mean `@%b`?" % (word, word))
             group.names.append(word[1:])
         while args.accept(b"REDUCE"):
-            function = args.take(b"REDUCE")
+            function = args.value_of(b"REDUCE")
             words = args.counted(function)
             generated = b"__generated_alias" + function + b",".join(word.lstrip(b"@") for word in words)
             name = _alias(args, generated.lower())
@@ -152,4 +152,4 @@ class Plan:
 
 
 def _alias(args: Arguments, default: bytes) -> bytes:
-    return args.take(b"AS") if args.accept(b"AS") else default
+    return args.value_of(b"AS") if args.accept(b"AS") else default

@@ -41,7 +41,7 @@ MANDATORY: Final = (b"TYPE", b"DIM", b"DISTANCE_METRIC")
 
 
 def parse_options(args: Arguments) -> VectorOptions:
-    algorithm = args.take(b"vector similarity algorithm").upper()
+    algorithm = args.value_of(b"vector similarity algorithm").upper()
     if algorithm not in TUNING:
         raise CommandError(
             b"Bad arguments for vector similarity algorithm: %b is not supported, use FLAT or HNSW"
@@ -58,11 +58,11 @@ def parse_options(args: Arguments) -> VectorOptions:
     for taken in range(0, count, 2):
         if not args.more():
             raise CommandError(b"Expected %d parameters but got %d" % (count, taken))
-        name = args.take(algorithm).upper()
+        name = args.value_of(algorithm).upper()
         if name not in known:
             raise CommandError(b"Bad arguments for algorithm %b: %b" % (algorithm, name[:64]))
         label = b"vector similarity %b index %b" % (algorithm, LABELS.get(name, name))
-        given[name] = _parse_value(name, args.take(label).upper(), label)
+        given[name] = _parse_value(name, args.value_of(label).upper(), label)
     for name in MANDATORY:
         if name not in given:
             raise CommandError(
