@@ -62,7 +62,7 @@ def check_invariants(table: PackedTable) -> None:
     count = expires = 0
     for index in range(table.bucket_count()):
         earliest = NEVER
-        there = table.note_first(index)
+        there = table.cursor_to_first(index)
         while there:
             key = table.found_key()
             assert table.bucket_of(hash(key)) == index
@@ -70,7 +70,7 @@ def check_invariants(table: PackedTable) -> None:
             if table.at_meta & META_EXPIRE:
                 expires += 1
                 earliest = min(earliest, table.at_expire)
-            there = table.note_next()
+            there = table.cursor_to_next()
         if table.tracks_expires:
             assert table.earliest[index] <= earliest
             if table.sweep_at == 0:

@@ -71,20 +71,20 @@ def test_a_log_keeps_its_length_and_can_be_off(engine: Engine) -> None:
     log = CommandLog(0)
     log.configure(0, 2)
     for number in range(5):
-        log.note([b"%d" % number], 1, 0, b"", b"")
+        log.record([b"%d" % number], 1, 0, b"", b"")
     assert [entry.number for entry in log.entries()] == [4, 3]
     log.configure(0, 1)
-    log.note([b"PING"], 1, 0, b"", b"")
+    log.record([b"PING"], 1, 0, b"", b"")
     assert [entry.number for entry in log.entries()] == [5]
     log.configure(-1, 128)
-    log.note([b"PING"], 1 << 40, 0, b"", b"")
+    log.record([b"PING"], 1 << 40, 0, b"", b"")
     assert [entry.number for entry in log.entries()] == [5]
     assert log.watch_above > 1 << 60
 
 
 def test_long_arguments_are_shortened() -> None:
     log = CommandLog(0)
-    log.note([b"MSET", b"x" * 200, *[b"k"] * 40], 1, 0, b"", b"")
+    log.record([b"MSET", b"x" * 200, *[b"k"] * 40], 1, 0, b"", b"")
     argv = log.entries()[0].argv
     assert argv[1] == b"x" * 128 + b"... (72 more bytes)"
     assert len(argv) == 32 and argv[-1] == b"... (11 more arguments)"

@@ -186,7 +186,7 @@ def test_every_type_and_write_of_the_built_in_modules_has_a_requirement():
 )
 def test_options_have_requirements_and_data_with_their_names_has_none(write, required):
     stream = Stream(b"a" * 40)
-    stream.note_requirements(write.encode().split(), 7)
+    stream.record_requirements(write.encode().split(), 7)
     assert stream.required == dict.fromkeys(required.encode().split(), 7)
 
 

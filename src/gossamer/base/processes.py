@@ -36,7 +36,7 @@ class Processes:
         """None while the child runs; then its status, or minus the signal that ended it; CALLED_OFF for SIGUSR1."""
         raise NotImplementedError
 
-    def note_written(self, keys: i64) -> None:
+    def record_written(self, keys: i64) -> None:
         """In a child: so many keys are written. INFO of the parent shows it."""
 
     def copied_bytes(self) -> i64:

@@ -288,7 +288,7 @@ def replace_primary(core: Core) -> None:
     if old is None or myself.is_primary():
         return
     myself.term = myself.config_epoch
-    succession.note_replaced(old, myself.term)
+    succession.record_replaced(old, myself.term)
     inherit_claims(core, old)
     roles.promote(core)
     state.assign_ranges(myself, ranges_in(old.slots), old.slots)

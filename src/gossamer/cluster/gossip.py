@@ -251,13 +251,13 @@ def read_report(core: Core, node: Node, sender: Node, is_suspect: bool) -> None:
     """A primary says that it reaches a node, or does not."""
     if is_suspect:
         if failure.add_report(core, node, sender):
-            note_report(core, b"Node %b reported node %b as not reachable.", sender, node)
+            record_report(core, b"Node %b reported node %b as not reachable.", sender, node)
         failure.judge(core, node)
     elif node.reports is not None and node.reports.drop(sender.number):
-        note_report(core, b"Node %b reported node %b is back online.", sender, node)
+        record_report(core, b"Node %b reported node %b is back online.", sender, node)
 
 
-def note_report(core: Core, text: bytes, sender: Node, node: Node) -> None:
+def record_report(core: Core, text: bytes, sender: Node, node: Node) -> None:
     """Log a report, if the log shows it: there may be a hundred thousand of them in a few seconds."""
     if core.state.settings.log_level <= LOG_VERBOSE:
         core.log(LOG_VERBOSE, text % (sender.node_id, node.node_id))

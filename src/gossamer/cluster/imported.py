@@ -12,7 +12,7 @@ from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node
 
 
-def note(core: Core, source: Node, slot: i64) -> None:
+def record(core: Core, source: Node, slot: i64) -> None:
     """The slot came from `source`. A replica of it could be elected with the old claim too."""
     for node in [source, *source.replicas]:
         core.state.imported.setdefault(node.node_id, set()).add(int(slot))

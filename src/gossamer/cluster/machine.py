@@ -336,12 +336,12 @@ class Cluster:
     def read_head(self, message: Message, sender: Node) -> None:
         """Read the head, which every packet of a member has."""
         core = self.core
-        membership.note_sender(message, sender)
+        membership.record_sender(message, sender)
         if message.voters != sender.voters_mark:
             quorum.hear_mark(core, sender, message.voters)
         epochs.hear(core, message.current_epoch)
         if message.config_epoch > sender.config_epoch:
-            ownership.note_given_up(self.state, message, sender)
+            ownership.record_given_up(self.state, message, sender)
             sender.config_epoch = message.config_epoch
             core.unsaved = True
         sender.offset = message.offset

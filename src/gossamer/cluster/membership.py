@@ -252,7 +252,7 @@ def read_forgotten(core: Core, sender: Node, data: bytes) -> None:
         forget(core, node, seconds * 1000)
 
 
-def note_sender(message: Message, sender: Node) -> None:
+def record_sender(message: Message, sender: Node) -> None:
     """Note what every packet tells of its sender."""
     sender.speaks_handover = message.features & SPEAKS_HANDOVER != 0
     if message.message_flags & HAS_EXTENSIONS:

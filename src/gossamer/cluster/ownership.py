@@ -49,7 +49,7 @@ def read_claim(core: Core, message: Message, sender: Node) -> None:
         answer_old_claim(core, message, sender)
 
 
-def note_given_up(state: State, message: Message, sender: Node) -> None:
+def record_given_up(state: State, message: Message, sender: Node) -> None:
     """A packet of any kind raises its sender's config epoch. That must not cover slots which it has given up.
 
     An UPDATE with them would make their real owner delete its keys.
@@ -72,7 +72,7 @@ def adopt_released(core: Core, message: Message, source: Node) -> None:
         epochs.bump(core)
         for slot in slots:
             core.log(LOG_WARNING, b"Taking importing slot %d: its source no longer claims it." % slot)
-            imported.note(core, source, slot)
+            imported.record(core, source, slot)
             del state.importing[slot]
         state.assign_slots(state.myself, slots, b"")
         core.changed()
@@ -126,7 +126,7 @@ def apply_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> No
             if (owner is myself or slot not in state.not_claimed) and core.backend.holds_keys(slot):
                 lost.append(slot)
         elif node is my_primary and owner is not None and owner.shard_id != myself.shard_id:
-            imported.note(core, owner, slot)  # this replica may have to defend the keys after a failover
+            imported.record(core, owner, slot)  # this replica may have to defend the keys after a failover
     transfer(state, node, taken, claimed, losers)
     if from_us and node.term > myself.term:
         core.refused_until_ms = 0  # the successor has its slots; any that are left can be served
@@ -148,7 +148,7 @@ def transfer(state: State, node: Node, taken: list[int], claimed: bytes, losers:
         if loser.slot_count == 0:
             state.follow_successor(loser, node)
             if had_no_slots and node.term > loser.config_epoch:
-                succession.note_replaced(loser, node.term)
+                succession.record_replaced(loser, node.term)
 
 
 def slots_won(state: State, node: Node, config_epoch: i64, claimed: bytes) -> list[int]:
@@ -261,7 +261,7 @@ def on_update(core: Core, message: Message) -> None:
         succession.on_refusal(core)
     if node.config_epoch < message.about_epoch:
         if node.is_replica():
-            roles.note_primary(core, node)
+            roles.record_primary(core, node)
         node.config_epoch = message.about_epoch
         core.changed()
         apply_claim(core, node, message.about_epoch, message.about_slots)

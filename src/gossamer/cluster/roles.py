@@ -16,7 +16,7 @@ def read_role(core: Core, message: Message, sender: Node) -> None:
     """A heartbeat says which primary its sender replicates, or that it is one."""
     state = core.state
     if message.primary == NO_ID:
-        note_primary(core, sender)
+        record_primary(core, sender)
         return
     primary = state.nodes.get(message.primary)
     if sender.is_primary():
@@ -37,7 +37,7 @@ def give_up_slots(core: Core, message: Message, sender: Node, primary: Node | No
         for slot in slots_of(sender.slots):
             state.set_owner(slot, None)
         return
-    note_primary(core, primary)
+    record_primary(core, primary)
     primary.config_epoch = max(primary.config_epoch, message.config_epoch)
     for slot in slots_of(sender.slots):
         is_claimed: bool = message.slots[slot >> 3] >> (slot & 7) & 1 != 0
@@ -45,7 +45,7 @@ def give_up_slots(core: Core, message: Message, sender: Node, primary: Node | No
     state.follow_successor(sender, primary)
 
 
-def note_primary(core: Core, node: Node) -> None:
+def record_primary(core: Core, node: Node) -> None:
     """A node is a primary now."""
     if node.is_primary():
         return
@@ -99,7 +99,7 @@ def leave_replica(core: Core) -> None:
 
 def promote(core: Core) -> None:
     """Become a primary, with the data that this node has."""
-    note_primary(core, core.state.myself)
+    record_primary(core, core.state.myself)
     core.backend.promote()
 
 

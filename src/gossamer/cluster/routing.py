@@ -116,7 +116,7 @@ class Router(ClusterRouting):
 
     # -- what slots cost ----------------------------------------------------------------------------------
 
-    def note_cost(
+    def record_cost(
         self, client: Client, command: Command, argv: list[bytes], elapsed_us: i64, replied: i64
     ) -> None:
         if client.brings_own_data:
@@ -290,7 +290,7 @@ class Router(ClusterRouting):
         core = self.core
         myself = core.state.myself
         if is_sharded:
-            self.usage.note_shard_message(channel, message)
+            self.usage.record_shard_message(channel, message)
         heavy = core.new_message(PUBLISHSHARD if is_sharded else PUBLISH)
         heavy.message_flags = 0
         light = Message(heavy.kind, NO_ID)

@@ -295,7 +295,7 @@ def give(core: Core, slot: i64, node: Node) -> None:
     if not holds_keys:
         state.migrating.pop(slot, None)
     if node is state.my_primary() and slot in state.importing:
-        imported.note(core, state.importing[slot], slot)
+        imported.record(core, state.importing[slot], slot)
     if node is myself and slot in state.importing:
         if epochs.bump(core):
             core.log(LOG_WARNING, b"configEpoch updated after importing slot %d" % slot)

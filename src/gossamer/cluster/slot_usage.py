@@ -47,7 +47,7 @@ class SlotUsage(WriteFeed):
             for reference in find_keys(command, argv, True)[:1]:
                 self.bytes_out[key_slot(argv[reference.position])] += replicas * wire_bytes(argv)
 
-    def note_shard_message(self, channel: bytes, message: bytes) -> None:
+    def record_shard_message(self, channel: bytes, message: bytes) -> None:
         """A message goes to this node's subscribers of a shard channel."""
         subscribers = self.engine.pubsub.shard_channels.get(channel)
         if self.is_on and subscribers is not None:

@@ -21,7 +21,7 @@ from gossamer.cluster.nodes import Node, State, without
 from gossamer.cluster.wire import NO_ID, NO_SLOTS, NO_TERM, Message, slots_of
 
 
-def note_replaced(node: Node, epoch: i64) -> None:
+def record_replaced(node: Node, epoch: i64) -> None:
     if node.term != NO_TERM and node.term < epoch:
         node.replaced_epoch = epoch
 

@@ -120,7 +120,7 @@ def create_consumer(session: Session, key: bytes, group: ConsumerGroup, name: by
     return consumer
 
 
-def note_change(session: Session, key: bytes, stream: Stream, changes: i64) -> None:
+def record_change(session: Session, key: bytes, stream: Stream, changes: i64) -> None:
     """Record a change of consumer groups alone. As in Redis, it breaks no WATCH and wakes no client."""
     session.changed_aside(changes)
     session.db.store(key, stream)

@@ -22,9 +22,9 @@ from gossamer.commands.stream_arguments import (
     lookup_stream,
     next_delivery_count,
     no_key_or_group,
-    note_change,
     propagate_claim,
     propagate_group_id,
+    record_change,
 )
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes.stream_groups import NOBODY, Consumer, ConsumerGroup, PendingEntry
@@ -212,7 +212,7 @@ def xclaim(session: Session, argv: list[bytes]) -> None:
     if moved and claim.changes == 0:
         propagate_group_id(session, argv[1], argv[2], group)
         claim.changes = 1
-    note_change(session, argv[1], stream, claim.changes)
+    record_change(session, argv[1], stream, claim.changes)
     session.reply.array(claim.claimed)
     session.reply.raw(claim.out.getvalue())
 
@@ -247,7 +247,7 @@ def xautoclaim(session: Session, argv: list[bytes]) -> None:
         claim.find_consumer(group)
     gone: list[bytes] = []
     cursor = claim_idle(claim, stream, group, start, count, gone)
-    note_change(session, argv[1], stream, claim.changes)
+    record_change(session, argv[1], stream, claim.changes)
     reply = session.reply
     reply.array(3)
     reply.bulk(format_id(cursor))
@@ -348,7 +348,7 @@ def xnack(session: Session, argv: list[bytes]) -> None:
         released += 1
     if released > 0:
         session.state.may_need_newer_rdb = True
-        note_change(session, argv[1], stream, released)
+        record_change(session, argv[1], stream, released)
         session.listener.on_ready(argv[1], session.db.index)
     session.reply.integer(released)
 

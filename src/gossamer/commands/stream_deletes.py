@@ -10,7 +10,7 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import NotANumber, to_int64
 from gossamer.commands.session import Session
-from gossamer.commands.stream_arguments import id_argument, lookup_stream, note_change
+from gossamer.commands.stream_arguments import id_argument, lookup_stream, record_change
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes.stream_ids import format_id
 from gossamer.datatypes.stream_packing import unpack_groups
@@ -113,7 +113,7 @@ class Deletion:
         """Store the stream, if it changed, and report the change."""
         stream = self.stream
         for ids in self.acknowledged.values():
-            note_change(session, key, stream, len(ids))
+            record_change(session, key, stream, len(ids))
         self.propagate_acknowledged(session, key)
         if self.deleted:
             if self.first_deleted or stream.entry_count == 0:

@@ -19,7 +19,7 @@ from gossamer.commands.stream_arguments import (
     lookup_stream,
     no_group,
     no_key_or_group,
-    note_change,
+    record_change,
 )
 from gossamer.commands.stream_producers import new_stream
 from gossamer.commands.table import Command, KeySpec
@@ -154,7 +154,7 @@ def xgroup_setid(session: Session, argv: list[bytes]) -> None:
         raise CommandError(wrong_shape(argv[1], b"XGROUP"))
     group.last_id = stream.last_id if argv[4] == b"$" else group_id_argument(argv[4])
     group.entries_read = entries_read_of(session, stream, options, argv)
-    note_change(session, argv[2], stream, 1)
+    record_change(session, argv[2], stream, 1)
     session.notify(NOTIFY_STREAM, b"xgroup-setid", argv[2])
     session.reply.ok()
 
@@ -167,7 +167,7 @@ def xgroup_destroy(session: Session, argv: list[bytes]) -> None:
         session.reply.integer(0)
         return
     stream.remove_group(argv[3])
-    note_change(session, key, stream, 1)
+    record_change(session, key, stream, 1)
     session.notify(NOTIFY_STREAM, b"xgroup-destroy", key)
     session.listener.on_ready(key, session.db.index)
     session.reply.integer(1)
@@ -194,7 +194,7 @@ def xgroup_delconsumer(session: Session, argv: list[bytes]) -> None:
     if consumer is not None:
         pending = consumer.pending.count
         group.remove_consumer(consumer)
-        note_change(session, argv[2], stream, 1)
+        record_change(session, argv[2], stream, 1)
         session.notify(NOTIFY_STREAM, b"xgroup-delconsumer", argv[2])
     session.reply.integer(pending)
 
@@ -219,7 +219,7 @@ def xack(session: Session, argv: list[bytes]) -> None:
         if group.acknowledge(stream_id):
             acknowledged += 1
     if acknowledged > 0:
-        note_change(session, argv[1], stream, acknowledged)
+        record_change(session, argv[1], stream, acknowledged)
     session.reply.integer(acknowledged)
 
 

@@ -8,7 +8,7 @@ from gossamer.base.digests import sha1
 from gossamer.base.errors import CommandError
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.session import Session
-from gossamer.commands.stream_arguments import existing_stream, id_argument, note_change
+from gossamer.commands.stream_arguments import existing_stream, id_argument, record_change
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes.stream_ids import format_id
 from gossamer.datatypes.stream_producers import (
@@ -96,7 +96,7 @@ def xcfgset(session: Session, argv: list[bytes]) -> None:
     max_size: i64 = given.get(b"IDMP-MAXSIZE", int(producers.max_size))
     if duration_s != producers.duration_s or max_size != producers.max_size:
         set_producers(session, stream, producers.with_limits(duration_s, max_size))
-        note_change(session, argv[1], stream, 1)
+        record_change(session, argv[1], stream, 1)
     session.reply.ok()
 
 
@@ -117,7 +117,7 @@ def xidmprecord(session: Session, argv: list[bytes]) -> None:
             raise CommandError(b"ERR IID already exists for this producer with a different stream ID")
     if known != stream_id:
         record_message(session, stream, argv[2], argv[3], stream_id)
-        note_change(session, argv[1], stream, 1)
+        record_change(session, argv[1], stream, 1)
     session.reply.ok()
 
 

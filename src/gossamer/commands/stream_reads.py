@@ -21,9 +21,9 @@ from gossamer.commands.stream_arguments import (
     id_argument,
     lookup_entries,
     next_delivery_count,
-    note_change,
     propagate_claim,
     propagate_group_id,
+    record_change,
 )
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes.stream_groups import ENTRIES_READ_UNKNOWN, Consumer, ConsumerGroup, PendingEntry
@@ -333,7 +333,7 @@ def serve(session: Session, each: Wanted, stream: Stream, options: ReadOptions) 
         )
         if group.next_number > consumers_before:
             propagate_idle_consumer(session, each.key, options)
-    note_change(session, each.key, stream, 1)
+    record_change(session, each.key, stream, 1)
     return counted(count, entries)
 
 

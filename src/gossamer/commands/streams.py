@@ -13,7 +13,7 @@ from gossamer.commands.stream_arguments import (
     interval_end,
     interval_start,
     lookup_entries,
-    note_change,
+    record_change,
 )
 from gossamer.commands.stream_options import (
     TRIM_NOT,
@@ -243,7 +243,7 @@ def xsetid(session: Session, argv: list[bytes]) -> None:
         stream.entries_added = entries_added
     if max_deleted_id != ID_MIN:
         stream.max_deleted_id = max_deleted_id
-    note_change(session, key, stream, 1)
+    record_change(session, key, stream, 1)
     session.notify(NOTIFY_STREAM, b"xsetid", key)
     session.reply.ok()
 

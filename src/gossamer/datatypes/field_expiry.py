@@ -36,11 +36,11 @@ def earliest_expire_ms(table: PackedTable) -> i64:
     for index in range(len(table.earliest)):
         # The time noted for a bucket may be too early, never too late: skip those that cannot be first.
         if table.earliest[index] < earliest:
-            there: bool = table.note_first(index)
+            there: bool = table.cursor_to_first(index)
             while there:
                 if 0 < table.at_expire < earliest:
                     earliest = table.at_expire
-                there = table.note_next()
+                there = table.cursor_to_next()
     return earliest
 
 
@@ -49,11 +49,11 @@ def count_due(table: PackedTable, before_ms: i64) -> i64:
     count: i64 = 0
     for index in range(len(table.earliest)):
         if table.earliest[index] < before_ms:
-            there: bool = table.note_first(index)
+            there: bool = table.cursor_to_first(index)
             while there:
                 if 0 < table.at_expire < before_ms:
                     count += 1
-                there = table.note_next()
+                there = table.cursor_to_next()
     return count
 
 
@@ -61,12 +61,12 @@ def live_items(table: PackedTable, before_ms: i64) -> list[bytes]:
     """field, value, field, value ... of the fields that do not expire before that time."""
     flat: list[bytes] = []
     for index in range(len(table.buckets)):
-        there: bool = table.note_first(index)
+        there: bool = table.cursor_to_first(index)
         while there:
             if table.at_expire == 0 or table.at_expire >= before_ms:
                 flat.append(table.found_key())
                 flat.append(table.found_payload())
-            there = table.note_next()
+            there = table.cursor_to_next()
     return flat
 
 
@@ -76,23 +76,23 @@ def expiring_fields(table: PackedTable) -> list[tuple[bytes, int]]:
     if table.expires_count == 0:
         return found
     for index in range(len(table.buckets)):
-        there: bool = table.note_first(index)
+        there: bool = table.cursor_to_first(index)
         while there:
             if table.at_expire != 0:
                 found.append((table.found_key(), int(table.at_expire)))
-            there = table.note_next()
+            there = table.cursor_to_next()
     return found
 
 
 def copy_entries(source: PackedTable, target: PackedTable) -> None:
     """Put fields, values and expire times of one table into another, which is empty."""
     for index in range(len(source.buckets)):
-        there: bool = source.note_first(index)
+        there: bool = source.cursor_to_first(index)
         while there:
             field = source.found_key()
             target.find(field)
             target.insert(field, 0, source.found_payload(), source.at_expire)
-            there = source.note_next()
+            there = source.cursor_to_next()
 
 
 def remove_due(table: PackedTable, now_ms: i64, buckets: i64, removed: list[bytes]) -> bool:
@@ -113,14 +113,14 @@ def remove_due(table: PackedTable, now_ms: i64, buckets: i64, removed: list[byte
 def embed_payloads(table: PackedTable) -> None:
     """Move the long values of a small table into its buckets. An entry must stay under 64 KiB."""
     for index in range(len(table.buckets)):
-        there: bool = table.note_first(index)
+        there: bool = table.cursor_to_first(index)
         while there:
             if table.at_meta & META_OBJECT:
                 payload = table.found_payload()
                 table.release_payload()
                 table.splice_found(table.at_payload, table.at_end, payload)
                 table.set_found_meta(table.at_meta ^ META_OBJECT)
-            there = table.note_next()
+            there = table.cursor_to_next()
 
 
 def as_one_bucket(table: PackedTable) -> bytes:
@@ -135,12 +135,12 @@ def from_one_bucket(bucket: bytes) -> PackedTable:
     """The reverse of as_one_bucket()."""
     table = PackedTable(0)
     table.set_bucket(0, bucket)
-    table.note_expire(0, NEVER)  # so that it is stored in the same way again
-    there: bool = table.note_first(0)
+    table.record_expire(0, NEVER)  # so that it is stored in the same way again
+    there: bool = table.cursor_to_first(0)
     while there:
         table.count += 1
         if table.at_expire != 0:
             table.expires_count += 1
-            table.note_expire(0, table.at_expire)
-        there = table.note_next()
+            table.record_expire(0, table.at_expire)
+        there = table.cursor_to_next()
     return table

@@ -48,7 +48,7 @@ def sweep(table: PackedTable, now_ms: i64, buckets: i64, keys: list[bytes]) -> b
 def collect_expired(table: PackedTable, index: i64, now_ms: i64, keys: list[bytes]) -> i64:
     """Append the keys of bucket `index` that are due; answer the earliest expire time of the others."""
     earliest: i64 = NEVER
-    there: bool = table.note_first(index)
+    there: bool = table.cursor_to_first(index)
     while there:
         expire: i64 = table.at_expire
         if expire != 0:
@@ -56,7 +56,7 @@ def collect_expired(table: PackedTable, index: i64, now_ms: i64, keys: list[byte
                 keys.append(table.found_key())
             elif expire < earliest:
                 earliest = expire
-        there = table.note_next()
+        there = table.cursor_to_next()
     table.earliest[index] = earliest
     return earliest
 
@@ -69,20 +69,20 @@ def average_expire_ms(table: PackedTable, wanted_buckets: i64) -> i64:
     while index < i64(len(table.earliest)) and wanted_buckets > 0:
         if table.earliest[index] != NEVER:
             wanted_buckets -= 1
-            there: bool = table.note_first(index)
+            there: bool = table.cursor_to_first(index)
             while there:
                 if table.at_expire != 0:
                     total += float(table.at_expire)
                     count += 1
-                there = table.note_next()
+                there = table.cursor_to_next()
         index += 1
     return i64(total / float(count)) if count else NEVER
 
 
 def live_keys_in(table: PackedTable, index: i64, now_ms: i64, keys: list[bytes]) -> None:
     """Append those keys of bucket `index` whose expire time is not before now."""
-    there: bool = table.note_first(index)
+    there: bool = table.cursor_to_first(index)
     while there:
         if table.at_expire == 0 or table.at_expire >= now_ms:
             keys.append(table.found_key())
-        there = table.note_next()
+        there = table.cursor_to_next()

@@ -21,7 +21,7 @@ def find_random(table: PackedTable, rng: Random64) -> None:
     exceptions are entries beyond the places of their bucket, about one in 100,000.
     """
     if len(table.buckets) == 1:
-        note_nth(table, 0, lent(table.buckets[0]), rng.below(table.count))
+        cursor_to_nth(table, 0, lent(table.buckets[0]), rng.below(table.count))
         return
     mask: i64 = table.mask
     split: i64 = table.split
@@ -37,11 +37,11 @@ def find_random(table: PackedTable, rng: Random64) -> None:
         else:
             index &= mask
             nth = rng.below(2 * places)
-        if note_nth(table, index, lent(table.buckets[index]), nth):
+        if cursor_to_nth(table, index, lent(table.buckets[index]), nth):
             return
 
 
-def note_nth(table: PackedTable, index: i64, bucket: bytes, nth: i64) -> bool:
+def cursor_to_nth(table: PackedTable, index: i64, bucket: bytes, nth: i64) -> bool:
     """Leave the nth entry of bucket `index` in the at_ fields; False where it has fewer."""
     slot: i64 = 0
     end: i64 = len(bucket)
@@ -49,4 +49,4 @@ def note_nth(table: PackedTable, index: i64, bucket: bytes, nth: i64) -> bool:
         end -= entry_bytes(bucket, slot)
         slot += DIRECTORY_SLOT_BYTES
         nth -= 1
-    return table.note_slot(index, slot, end)
+    return table.cursor_to_slot(index, slot, end)

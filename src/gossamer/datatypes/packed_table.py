@@ -140,7 +140,7 @@ class PackedTable:
             low: i64 = bucket[slot + 1]
             entry: i64 = end - (low | high << 8)
             if bucket[slot] == tag:
-                self.note_entry(bucket, slot, entry, end)
+                self.set_cursor(bucket, slot, entry, end)
                 size: i64 = len(key)
                 if self.at_meta & META_KEY_OBJECT:
                     same = self.key_at(bucket, entry) == key
@@ -155,7 +155,7 @@ class PackedTable:
         self.at_key = None
         return False
 
-    def note_entry(self, bucket: bytes, slot: i64, entry: i64, end: i64) -> None:
+    def set_cursor(self, bucket: bytes, slot: i64, entry: i64, end: i64) -> None:
         key: i64 = entry + ENTRY_HEAD_BYTES + self.extra
         head = load(bucket, entry, key - entry)
         self.at_slot = slot
@@ -271,14 +271,14 @@ class PackedTable:
         if expire_ms != 0:
             write_i64_le(out, expire_ms)
             self.expires_count += 1
-            self.note_expire(index, expire_ms)
+            self.record_expire(index, expire_ms)
         out.write(key)
         if meta & META_OUTSIDE:
             write_number(out, REFERENCE_BYTES, reference)
         else:
             out.write(payload)
         splice_item(self.buckets, index, self.at_slot, self.at_slot, out)
-        self.note_growth(index, len(out))
+        self.record_growth(index, len(out))
         self.count += 1
         if self.count > len(self.buckets) * ENTRIES_PER_BUCKET:
             self.grow()
@@ -326,7 +326,7 @@ class PackedTable:
         splice_item(self.buckets, index, start, end, piece)
         growth: i64 = len(piece) - (end - start)
         if growth != 0:
-            self.note_growth(index, growth)
+            self.record_growth(index, growth)
             self.at_end += growth
             store_in_item(self.buckets, index, self.at_slot + 1, 2, self.at_end - self.at_entry)
 
@@ -350,7 +350,7 @@ class PackedTable:
         if expire_ms != 0:
             store_in_item(self.buckets, self.at_bucket, at, EXPIRE_BYTES, expire_ms)
             if not covered:
-                self.note_expire(self.at_bucket, expire_ms)
+                self.record_expire(self.at_bucket, expire_ms)
 
     def set_found_extra(self, value: i64) -> None:
         """Change only the extra bytes of the entry found last."""
@@ -366,7 +366,7 @@ class PackedTable:
             self.release(reference_before(self.buckets[index], self.at_payload))
         between = cut(self.buckets[index], self.at_slot + DIRECTORY_SLOT_BYTES, self.at_entry)
         splice_item(self.buckets, index, self.at_slot, self.at_end, between)
-        self.note_growth(index, self.at_entry - self.at_end - DIRECTORY_SLOT_BYTES)
+        self.record_growth(index, self.at_entry - self.at_end - DIRECTORY_SLOT_BYTES)
         self.at_key = None
         self.count -= 1
         if self.at_expire != 0:
@@ -459,14 +459,14 @@ class PackedTable:
 
     # -- growing and shrinking ----------------------------------------------------------------------------
 
-    def note_growth(self, index: i64, growth: i64) -> None:
+    def record_growth(self, index: i64, growth: i64) -> None:
         size: i64 = len(self.buckets[index])
         self.bytes_used += heap_bytes(size) - heap_bytes(size - growth)
 
     def set_bucket(self, index: i64, data: bytes) -> None:
         old: i64 = len(self.buckets[index])
         self.buckets[index] = data
-        self.note_growth(index, i64(len(data)) - old)
+        self.record_growth(index, i64(len(data)) - old)
         self.at_key = None
 
     def key_at(self, bucket: bytes, entry: i64) -> bytes:
@@ -529,7 +529,7 @@ class PackedTable:
 
     # -- expire times -------------------------------------------------------------------------------------
 
-    def note_expire(self, index: i64, expire_ms: i64) -> None:
+    def record_expire(self, index: i64, expire_ms: i64) -> None:
         if not self.tracks_expires:
             self.tracks_expires = True
             n: i64 = len(self.buckets)
@@ -571,22 +571,22 @@ class PackedTable:
     def bucket_count(self) -> i64:
         return len(self.buckets)
 
-    def note_first(self, index: i64) -> bool:
+    def cursor_to_first(self, index: i64) -> bool:
         """Leave the first entry of bucket `index` in the at_ fields; False where it is empty."""
-        return self.note_slot(index, 0, len(lent(self.buckets[index])))
+        return self.cursor_to_slot(index, 0, len(lent(self.buckets[index])))
 
-    def note_next(self) -> bool:
+    def cursor_to_next(self) -> bool:
         """Move the at_ fields on to the next entry of the same bucket; False at its end."""
-        return self.note_slot(self.at_bucket, self.at_slot + DIRECTORY_SLOT_BYTES, self.at_entry)
+        return self.cursor_to_slot(self.at_bucket, self.at_slot + DIRECTORY_SLOT_BYTES, self.at_entry)
 
-    def note_slot(self, index: i64, slot: i64, end: i64) -> bool:
+    def cursor_to_slot(self, index: i64, slot: i64, end: i64) -> bool:
         """Leave the entry with that slot and end in the at_ fields; False behind the directory."""
         if slot >= end:
             return False
         self.at_key = None
         self.at_bucket = index
         entry: i64 = end - load(self.buckets[index], slot + 1, 2)
-        self.note_entry(lent(self.buckets[index]), slot, entry, end)
+        self.set_cursor(lent(self.buckets[index]), slot, entry, end)
         return True
 
     def found_key(self) -> bytes:

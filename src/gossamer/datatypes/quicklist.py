@@ -107,11 +107,11 @@ class Quicklist:
             self.first = room
         self.first -= 1
         self.nodes[self.first] = node
-        self.note_added(node)
+        self.record_added(node)
 
     def add_last_node(self, node: Node) -> None:
         self.nodes.append(node)
-        self.note_added(node)
+        self.record_added(node)
 
     def add_node(self, at: i64, node: Node) -> None:
         """Put a node at `nodes[at]`."""
@@ -119,9 +119,9 @@ class Quicklist:
             self.add_first_node(node)
         else:
             self.nodes.insert(at, node)
-            self.note_added(node)
+            self.record_added(node)
 
-    def note_added(self, node: Node) -> None:
+    def record_added(self, node: Node) -> None:
         self.length += node.count
         self.nodes_bytes += node.size
 
@@ -241,7 +241,7 @@ class Quicklist:
         if len(self.front) == 0:
             self.open_front(node)
         element = self.front.pop()
-        self.note_popped(node, element)
+        self.record_popped(node, element)
         if node.count == 0:
             self.drop_nodes(self.first, self.first + 1)
         return element
@@ -256,12 +256,12 @@ class Quicklist:
         if len(self.back) == 0:
             self.open_back(node)
         element = self.back.pop()
-        self.note_popped(node, element)
+        self.record_popped(node, element)
         if node.count == 0:
             self.drop_nodes(last, last + 1)
         return element
 
-    def note_popped(self, node: Node, element: bytes) -> None:
+    def record_popped(self, node: Node, element: bytes) -> None:
         entry: i64 = listpack.encoded_size(element)
         node.count -= 1
         node.size -= entry
@@ -287,7 +287,7 @@ class Quicklist:
             pos += listpack.entry_bytes(lp, pos)
             n += 1
         node.data = listpack.delete_at(lp, listpack.HEADER_BYTES, n)
-        self.note_opened(node, len(lp) - len(node.data), taken)
+        self.record_opened(node, len(lp) - len(node.data), taken)
         taken.reverse()
         self.front = taken
 
@@ -309,11 +309,11 @@ class Quicklist:
             taken.append(listpack.element_at(lp, pos))
             n += 1
         node.data = listpack.delete_at(lp, pos, n)
-        self.note_opened(node, len(lp) - len(node.data), taken)
+        self.record_opened(node, len(lp) - len(node.data), taken)
         taken.reverse()
         self.back = taken
 
-    def note_opened(self, node: Node, entries_bytes: i64, taken: list[bytes]) -> None:
+    def record_opened(self, node: Node, entries_bytes: i64, taken: list[bytes]) -> None:
         """Correct the node's size where a foreign writer had encoded the taken entries in another way."""
         for element in taken:
             entries_bytes -= listpack.encoded_size(element)

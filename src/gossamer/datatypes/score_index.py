@@ -172,9 +172,9 @@ class Page:
 
     def set_chunk(self, at: i64, chunk: bytes, count: i64) -> None:
         self.chunks[at] = in_heap(chunk)
-        self.note_chunk(at, count)
+        self.record_chunk(at, count)
 
-    def note_chunk(self, at: i64, count: i64) -> None:
+    def record_chunk(self, at: i64, count: i64) -> None:
         self.total += count - i64(self.counts[at])
         self.scores[at] = read_f64_le(lent(self.chunks[at]), 0)
         self.counts[at] = u8(count)
@@ -563,7 +563,7 @@ class ScoreIndex:
             self._drop_chunk(number, at)
             return
         splice_item(page.chunks, at, begin, end, b"")
-        page.note_chunk(at, count)
+        page.record_chunk(at, count)
         if count < SMALL_CHUNK_ENTRIES:
             if not self._join_chunks(number, at):
                 self._join_chunks(number, at - 1)

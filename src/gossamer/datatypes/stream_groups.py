@@ -240,7 +240,7 @@ class ConsumerGroup:
             entry.consumer_number = consumer.number
             consumer.pending.put(stream_id)
         self.pending.put(entry.row(stream_id))
-        self._note_delivery(stream_id, entry.delivery_time_ms)
+        self._record_delivery(stream_id, entry.delivery_time_ms)
 
     def deliver(self, stream_id: bytes, consumer: Consumer, now_ms: i64) -> None:
         """Make an entry pending for the consumer that gets it, with a delivery count of 1."""
@@ -251,9 +251,9 @@ class ConsumerGroup:
                 self._disown(stream_id, known)
         pending.put(PendingEntry(now_ms, 1, consumer.number).row(stream_id))
         consumer.pending.put(stream_id)
-        self._note_delivery(stream_id, now_ms)
+        self._record_delivery(stream_id, now_ms)
 
-    def _note_delivery(self, stream_id: bytes, time_ms: i64) -> None:
+    def _record_delivery(self, stream_id: bytes, time_ms: i64) -> None:
         heap = self.deliveries
         if heap is not None:
             heappush(heap, (int(time_ms), stream_id))

@@ -47,7 +47,7 @@ class Acknowledgements:
         """1 if this server has the client's writes on its disk, else 0."""
         return 1 if self.backends.durability.durable_bytes() >= self.writer(client).last_write else 0
 
-    def note_write(self, client: Client) -> None:
+    def record_write(self, client: Client) -> None:
         """AOF and replicas were sent what the client wrote: remember up to where."""
         client.last_write = self.backends.durability.fed_bytes()
         client.last_offset = self.backends.replication.offset()

@@ -99,17 +99,17 @@ class Calls:
         if logs.measures_commands:
             record_latency(command, elapsed_us)
         if elapsed_us >= logs.slow.watch_above:
-            logs.note_slow(client, command, argv, elapsed_us)
+            logs.record_slow(client, command, argv, elapsed_us)
         replied: i64 = i64(len(reply.out)) - mark + reply.attached_bytes
         if replied > 0 and reply.out[mark] == ERROR_MARK:
             command.failed_calls += 1
-            self.statistics.note_error(reply.out, mark)
+            self.statistics.record_error(reply.out, mark)
         if replied >= logs.large_replies.watch_above:
-            logs.note_in(logs.large_replies, client, command, argv, replied)
+            logs.record_in(logs.large_replies, client, command, argv, replied)
         if self.server_flags.bits & (SERVER_SLOT_STATS | SERVER_HOT_KEYS):
             self.meter(client, command, argv, elapsed_us, replied)
         if client.flags & CLIENT_LARGE_REQUEST and loop_state.depth == 0:
-            logs.note_in(logs.large_requests, client, command, argv, wire_bytes(argv))
+            logs.record_in(logs.large_requests, client, command, argv, wire_bytes(argv))
         if client.flags & CLIENT_TRACKING:
             self.tracking.after_call(client, command, argv)
         effects = self.effects
@@ -125,9 +125,9 @@ class Calls:
             and self.loop_state.depth == 0
             and self.backends.cluster is not None
         ):
-            self.backends.cluster.note_cost(client, command, argv, elapsed_us, replied)
+            self.backends.cluster.record_cost(client, command, argv, elapsed_us, replied)
         if self.server_flags.bits & SERVER_HOT_KEYS and self.logs.hot_keys is not None:
-            self.logs.hot_keys.note(client, command, argv, elapsed_us, replied)
+            self.logs.hot_keys.record(client, command, argv, elapsed_us, replied)
 
     def answer_bug(self, client: Client, command: Command, mark: i64, bug: Exception) -> None:
         """A command's bug costs its client the reply."""
@@ -156,7 +156,7 @@ class Calls:
             if wrote and self.loop_state.depth == 0 and not effects.waiting:
                 for feed in effects.feeds:
                     feed.feed(db_index, argv)
-                self.acknowledgements.note_write(client)
+                self.acknowledgements.record_write(client)
                 return
         else:
             client.propagated = None
@@ -169,4 +169,4 @@ class Calls:
             effects.add(db_index, argv)
         if self.loop_state.depth == 0:
             effects.flush(len(effects.waiting) > 1 and argv[0].lower() not in TOUCHING_ARBITRARY_KEYS)
-            self.acknowledgements.note_write(client)
+            self.acknowledgements.record_write(client)

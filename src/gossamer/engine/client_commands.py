@@ -99,7 +99,7 @@ def client_reply(client: Caller, argv: list[bytes]) -> None:
 
 def client_no_evict(client: Caller, argv: list[bytes]) -> None:
     client.no_evict = parse_switch(argv[2])
-    client.engine.client_memory.note(client)
+    client.engine.client_memory.update(client)
     client.reply.ok()
 
 

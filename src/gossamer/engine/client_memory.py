@@ -71,9 +71,9 @@ class ClientMemory:
 
     def recount(self) -> None:
         for client in self.clients.values():
-            self.note(client)
+            self.update(client)
 
-    def note(self, client: Client) -> None:
+    def update(self, client: Client) -> None:
         """The client's buffers may have changed."""
         if client.closed or client.is_dropped or client.client_id == 0:
             self.forget(client)
@@ -88,7 +88,7 @@ class ClientMemory:
     def before_eviction(self, client: Client) -> None:
         """A request is about to run. The requests before it may have turned the client's buffers into data."""
         if client.held_bytes > SMALL_CLIENT_BYTES:
-            self.note(client)
+            self.update(client)
 
     def is_evictable(self, client: Client) -> bool:
         return self.limit_bytes > 0 and not (client.no_evict or client.is_replica or client.brings_own_data)
@@ -103,7 +103,7 @@ class ClientMemory:
         self.held_bytes -= client.held_bytes
         client.held_bytes = 0
 
-    def note_growth(self, client: Client, more_bytes: i64) -> None:
+    def record_growth(self, client: Client, more_bytes: i64) -> None:
         """Inside a command, a client's output is about to grow: drop the largest clients, perhaps this one."""
         if not self.is_evictable(client):
             return

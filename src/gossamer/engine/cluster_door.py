@@ -30,7 +30,7 @@ class ClusterRouting:
     def run_arriving(self, client: Client, argv: list[bytes]) -> None:
         """Run what another node sends of slots that are to be this one's."""
 
-    def note_cost(
+    def record_cost(
         self, client: Client, command: Command, argv: list[bytes], elapsed_us: i64, replied: i64
     ) -> None:
         """A request has run: what it cost, and the bytes of its reply."""

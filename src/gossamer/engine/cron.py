@@ -71,7 +71,9 @@ class Cron:
             started_us: i64 = clock.now_us()
             next_ms = self.expire_cycle.slow()
             now_us: i64 = clock.now_us()
-            self.engine.logs.latency.note(b"expire-cycle", (now_us - started_us) // 1000, now_us // 1_000_000)
+            self.engine.logs.latency.record(
+                b"expire-cycle", (now_us - started_us) // 1000, now_us // 1_000_000
+            )
             return next_ms
         if self.engine.debug.active_expire and self.engine.is_replica:
             self.engine.own_expiring.sweep()

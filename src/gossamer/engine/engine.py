@@ -344,7 +344,7 @@ class Engine:
                 except Exception as bug:
                     self.survive("sending a reply", bug, client)
                 if memory.is_counting:
-                    memory.note(client)
+                    memory.update(client)
         if memory.total_bytes > memory.limit_bytes:
             memory.evict()
 
@@ -469,7 +469,7 @@ class Engine:
             client.queued_lacks |= ~flags
             client.queued_bytes += request_bytes(argv)
         if client.flags & CLIENT_LARGE_REQUEST:
-            self.logs.note_in(self.logs.large_requests, client, command, argv, wire_bytes(argv))
+            self.logs.record_in(self.logs.large_requests, client, command, argv, wire_bytes(argv))
         client.reply.simple(b"QUEUED")
 
     def follow_client_modes(self, client: Client) -> None:
@@ -500,7 +500,7 @@ class Engine:
             command.rejected_calls += 1
         mark: i64 = len(client.reply.out)
         client.reply.error(message)
-        self.statistics.note_error(client.reply.out, mark)
+        self.statistics.record_error(client.reply.out, mark)
 
     def discard_transaction(self, client: Client) -> None:
         """Leave MULTI: forget the queue and the watches."""

@@ -63,34 +63,34 @@ class KeyspaceEvents(KeyspaceListener):
         self.pubsub.subkey_event(self.state.notify_mask, event, key, fields, db_index)
 
     def on_modified(self, key: bytes, db_index: i64) -> None:
-        self.note_change(key, db_index)
+        self.record_change(key, db_index)
         if self.rooms.waiting_keys != 0:
-            self.rooms.note_modified(key, db_index)
+            self.rooms.record_modified(key, db_index)
 
     def on_overwritten(self, key: bytes, db_index: i64) -> None:
-        self.note_change(key, db_index)
+        self.record_change(key, db_index)
         if self.rooms.waiting_keys != 0:
-            self.rooms.note_overwritten(key, db_index)
+            self.rooms.record_overwritten(key, db_index)
 
-    def note_change(self, key: bytes, db_index: i64) -> None:
+    def record_change(self, key: bytes, db_index: i64) -> None:
         """Break watches, and tell clients that may have the key in a cache."""
         if self.own_expiring.is_on:
-            self.note_writer(key, db_index)
+            self.record_writer(key, db_index)
         if self.watches.count != 0:
             self.watches.touch(key, db_index)
         if self.tracking.active:
             self.tracking.invalidate(key)
         if self.modules.active:
-            self.modules.note_change(key, db_index)
+            self.modules.record_change(key, db_index)
 
     def on_state_needed(self, state_class: Lazy) -> None:
         self.modules.need(state_class)
 
-    def note_writer(self, key: bytes, db_index: i64) -> None:
+    def record_writer(self, key: bytes, db_index: i64) -> None:
         """Note whether a client or the primary wrote a key: a replica expires only what its own clients wrote."""
         running = self.loop_state.running
         if running is not None:
-            self.own_expiring.note_written(key, db_index, not running.brings_own_data)
+            self.own_expiring.record_written(key, db_index, not running.brings_own_data)
 
     def on_removed_by_server(self, key: bytes, db_index: i64, evicted: bool) -> None:
         if self.effects.feeds:
@@ -114,11 +114,11 @@ class KeyspaceEvents(KeyspaceListener):
             self.effects.flush(False)
 
     def on_removal_timed(self, event: bytes, elapsed_us: i64) -> None:
-        self.latency.note(event, elapsed_us // 1000, self.state.now_ms // 1000)
+        self.latency.record(event, elapsed_us // 1000, self.state.now_ms // 1000)
 
     def on_ready(self, key: bytes, db_index: i64) -> None:
         if self.rooms.waiting_keys != 0:
-            self.rooms.note_modified(key, db_index)
+            self.rooms.record_modified(key, db_index)
 
     def wants_effects(self) -> bool:
         return bool(self.effects.feeds)
@@ -132,7 +132,7 @@ class KeyspaceEvents(KeyspaceListener):
         tracking = self.tracking
         tracking.flush_due = tracking.tracking_clients != 0 or len(tracking.table) > 0
         if self.rooms.waiting_keys != 0:
-            self.rooms.note_database_changed(db_index)
+            self.rooms.record_database_changed(db_index)
         if self.watches.count != 0:
             self.watches.touch_all(db_index, -1)
 
@@ -142,5 +142,5 @@ class KeyspaceEvents(KeyspaceListener):
             self.watches.touch_all(second, first)
 
     def on_swapped(self, first: i64, second: i64) -> None:
-        self.rooms.note_database_changed(first)
-        self.rooms.note_database_changed(second)
+        self.rooms.record_database_changed(first)
+        self.rooms.record_database_changed(second)

@@ -28,7 +28,7 @@ class MemoryAccount:
         self.scripts_kept_bytes: i64 = 0  # what was left of them after the last garbage collection
         self.lazyfree_bytes: i64 = 0
 
-    def note_startup(self, resident_bytes: int) -> None:
+    def record_startup(self, resident_bytes: int) -> None:
         """The server is ready and empty: its process takes this much memory now."""
         self.program_bytes = resident_bytes
         self.startup_bytes = self.engine.keyspace.used_bytes()

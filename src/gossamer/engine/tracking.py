@@ -58,7 +58,7 @@ class Tracking:
         self.changed: dict[bytes, dict[bytes, Client | None]] = {}  # prefix -> key -> who changed it last
         self.flush_due: bool = False  # a database was emptied
 
-    def note_whether_active(self) -> None:
+    def update_active(self) -> None:
         self.active = bool(self.table) or bool(self.prefixes)
 
     # -- who tracks ---------------------------------------------------------------------------------------
@@ -81,7 +81,7 @@ class Tracking:
                     self.prefixes[prefix] = {}
                     self.prefix_lengths[len(prefix)] = self.prefix_lengths.get(len(prefix), 0) + 1
                 self.prefixes[prefix][client] = None
-        self.note_whether_active()
+        self.update_active()
 
     def disable(self, client: Client) -> None:
         """The client tracks no longer. Its entries in the table are dropped when their keys change."""
@@ -101,7 +101,7 @@ class Tracking:
         client.tracking = None
         client.set_tracking_flag(False)
         self.tracking_clients -= 1
-        self.note_whether_active()
+        self.update_active()
 
     # -- what is tracked ----------------------------------------------------------------------------------
 
@@ -178,7 +178,7 @@ class Tracking:
             if not keys:
                 del self.by_slot[slot]
         self.items -= i64(len(readers))
-        self.note_whether_active()
+        self.update_active()
         for client_id in readers:
             client = self.clients.get(client_id)
             if client is None:
@@ -203,7 +203,7 @@ class Tracking:
         if self.by_slot is not None:
             self.by_slot = {}
         self.items = 0
-        self.note_whether_active()
+        self.update_active()
         for client in list(self.clients.values()):
             state = client.tracking
             if state is not None:

@@ -148,7 +148,7 @@ class Waiting:
         client.drop_unwanted_reply(mark)
         client.last_interaction_us = self.loop_state.now_us
         elapsed_us: i64 = self.loop_state.clock.now_us() - started_us
-        calls.logs.note_served(client, command, elapsed_us)
+        calls.logs.record_served(client, command, elapsed_us)
         calls.meter(client, command, argv, elapsed_us, i64(len(client.reply.out)) - mark)
         if client.propagated is not None or (effects.feeds and (wrote or effects.waiting)):
             calls.collect_effects(client, argv, wrote)
@@ -167,14 +167,14 @@ class Waiting:
                 function(client, argv)
             else:
                 client.reply.error(refusal)
-                self.calls.statistics.note_error(client.reply.out, mark)
+                self.calls.statistics.record_error(client.reply.out, mark)
                 command.rejected_calls += 1
                 if command.calls > 0:
                     command.calls -= 1  # it was counted when it began to wait
         except CommandError as error:
             client.reply.out.truncate(mark)
             client.reply.error(error.message)
-            self.calls.statistics.note_error(client.reply.out, mark)
+            self.calls.statistics.record_error(client.reply.out, mark)
             command.failed_calls += 1
             client.block_keys = None
         except Exception as bug:
@@ -213,7 +213,7 @@ class Waiting:
         mark: i64 = len(client.reply.out)
         if error is not None:
             client.reply.error(error)
-            self.calls.statistics.note_error(client.reply.out, mark)
+            self.calls.statistics.record_error(client.reply.out, mark)
             if client.limits.compat.unblocking_is_rejection:
                 command.rejected_calls += 1
             else:
@@ -221,7 +221,7 @@ class Waiting:
         elif not self.acknowledgements.answer(client, command):
             client.reply.null_array()
         if client.limits.compat.since_72:
-            self.calls.logs.note_served(client, command, 0)
+            self.calls.logs.record_served(client, command, 0)
         client.drop_unwanted_reply(mark)
         self.let_go(client)
 

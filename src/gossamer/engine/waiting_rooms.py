@@ -134,7 +134,7 @@ class WaitingRooms:
         """The number of keys whose waiting clients are woken as well when the key is gone."""
         return sum([1 for room in self.waiting for line in room.values() if line.group_readers > 0])
 
-    def note_modified(self, key: bytes, db_index: i64) -> None:
+    def record_modified(self, key: bytes, db_index: i64) -> None:
         """A key changed. If a client waits for it, serve_ready() will run its command again."""
         if self.waiting_keys == 0 or key not in self.waiting[db_index]:
             return
@@ -143,16 +143,16 @@ class WaitingRooms:
             self.ready_set.add(mark)
             self.ready.append(mark)
 
-    def note_overwritten(self, key: bytes, db_index: i64) -> None:
+    def record_overwritten(self, key: bytes, db_index: i64) -> None:
         """A key got another value: clients that wait for a group of the old stream must hear that it is gone."""
         line = self.waiting[db_index].get(key)
         if line is not None and line.group_readers > 0:
-            self.note_modified(key, db_index)
+            self.record_modified(key, db_index)
 
-    def note_database_changed(self, db_index: i64) -> None:
+    def record_database_changed(self, db_index: i64) -> None:
         """All keys of a database may have changed (SWAPDB)."""
         for key in self.waiting[db_index]:
-            self.note_modified(key, db_index)
+            self.record_modified(key, db_index)
 
     def drop_old_deadlines(self) -> None:
         """Drop the deadlines of waits that have ended but stand below an earlier deadline in the heap."""

@@ -359,7 +359,7 @@ class Database(Storage):
             return self.found_buffer()
         buffer = StringBuffer(table.found_payload())
         self.keep_access()
-        self.note_held(key, buffer, table.replace_found_object(KIND_OBJECT, buffer, table.at_expire))
+        self.record_held(key, buffer, table.replace_found_object(KIND_OBJECT, buffer, table.at_expire))
         return buffer
 
     def store(self, key: bytes, value: Value) -> None:

@@ -237,12 +237,12 @@ class Evictor:
         table = database.table
         volatile: bool = policy & POLICY_VOLATILE != 0
         n: i64 = 0
-        there: bool = table.note_first(index)
+        there: bool = table.cursor_to_first(index)
         while there:
             if not volatile or table.at_expire != 0:
                 self.offer_found(database, self.score_found(database, policy))
                 n += 1
-            there = table.note_next()
+            there = table.cursor_to_next()
         if volatile and n == 0:
             table.earliest[index] = NEVER  # what expired from here is gone: pass by next time
         return n

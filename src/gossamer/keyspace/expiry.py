@@ -95,10 +95,10 @@ class ExpireCycle:
         for index, key in self.spared:
             database = self.keyspace.databases[index]
             if database.locate(key) and database.table.at_expire != 0:
-                database.table.note_expire(database.table.at_bucket, database.table.at_expire)
+                database.table.record_expire(database.table.at_bucket, database.table.at_expire)
             hashes = database.timed_hashes.hashes
             if hashes is not None and hashes.find(key):
-                hashes.note_expire(hashes.at_bucket, hashes.at_expire)
+                hashes.record_expire(hashes.at_bucket, hashes.at_expire)
         self.spared.clear()
 
     def spares(self, database: Database, key: bytes) -> bool:
@@ -138,7 +138,7 @@ class ExpireCycle:
             removed += i64(len(due))
             self.remove(database)
             in_time = self.clock.now_us() < until_us
-        self.note_stale(removed, expiring)
+        self.record_stale(removed, expiring)
         return not unfinished
 
     def sweep_fields(self, database: Database, until_us: i64) -> bool:
@@ -177,7 +177,7 @@ class ExpireCycle:
                     database.state.expired_keys_active += 1
             self.due.clear()
 
-    def note_stale(self, removed: i64, expiring: i64) -> None:
+    def record_stale(self, removed: i64, expiring: i64) -> None:
         """Keep the running estimate of how many keys with an expire time are due but still there."""
         if expiring > 0:
             state = self.keyspace.state

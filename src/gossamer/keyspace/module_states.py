@@ -134,7 +134,7 @@ class ModuleStates:
                 return True
         return len(self.needed) > 0
 
-    def note_change(self, key: bytes, db_index: i64) -> None:
+    def record_change(self, key: bytes, db_index: i64) -> None:
         if not self.is_watched():
             return
         if db_index != self.changes_db:

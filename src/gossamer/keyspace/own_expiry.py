@@ -32,7 +32,7 @@ class OwnExpiringKeys:
         self.tracked: dict[tuple[int, bytes], bool] = {}
         self.round: list[tuple[int, bytes]] = []  # of the tracked, that this round has still to look at
 
-    def note_written(self, key: bytes, db_index: i64, by_client: bool) -> None:
+    def record_written(self, key: bytes, db_index: i64, by_client: bool) -> None:
         """Somebody wrote this key: a client, or the primary."""
         place = (int(db_index), key)
         if by_client:

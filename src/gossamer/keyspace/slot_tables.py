@@ -47,7 +47,7 @@ class SlotTables:
         self.entered_expires: i64 = 0
         self.entered_bytes: i64 = 0
         self.next_table: i64 = 0  # of `all`: where the sweep for due keys goes on
-        self.note_sums()
+        self.record_sums()
 
     def enter(self, table: PackedTable) -> PackedTable:
         """Let that table be the one that may change."""
@@ -55,10 +55,10 @@ class SlotTables:
         if left is not table:
             self.add_changes()
             self.entered = table
-            self.note_sums()
+            self.record_sums()
         return table
 
-    def note_sums(self) -> None:
+    def record_sums(self) -> None:
         table = self.entered
         self.entered_count = table.count
         self.entered_expires = table.expires_count
@@ -70,7 +70,7 @@ class SlotTables:
         self.count += table.count - self.entered_count
         self.expires += table.expires_count - self.entered_expires
         self.bytes += table.bytes_used - self.entered_bytes
-        self.note_sums()
+        self.record_sums()
 
     def table_of(self, slot: i64) -> PackedTable:
         """The table of a slot, entered; made where there was none."""
@@ -111,11 +111,11 @@ class SlotTables:
         buckets: i64 = old.bucket_count()
         bucket: i64 = 0
         while bucket < buckets:
-            there: bool = old.note_first(bucket)
+            there: bool = old.cursor_to_first(bucket)
             while there:
                 key = old.found_key()
                 move_found(old, key, self.enter(self.tables[key_slot(key)]))
-                there = old.note_next()
+                there = old.cursor_to_next()
             bucket += 1
         self.add_changes()
         self.all.remove(old)

@@ -88,7 +88,7 @@ class KeyspaceState:
         """Whether the running command was already accepted elsewhere: by a primary, an import source or an AOF."""
         return not (self.expires_now or self.hides_expired)
 
-    def note_unnamed_write(self, db_index: i64, key: bytes) -> None:
+    def record_unnamed_write(self, db_index: i64, key: bytes) -> None:
         for places in self.unnamed_writes:
             places.add((int(db_index), key))
 

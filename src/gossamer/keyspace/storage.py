@@ -206,7 +206,7 @@ class Storage:
         assert value.ref < 0, "a held value belongs to one key"
         kind, packed = self.encoded(value)
         if kind == KIND_OBJECT:
-            self.note_held(key, value, self.table.insert_object(key, kind, value, expire_ms))
+            self.record_held(key, value, self.table.insert_object(key, kind, value, expire_ms))
         else:
             self.table.insert(key, kind, packed, expire_ms)
             if kind == KIND_HASH_TIMED:
@@ -230,7 +230,7 @@ class Storage:
         if kind == KIND_OBJECT or kind == KIND_ARRAY_PACKED or not same_kind:
             self.discard_found_value()
         if kind == KIND_OBJECT:
-            self.note_held(key, value, self.table.replace_found_object(kind, value, expire_ms))
+            self.record_held(key, value, self.table.replace_found_object(kind, value, expire_ms))
         else:
             self.table.replace_found(kind, packed, expire_ms)
             if kind == KIND_HASH_TIMED and same_kind and isinstance(value, Hash):
@@ -265,7 +265,7 @@ class Storage:
         self.values_bytes += now_bytes - value.accounted
         value.accounted = now_bytes
 
-    def note_held(self, key: bytes, value: Value, slot: i64) -> None:
+    def record_held(self, key: bytes, value: Value, slot: i64) -> None:
         value.ref = slot
         value.accounted = value.memory_bytes()
         self.values_bytes += value.accounted

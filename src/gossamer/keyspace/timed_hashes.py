@@ -45,7 +45,7 @@ class TimedHashes:
             self.hashes = PackedTable(0)
         if self.hashes.find(key):
             self.hashes.set_found_expire(check_ms)
-            self.hashes.note_expire(self.hashes.at_bucket, check_ms)  # a sweep reports a time only once
+            self.hashes.record_expire(self.hashes.at_bucket, check_ms)  # a sweep reports a time only once
         else:
             self.hashes.insert(key, KIND_STRING, b"", check_ms)
         value.scheduled_ms = check_ms

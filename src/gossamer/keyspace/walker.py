@@ -53,7 +53,7 @@ class Walker:
                 self.bucket = 0
             self.slot = 0
             self.end = len(lent(table.buckets[self.bucket]))
-        table.note_slot(self.bucket, self.slot, self.end)
+        table.cursor_to_slot(self.bucket, self.slot, self.end)
         self.slot += DIRECTORY_SLOT_BYTES
         self.end = table.at_entry
         self.key = table.found_key()

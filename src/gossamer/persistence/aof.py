@@ -226,7 +226,7 @@ class AppendOnlyFile(WriteFeed):
         if self.file is None:
             return
         if self.with_timestamps:
-            self.note_time()
+            self.record_time()
         self.out.write(_MULTI)
 
     def end(self) -> None:
@@ -238,7 +238,7 @@ class AppendOnlyFile(WriteFeed):
         if self.file is None:
             return
         if self.with_timestamps:
-            self.note_time()
+            self.record_time()
         self.select(db_index)
         write_request(self.out, argv)
 
@@ -247,7 +247,7 @@ class AppendOnlyFile(WriteFeed):
             self.database = db_index
             write_request(self.out, [_SELECT, b"%d" % db_index])
 
-    def note_time(self) -> None:
+    def record_time(self) -> None:
         """Write the time into the file, if the second has changed."""
         now_s: i64 = self.clock.unix_us() // 1_000_000
         if now_s > self.timestamp_s:
@@ -321,14 +321,14 @@ class AppendOnlyFile(WriteFeed):
         try:
             file.write(data)
         except OSError as error:
-            self.note_write_error(file, data, sums, error)
+            self.record_write_error(file, data, sums, error)
             return False
         if watched:
-            self.note_write_latency(since_us)
-        self.note_written(i64(len(data)), sums)
+            self.record_write_latency(since_us)
+        self.record_written(i64(len(data)), sums)
         return True
 
-    def note_write_latency(self, since_us: i64) -> None:
+    def record_write_latency(self, since_us: i64) -> None:
         """Tell the latency monitor how long a write took, and what may have slowed it down."""
         now_us: i64 = self.clock.now_us()
         latency_ms: i64 = (now_us - since_us) // 1000
@@ -337,10 +337,10 @@ class AppendOnlyFile(WriteFeed):
             reason = b"aof-write-pending-fsync"
         elif self.child_runs:
             reason = b"aof-write-active-child"
-        self.latency.note(reason, latency_ms, now_us // 1_000_000)
-        self.latency.note(b"aof-write", latency_ms, now_us // 1_000_000)
+        self.latency.record(reason, latency_ms, now_us // 1_000_000)
+        self.latency.record(b"aof-write", latency_ms, now_us // 1_000_000)
 
-    def note_written(self, size: i64, sums: ChecksumState) -> None:
+    def record_written(self, size: i64, sums: ChecksumState) -> None:
         self.written_bytes += size
         if self.rest:
             self.rest = b""
@@ -353,7 +353,7 @@ class AppendOnlyFile(WriteFeed):
             self.write_error = ""
             self.log.warning("AOF write error looks solved. The server can write again.")
 
-    def note_write_error(self, file: OutputFile, data: bytes, sums: ChecksumState, error: OSError) -> None:
+    def record_write_error(self, file: OutputFile, data: bytes, sums: ChecksumState, error: OSError) -> None:
         """Take back the part of a batch that was written, or remember what is left of it."""
         reason = error.strerror or str(error)
         now_s: i64 = self.clock.now_us() // 1_000_000
@@ -427,7 +427,7 @@ class AppendOnlyFile(WriteFeed):
         now_us: i64 = self.clock.now_us()
         self.last_sync_s = now_us // 1_000_000
         if self.policy == ALWAYS:
-            self.latency.note(b"aof-fsync-always", (now_us - since_us) // 1000, now_us // 1_000_000)
+            self.latency.record(b"aof-fsync-always", (now_us - since_us) // 1000, now_us // 1_000_000)
         return True
 
     def start_sync(self, file: OutputFile) -> None:

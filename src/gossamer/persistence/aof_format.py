@@ -197,7 +197,7 @@ class AofScanner:
             return NEED_MORE
         self.end_offset = self.origin + self.position
         if len(self.argv) == 1:
-            self._note_unit(self.argv[0])
+            self._record_unit(self.argv[0])
         if self.unit_start < 0:
             self.complete_end = self.end_offset
         return COMMAND
@@ -289,7 +289,7 @@ class AofScanner:
         self.remaining = remaining
         return remaining == 0
 
-    def _note_unit(self, name: bytes) -> None:
+    def _record_unit(self, name: bytes) -> None:
         """A command of one word: it may be MULTI or EXEC."""
         size: i64 = len(name)
         if size == 5 and self.unit_start < 0 and name.lower() == b"multi":

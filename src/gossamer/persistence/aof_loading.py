@@ -434,7 +434,7 @@ class AofLoading:
                 if limits.key_load_delay_us != 0:
                     self.engine.state.delay(limits.key_load_delay_us)
             elif kind == OTHER_ANNOTATION:
-                self.note_history(scanner.annotation)
+                self.record_history(scanner.annotation)
             elif kind == NEED_MORE:
                 data = file.read(READ_BYTES)
                 if not data:
@@ -443,7 +443,7 @@ class AofLoading:
                 scanner.feed(data)
         return False
 
-    def note_history(self, line: bytes) -> None:
+    def record_history(self, line: bytes) -> None:
         if line.startswith(HISTORY_MARK):
             self.history = line.removeprefix(HISTORY_MARK).strip()
             self.history_offset = b""

@@ -360,10 +360,10 @@ class Rewrites:
         self.catching_up = False
         self.since_s = -1
         self.log.warning(f"Can't rewrite append only file in background: {reason}")
-        self.note_failure()
+        self.record_failure()
         return False
 
-    def note_failure(self) -> None:
+    def record_failure(self) -> None:
         """Remember it; after three in a row the next attempts of the server's own wait longer and longer."""
         self.last_ok = False
         self.failures += 1
@@ -426,7 +426,7 @@ class Rewrites:
             except OSError as error:
                 self.log.warning(f"Error putting the rewritten AOF in place: {error.strerror or error}")
                 self.remove_quietly(temporary)
-                self.note_failure()
+                self.record_failure()
                 return
             self.last_ok = True
             self.failures = 0
@@ -439,7 +439,7 @@ class Rewrites:
             self.log.warning(f"Background AOF rewrite terminated by signal {-status}")
         self.remove_quietly(temporary)
         if status != CALLED_OFF or self.state == FIRST_REWRITE:
-            self.note_failure()
+            self.record_failure()
 
     def install_base(self, temporary: str) -> None:
         """Put the new base in its place. Raises OSError, and then the old list counts."""
@@ -449,10 +449,10 @@ class Rewrites:
         latency = self.aof.latency
         since_us: i64 = self.clock.now_us()
         disk.rename(temporary, self.path(name))
-        latency.note_span(b"aof-rename", since_us, self.clock.now_us())
+        latency.record_span(b"aof-rename", since_us, self.clock.now_us())
         since_us = self.clock.now_us()
         base_bytes = self.size_of(self.path(name))
-        latency.note_span(b"aof-fstat", since_us, self.clock.now_us())
+        latency.record_span(b"aof-fstat", since_us, self.clock.now_us())
         if self.state == FIRST_REWRITE:
             if not self.aof.sync_all():
                 raise OSError(5, "the increment cannot be written")

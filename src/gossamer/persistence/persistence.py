@@ -219,7 +219,7 @@ class Persistence:
         except LoadingFailed as refusal:
             self.fail(str(refusal))
             return -1
-        self.snapshots.note_loaded(loading.report)
+        self.snapshots.record_loaded(loading.report)
         self.loaded_aux = loading.history_aux()
         self.begin_appending(loading.current_bytes, loading)
         if self.rewrites_at_start and self.rewrites.is_due() and self.rewrites.start():
@@ -271,7 +271,7 @@ class Persistence:
             return -1
         loading.close()
         report = loading.report()
-        self.snapshots.note_loaded(report)
+        self.snapshots.record_loaded(report)
         self.loaded_aux = report.aux
         self.engine.state.dirty = 0
         elapsed_s = (self.engine.clock.now_us() - self.loading_since_us) / 1_000_000
@@ -321,7 +321,7 @@ class Persistence:
                 self.show_life,
             )
             if loaded is not None:
-                self.snapshots.note_loaded(loaded.report())
+                self.snapshots.record_loaded(loaded.report())
                 if flush:
                     engine.functions.clear()
                 for code in loaded.target.functions:
@@ -353,7 +353,7 @@ class Persistence:
         except AofLoadError as error:
             self.log.warning(str(error))
             return b"ERR Error trying to load the AOF files, check server logs."
-        self.snapshots.note_loaded(loading.report)
+        self.snapshots.record_loaded(loading.report)
         self.log.notice("Append Only File loaded by DEBUG LOADAOF")
         return None
 

@@ -204,7 +204,7 @@ class SnapshotContent:
         while walker.next():
             self.keys_written += 1
             if self.keys_written % TOLD_EACH_KEYS == 1 and self.processes is not None:
-                self.processes.note_written(self.keys_written)
+                self.processes.record_written(self.keys_written)
             expire: i64 = walker.expire_ms if walker.expire_ms != 0 else -1
             idle: i64 = -1
             frequency: i64 = -1
@@ -305,7 +305,7 @@ class Snapshots(SnapshotBackend):
         """Remove what a child left that was killed; with a large file that takes time."""
         since_us: i64 = self.clock.now_us()
         self.remove_temporary(temporary)
-        self.latency.note_span(b"rdb-unlink-temp-file", since_us, self.clock.now_us())
+        self.latency.record_span(b"rdb-unlink-temp-file", since_us, self.clock.now_us())
 
     def remove_temporary(self, temporary: str) -> None:
         try:
@@ -320,17 +320,17 @@ class Snapshots(SnapshotBackend):
         self.saves += 1
         if not self.write_file(temporary_name(self.processes.own_id())):
             return False
-        self.note_success(dirty)
+        self.record_success(dirty)
         return True
 
-    def note_success(self, dirty: i64) -> None:
+    def record_success(self, dirty: i64) -> None:
         """A snapshot that holds so many of the changes is on the disk."""
         self.content.keyspace.state.dirty -= dirty
         self.last_save_s = self.now_s()
         self.last_background_ok = True
         self.consecutive_failures = 0
 
-    def note_loaded(self, report: LoadReport) -> None:
+    def record_loaded(self, report: LoadReport) -> None:
         """What a file held that was loaded last."""
         self.load_warnings = report.warnings
         for warning in report.warnings:
@@ -376,7 +376,7 @@ class Snapshots(SnapshotBackend):
         """The child has ended."""
         if status == 0:
             self.log.notice("Background saving terminated with success")
-            self.note_success(self.dirty_at_start)
+            self.record_success(self.dirty_at_start)
         elif status > 0:
             self.log.warning("Background saving error")
             self.last_background_ok = False

@@ -220,7 +220,7 @@ def _write_expiring(output: Output, table: PackedTable) -> None:
     buckets: i64 = len(table.buckets)
     index: i64 = 0
     while index < buckets:
-        there: bool = table.note_first(index)
+        there: bool = table.cursor_to_first(index)
         while there:
             expire_ms = table.at_expire
             if not is_valkey:
@@ -229,7 +229,7 @@ def _write_expiring(output: Output, table: PackedTable) -> None:
             output.string(table.found_payload())
             if is_valkey:
                 output.int64(-1 if expire_ms == 0 else expire_ms)
-            there = table.note_next()
+            there = table.cursor_to_next()
         output.flush_if_large()
         index += 1
 
@@ -242,12 +242,12 @@ def _without_expiry(value: Hash, now_ms: i64) -> Hash:
     buckets: i64 = len(table.buckets)
     index: i64 = 0
     while index < buckets:
-        there: bool = table.note_first(index)
+        there: bool = table.cursor_to_first(index)
         while there:
             if table.at_expire == 0 or table.at_expire > now_ms:
                 flat.append(table.found_key())
                 flat.append(table.found_payload())
-            there = table.note_next()
+            there = table.cursor_to_next()
         index += 1
     return Hash.from_pairs(flat, value.limits)
 

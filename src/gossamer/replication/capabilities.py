@@ -80,7 +80,7 @@ class Capabilities:
                 return requirement
         return b""
 
-    def note_in_data(self, requirement: bytes) -> None:
+    def record_in_data(self, requirement: bytes) -> None:
         self.in_data[requirement] = self.engine.loop_state.now_us + SNAPSHOT_RETRY_US
 
     def refusal(self, replicas: list[Replica], command: Command, argv: list[bytes]) -> bytes | None:

@@ -39,11 +39,11 @@ class ReplicaHealth:
             self.sync_error = ""
             self.save()
 
-    def note_divergence(self, reason: str) -> None:
+    def record_divergence(self, reason: str) -> None:
         self.divergence = reason
         self.save()
 
-    def note_sync_error(self, reason: str) -> None:
+    def record_sync_error(self, reason: str) -> None:
         self.sync_error = reason
         self.save()
 
@@ -96,7 +96,7 @@ class ReplicaHealth:
         self.pause_us = 0
         self.retry_at_us = 0
 
-    def note_connected(self, now_us: i64) -> None:
+    def record_connected(self, now_us: i64) -> None:
         if now_us - self.retry_at_us > LONGEST_PAUSE_US:
             self.reset_pause()
 

@@ -271,7 +271,7 @@ class IncomingSnapshot(LinkBackend):
                 return -1
             snapshot = self.keep_file()
         except (CorruptError, CommandError, OSError) as error:
-            self.note_failure(error)
+            self.record_failure(error)
             self.log.warning("Failed trying to load the MASTER synchronization DB: the old data set is kept")
             self.close_file()
             self.link.snapshot_loaded(False, 0)
@@ -281,12 +281,12 @@ class IncomingSnapshot(LinkBackend):
         self.load_from(snapshot, self.engine.keyspace)
         return -1
 
-    def note_failure(self, error: Exception) -> None:
+    def record_failure(self, error: Exception) -> None:
         """Log why a snapshot is not loaded. If its content is the cause, the next one is likely to fail too."""
         reason = printable(error.message) if isinstance(error, CommandError) else str(error)
         self.log.warning(f"Cannot load the snapshot of the primary: {reason}")
         if not isinstance(error, OSError):
-            self.link.health.note_sync_error(reason)
+            self.link.health.record_sync_error(reason)
             self.link.health.back_off(self.engine.loop_state.now_us)
 
     def keep_file(self) -> InputFile:
@@ -385,7 +385,7 @@ class IncomingSnapshot(LinkBackend):
             if not self.adopt(loading):
                 return 0
         except (CorruptError, CommandError, OSError) as error:
-            self.note_failure(error)
+            self.record_failure(error)
             self.end_loading("Failed trying to load the MASTER synchronization DB")
         finally:
             self.stepping = False
@@ -417,7 +417,7 @@ class IncomingSnapshot(LinkBackend):
                 engine.server_flags.set(SERVER_LOADING, True)
                 return False
         report = loading.report()
-        self.persistence.snapshots.note_loaded(report)
+        self.persistence.snapshots.record_loaded(report)
         if self.arriving is None:
             self.remove_sync_file()
         engine.state.dirty = 0
@@ -451,7 +451,7 @@ class IncomingSnapshot(LinkBackend):
             self.log.notice(problem)
             if self.replaced:
                 self.empty()
-                self.link.health.note_sync_error(self.link.health.sync_error or problem)
+                self.link.health.record_sync_error(self.link.health.sync_error or problem)
         self.engine.server_flags.set(SERVER_LOADING | SERVER_ASYNC_LOADING, False)
         self.replaced = False
         self.persistence.replacing = False

@@ -131,7 +131,7 @@ class IncomingStream:
                     break
                 if engine.server_flags.bits & SERVER_DISK_ERROR:
                     self.check_disk(argv)
-                self.stream.note_requirements(argv, self.read_offset() - parser.buffered_bytes())
+                self.stream.record_requirements(argv, self.read_offset() - parser.buffered_bytes())
                 errors: i64 = engine.statistics.error_replies
                 queued = client.queued
                 state.hides_expired = False
@@ -170,9 +170,9 @@ class IncomingStream:
                 stream.pass_on(piece[:left])
                 self.raw = [piece[left:]] + self.raw[taken:]
                 break
-        self.note_fed()
+        self.record_fed()
 
-    def note_fed(self) -> None:
+    def record_fed(self) -> None:
         """Remember which position of the append only file belongs to which offset, for FACK."""
         backend = self.engine.backends.durability
         if backend.is_on() and len(self.durable_pairs) < OLDEST_PAIRS:
@@ -212,15 +212,15 @@ class IncomingStream:
         reply = reader.next()
         is_exec: bool = argv[0].lower() == b"exec"
         if isinstance(reply, ErrorReply):
-            self.note_error(
+            self.record_error(
                 argv, reply.message, any([loses_data(each) for each in (queued if is_exec else [argv])])
             )
         elif is_exec and isinstance(reply, list):
             for request, item in zip(queued, reply, strict=True):
                 if isinstance(item, ErrorReply):
-                    self.note_error(request, item.message, loses_data(request))
+                    self.record_error(request, item.message, loses_data(request))
 
-    def note_error(self, argv: list[bytes], message: bytes, diverges: bool) -> None:
+    def record_error(self, argv: list[bytes], message: bytes, diverges: bool) -> None:
         """A command that succeeded on the primary has failed here."""
         engine = self.engine
         engine.statistics.unexpected_error_replies += 1

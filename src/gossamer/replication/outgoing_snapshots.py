@@ -213,7 +213,7 @@ class OutgoingSnapshots(TransferBackend):
         self.replicas.start_transfers()
 
     def refuse_receivers(self, receivers: list[Replica], requirement: bytes) -> None:
-        self.replicas.capabilities.note_in_data(requirement)
+        self.replicas.capabilities.record_in_data(requirement)
         for replica in receivers:
             self.log.warning(f"Cannot send the data set: {explanation(replica, requirement).decode()}")
             replica.version = 0  # an older one would not help
@@ -259,7 +259,7 @@ class OutgoingSnapshots(TransferBackend):
             if pipe is None:
                 return
             receivers = self.receivers()
-            if self.note_progress(receivers):
+            if self.record_progress(receivers):
                 pipe.watch(None)  # the end of each iteration looks again
                 return
             data = pipe.read(PIECE_BYTES)
@@ -283,7 +283,7 @@ class OutgoingSnapshots(TransferBackend):
         if pipe is not None:
             pipe.watch(self.on_pipe)
 
-    def note_progress(self, receivers: list[Replica]) -> bool:
+    def record_progress(self, receivers: list[Replica]) -> bool:
         """Note when each replica last took something; True if one of them has not taken everything yet."""
         waiting = False
         for replica in receivers:

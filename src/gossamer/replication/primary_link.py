@@ -346,7 +346,7 @@ class PrimaryLink:
         elif kind == b"+CONTINUE" and self.knows_history and self.is_sound_continuation(words):
             self.go_on(words[1] if len(words) > 1 and len(words[1]) == ID_BYTES else b"")
         elif line.startswith((b"-NOMASTERLINK", b"-LOADING")):
-            self.guard.note_postponed(line)
+            self.guard.record_postponed(line)
             self.log.notice(f"Master is currently unable to PSYNC but should be in the future: {text}")
             self.break_off("the primary cannot give the stream now")
         else:
@@ -477,7 +477,7 @@ class PrimaryLink:
         self.enter(CONNECTED)
         self.has_data = True
         self.health.recover()
-        self.guard.note_synchronized()
+        self.guard.record_synchronized()
         self.set_server_flags()
         if rest:
             self.apply(rest)
@@ -497,7 +497,7 @@ class PrimaryLink:
         self.log.warning(f"This replica has diverged and needs a full sync: {reason}")
         self.knows_history = False
         self.has_data = False
-        self.health.note_divergence(reason)
+        self.health.record_divergence(reason)
         self.health.back_off(self.engine.loop_state.now_us)
         self.break_off(reason)
 
@@ -539,7 +539,7 @@ class PrimaryLink:
             self.log.notice("MASTER timeout: no data nor PING received...")
             self.break_off("timeout")
         elif self.state == CONNECTED:
-            self.health.note_connected(engine.loop_state.now_us)
+            self.health.record_connected(engine.loop_state.now_us)
             self.acknowledge()
 
     def set_server_flags(self) -> None:

@@ -110,7 +110,7 @@ class Stream(WriteFeed):
             backlog.append(out.getvalue())
             out.truncate(0)
 
-    def note_requirements(self, argv: list[bytes], end: i64) -> None:
+    def record_requirements(self, argv: list[bytes], end: i64) -> None:
         """Record what a replica needs for the command that ends at this offset."""
         spelling = argv[0]
         previous = self.last_spelling
@@ -147,7 +147,7 @@ class Stream(WriteFeed):
     def feed(self, db_index: i64, argv: list[bytes]) -> None:
         self.select(db_index)
         self.writer.bulk_array(argv)
-        self.note_requirements(argv, self.offset())
+        self.record_requirements(argv, self.offset())
         if len(self.writer.out) > BLOCK_BYTES:
             self.seal()
 

@@ -113,18 +113,18 @@ class SyncGuard:
             return False
         if relation(primary, own) != BEHIND:
             self.history.add_rival(primary.replication_id)  # it stays refused while it gains keys
-        self.note_refusal(reason)
+        self.record_refusal(reason)
         return True
 
-    def note_postponed(self, line: bytes) -> None:
+    def record_postponed(self, line: bytes) -> None:
         """The primary's error reply to PSYNC."""
         self.primary_is_outdated = line[1:] == OUTDATED
         if line[1:] == LATER and self.is_on():
-            self.note_refusal("it reports that it may have less than this replica")
+            self.record_refusal("it reports that it may have less than this replica")
         else:
             self.refusal = ""
 
-    def note_refusal(self, reason: str) -> None:
+    def record_refusal(self, reason: str) -> None:
         if not self.refusal:
             self.engine.backends.log.warning(
                 f"Safe start: this replica keeps its data and refuses that of its primary: {reason}. To keep this "
@@ -141,7 +141,7 @@ class SyncGuard:
             primary.rivals = []
             self.history.stream.past = primary
 
-    def note_synchronized(self) -> None:
+    def record_synchronized(self) -> None:
         self.reset()
         self.history.unchanged = None
 

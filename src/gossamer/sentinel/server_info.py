@@ -56,11 +56,11 @@ def refresh(core: SentinelCore, instance: Instance, info: bytes) -> bytes:
         return instance.role_reported
     if role == ROLE_REPLICA:
         instance.is_deposed = False
-    note_role(core, instance, role)
+    record_role(core, instance, role)
     return role
 
 
-def note_role(core: SentinelCore, instance: Instance, role: bytes) -> None:
+def record_role(core: SentinelCore, instance: Instance, role: bytes) -> None:
     if role == instance.role_reported:
         return
     instance.role_reported = role

@@ -90,7 +90,7 @@ class Loop:
         self.timers.append(timer)
         self.next_due_us = min(self.next_due_us, timer.due_us)
 
-    def note_closing(self, client: Client, why: str) -> None:
+    def record_closing(self, client: Client, why: str) -> None:
         self.hooks.log_closing(client, why)
 
     def run(self) -> None:

@@ -135,7 +135,7 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
         log.warning("Configured to not listen anywhere, exiting.")
         return 1
     release_start_code()
-    server.memory.note_startup(resident_bytes())
+    server.memory.record_startup(resident_bytes())
     server.allocator.own_process(server.loop.add_timer)
     log.server_started()
     server.processes.title = ProcessTitle(config)

@@ -71,7 +71,7 @@ class ServerLoopHooks(LoopHooks):
         self.server.log.warning(closing_text(client, why))
 
     def output_limit_reached(self, client: Client, pending_bytes: i64) -> bool:
-        return self.server.reception.output_limits.note(client, pending_bytes)
+        return self.server.reception.output_limits.check_pending(client, pending_bytes)
 
 
 @final
@@ -183,7 +183,7 @@ class Server:
         self.persistence.call_soon = self.call_soon
         self.cron: Cron = Cron(self.engine, config, self.memory)
         self.reception: Reception = Reception(self.engine, self.loop, config, log)
-        self.cron.is_over_output_limit = self.reception.output_limits.note
+        self.cron.is_over_output_limit = self.reception.output_limits.check_pending
         self.listening: Listening = Listening(config, self.loop, log, self.reception.welcome)
         self.info_fields: ProcessInfo | None = None  # since it listens
         self.launch: Launch | None = None  # of a server that is a process of its own
@@ -256,7 +256,7 @@ class Server:
         started_us: i64 = self.clock.now_us()
         within = self.evictor.perform(used, self.clock)
         now_us: i64 = self.clock.now_us()
-        self.engine.logs.latency.note(b"eviction-cycle", (now_us - started_us) // 1000, now_us // 1_000_000)
+        self.engine.logs.latency.record(b"eviction-cycle", (now_us - started_us) // 1000, now_us // 1_000_000)
         return within
 
     def call_soon(self, call: Callable[[], int]) -> None:

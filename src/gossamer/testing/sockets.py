@@ -29,7 +29,7 @@ class ClientSocket(MemorySocket):
         self.world = world
         self.timeout_s: float | None = None
         self.was_read_in_part = False  # the parser may hold bytes that follow the last reply
-        self.on_arrival = world.note_arrival
+        self.on_arrival = world.record_arrival
 
     def sendall(self, data: Any, flags: int = 0) -> None:
         world = self.world

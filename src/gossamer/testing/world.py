@@ -197,7 +197,7 @@ class DataMember(Member):
     def start(self) -> None:
         server = self.server
         server.listen()
-        server.memory.note_startup(resident_bytes())
+        server.memory.record_startup(resident_bytes())
         self.log.server_started()
         server.load(lambda: self.log.notice("Ready to accept connections"))
         server.start()
@@ -413,7 +413,7 @@ class World:
                         self.waiting -= 1
                 self.iterate_due()
 
-    def note_arrival(self) -> None:
+    def record_arrival(self) -> None:
         """Wake the clients that wait: something has arrived for one of them."""
         if self.waiting:
             self.arrived.notify_all()

@@ -77,12 +77,12 @@ def test_the_pace_follows_how_long_keys_take(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr("time.sleep", rests.append)
     pace = Pace(0, 5.0)
     for _ in range(4):
-        pace.note(pace.keys, 0.0005)
+        pace.record(pace.keys, 0.0005)
     assert (pace.keys, len(rests)) == (16, 4)
-    pace.note(pace.keys, 0.01)
+    pace.record(pace.keys, 0.01)
     assert pace.keys == 3, "so many as would have taken less than half of the bound"
     fixed = Pace(10, 0.0)
-    fixed.note(10, 5.0)
+    fixed.record(10, 5.0)
     assert fixed.keys == 10
 
 

@@ -394,7 +394,7 @@ BY_SCENE: Final[dict[Scene, dict[str, Patch]]] = {
         "does not save which slots were given up": omits(rb"unclaimed-\d+ "),
     },
     handover_scenes.a_bystander_hears_only_the_epoch: {
-        "extends a new epoch to slots that were given up": (ownership, "note_given_up", nothing),
+        "extends a new epoch to slots that were given up": (ownership, "record_given_up", nothing),
     },
     succession_scenes.the_successor_restarts: {
         "does not save who was replaced": omits(rb"replaced-\w+ "),

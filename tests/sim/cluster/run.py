@@ -36,7 +36,7 @@ class Client:
     def write(self) -> None:
         world = self.world
         world.after(WRITE_MS, self.write)
-        self.note_alone()
+        self.record_alone()
         slot = world.random.randrange(SLOTS)
         if self.wanted and slot % 2:
             slot = world.random.choice(self.wanted)
@@ -50,7 +50,7 @@ class Client:
             version = process.write(slot, self.number)
             world.after(CONFIRM_MS, self.confirm, process, version, (slot, self.number), world.now + WAIT_MS)
 
-    def note_alone(self) -> None:
+    def record_alone(self) -> None:
         """Who has a way to which of those who decide now, be it over others: what they heard counts for a node."""
         world = self.world
         left = [process for process in world.processes if process.alive and not process.paused]

@@ -369,7 +369,7 @@ class Machine:
     def start(self) -> None:
         """Load what is there, as a server does. Raises LoadingFailed."""
         self.load()
-        self.note_unit()
+        self.record_unit()
         self.promise(0)
 
     def load(self) -> None:
@@ -410,13 +410,13 @@ class Machine:
                 self.run(*command)
             reply = self.run(b"EXEC")
         assert not reply.startswith(b"-"), (commands, reply)
-        self.note_unit()
+        self.record_unit()
 
     def drop_unit(self) -> None:
         """The last unit changed nothing: it is none."""
         self.at[self.history.pop()].pop()
 
-    def note_unit(self) -> None:
+    def record_unit(self) -> None:
         digest = keyspace_digest(self.engine.keyspace)
         self.at.setdefault(digest, []).append(len(self.history))
         self.history.append(digest)
@@ -446,7 +446,7 @@ class Machine:
         self.save_tried.add(len(self.history) - 1)
         self.promise()
         assert self.run(b"SAVE") == b"+OK\r\n"
-        self.note_saved(len(self.history) - 1)
+        self.record_saved(len(self.history) - 1)
 
     def begin_background_save(self) -> None:
         self.forked_at = len(self.history) - 1
@@ -457,10 +457,10 @@ class Machine:
     def see_child(self) -> None:
         if self.forked_at >= 0 and not self.persistence.snapshots.in_background():
             if self.persistence.snapshots.last_background_ok:
-                self.note_saved(self.forked_at)
+                self.record_saved(self.forked_at)
             self.forked_at = -1
 
-    def note_saved(self, place: int) -> None:
+    def record_saved(self, place: int) -> None:
         self.saved = place
         self.save_tried = {place}
         self.promise()

@@ -128,7 +128,7 @@ class FaultyRun:
             return
         if reply.startswith(b"-"):
             raise AssertionError(f"{commands}: {reply!r}")
-        machine.note_unit()
+        machine.record_unit()
 
     def pass_time(self, ticks: int) -> None:
         for _ in range(ticks):

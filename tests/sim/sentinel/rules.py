@@ -68,19 +68,19 @@ class Rules(Observer):
     def on_event(self, node: SentinelNode, kind: bytes, text: bytes) -> None:
         words = text.split(b" ")
         if kind in (b"+sdown", b"-sdown") and words[0] == b"master":
-            self.note_down(node, words[1], kind == b"+sdown")
+            self.record_down(node, words[1], kind == b"+sdown")
         elif kind == b"+switch-master":
             self.switches += 1
-            self.note_down(node, words[0], False)
+            self.record_down(node, words[0], False)
         elif kind == b"start":
             for name in node.world.groups:
-                self.note_down(node, name, False)
+                self.record_down(node, name, False)
         elif kind == b"+odown":
             self.check_down(node, words[1])
         elif kind == b"+vote-for-leader":
             for name, primary in node.primaries.items():
                 if primary.leader == words[0] and primary.leader_epoch == int(words[1]):
-                    self.note_vote(node, name, words[0], int(words[1]))
+                    self.record_vote(node, name, words[0], int(words[1]))
         elif kind == b"+elected-leader":
             self.check_leader(node, words[1])
         elif kind == b"+try-failover":
@@ -95,7 +95,7 @@ class Rules(Observer):
             epoch = node.primaries[server.name].config_epoch
             self.promoted[server.name] = max(self.promoted.get(server.name, (0, b"")), (epoch, server.ip))
 
-    def note_down(self, node: SentinelNode, name: bytes, is_down: bool) -> None:
+    def record_down(self, node: SentinelNode, name: bytes, is_down: bool) -> None:
         if is_down and self.is_calm:
             self.broken("calm", f"sentinel {node.index} holds the primary for down")
         if is_down or self.down_until.get((name, node), (0, False))[1]:
@@ -111,13 +111,13 @@ class Rules(Observer):
         if agree < world.quorum:
             self.broken("down", f"{agree} of {world.quorum} hold the primary for down")
 
-    def note_vote(self, node: SentinelNode, name: bytes, leader: bytes, epoch: int) -> None:
+    def record_vote(self, node: SentinelNode, name: bytes, leader: bytes, epoch: int) -> None:
         given = self.votes.setdefault((name, epoch), {})
         if given.setdefault(node, leader) != leader:
             self.broken("votes", f"sentinel {node.index} voted twice in epoch {epoch}")
 
     def on_vote_told(self, node: SentinelNode, name: bytes, leader: bytes, epoch: int) -> None:
-        self.note_vote(node, name, leader, epoch)
+        self.record_vote(node, name, leader, epoch)
         if node.durable.get(name, (0, 0))[1] < epoch or node.durable_epoch < epoch:
             self.broken(
                 "votes", f"sentinel {node.index} told of a vote in epoch {epoch} that is not on its disk"

@@ -381,7 +381,7 @@ class SlotJobs:
         former_slots = state.myself.slots
         epochs.bump_without_consensus(core)
         state.assign_slots(state.myself, sorted(job.slots), b"")
-        unheard.note(core, without(state.myself.slots, former_slots), job.source, former_epoch)
+        unheard.record(core, without(state.myself.slots, former_slots), job.source, former_epoch)
         if not core.save_now() and source is not None:
             state.assign_slots(source, sorted(job.slots), b"")
             self.fail(job, b"Cannot save the cluster configuration")

@@ -31,7 +31,7 @@ HOLD_MS: Final = 1000  # a source that has died must not stop the target's clien
 ELECTION_MS: Final = 1000  # after the start, for an election that is under way to end
 
 
-def note(core: Core, slots: bytes, source: bytes, former_epoch: i64) -> None:
+def record(core: Core, slots: bytes, source: bytes, former_epoch: i64) -> None:
     """This node has taken slots, and is about to save that."""
     claim = core.state.unheard
     if claim is None:

@@ -57,7 +57,7 @@ def refusal_text(acl: Acl, client: Client, command: Command, argv: list[bytes]) 
         return None
     client.last_command = command
     context = TOPLEVEL if client.queued is None else IN_MULTI
-    note_denial(acl, client, command, argv, denial, context)
+    record_denial(acl, client, command, argv, denial, context)
     return b"NOPERM " + short_text(client.limits.compat, client.user, command, denial)
 
 
@@ -66,7 +66,7 @@ def refusal_at_exec(acl: Acl, client: Client, command: Command, argv: list[bytes
     denial = client.user.check(command, argv, client.db.index)
     if denial is None:
         return None
-    note_denial(acl, client, command, argv, denial, IN_MULTI)
+    record_denial(acl, client, command, argv, denial, IN_MULTI)
     if denial.reason == DENIED_DATABASE:
         return RULES_CHANGED + b"no permission"
     if denial.reason == DENIED_COMMAND:
@@ -86,7 +86,7 @@ def refusal_in_script(
     if denial is None:
         return None
     if logs:
-        note_denial(acl, caller, command, argv, denial, IN_SCRIPT)
+        record_denial(acl, caller, command, argv, denial, IN_SCRIPT)
     if caller.limits.compat.since_72 or denial.reason == DENIED_DATABASE:
         return b"ERR ACL failure in script: " + short_text(caller.limits.compat, caller.user, command, denial)
     who = b"ERR The user executing the script can't "
@@ -123,7 +123,7 @@ def long_text(compat: Compat, user: User, command: Command, argv: list[bytes], d
     return who + b" has no permissions to access the '" + argv[denial.position] + b"' " + what
 
 
-def note_denial(
+def record_denial(
     acl: Acl, client: Client, command: Command, argv: list[bytes], denial: Denial, context: bytes
 ) -> None:
     denied = argv[denial.position] if denial.position else command.full_name

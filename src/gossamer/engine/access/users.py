@@ -106,9 +106,9 @@ class User:
         self.passwords = list(other.passwords)
         self.root = other.root.copy()
         self.selectors = [selector.copy() for selector in other.selectors]
-        self.note_whether_unrestricted()
+        self.update_unrestricted()
 
-    def note_whether_unrestricted(self) -> None:
+    def update_unrestricted(self) -> None:
         """Update `unrestricted` after a change of the rules."""
         self.unrestricted = self.root.is_unrestricted()
         for selector in self.selectors:
@@ -153,7 +153,7 @@ class User:
             self.add_selector(rule[1:-1])
         else:
             self.root.apply(rule)
-        self.note_whether_unrestricted()
+        self.update_unrestricted()
 
     def reset(self) -> None:
         """Take all rights away."""

@@ -75,7 +75,7 @@ class CommandLog:
         self.max_len = max_len
         self.watch_above = min(threshold if threshold >= 0 else NEVER, monitor_above)
 
-    def note(self, argv: list[bytes], cost: i64, now_us: i64, peer: bytes, name: bytes) -> None:
+    def record(self, argv: list[bytes], cost: i64, now_us: i64, peer: bytes, name: bytes) -> None:
         """Remember a command if it cost enough."""
         if self.threshold < 0 or cost < self.threshold or self.max_len <= 0:
             return

@@ -60,7 +60,7 @@ class HotKeys:
         self.cpu_at_stop_ms: list[int] = []
         self.overhead_us: int = 0
 
-    def note(
+    def record(
         self, client: Client, command: Command, argv: list[bytes], elapsed_us: int, replied: int
     ) -> None:
         """Count a command that has run. Those of a script are part of the script's cost."""

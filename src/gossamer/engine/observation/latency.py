@@ -39,7 +39,7 @@ class LatencyMonitor:
         self.threshold_ms: i64 = 0
         self.series: dict[bytes, LatencySeries] = {}
 
-    def note(self, event: bytes, latency_ms: i64, now_s: i64) -> None:
+    def record(self, event: bytes, latency_ms: i64, now_s: i64) -> None:
         """Record a latency of an event if it reaches the threshold."""
         if self.threshold_ms == 0 or latency_ms < self.threshold_ms:
             return
@@ -49,6 +49,6 @@ class LatencyMonitor:
             self.series[event] = series
         series.add(int(now_s), int(latency_ms))
 
-    def note_span(self, event: bytes, since_us: i64, now_us: i64) -> None:
+    def record_span(self, event: bytes, since_us: i64, now_us: i64) -> None:
         """Record how long something took that has just ended."""
-        self.note(event, (now_us - since_us) // 1000, now_us // 1_000_000)
+        self.record(event, (now_us - since_us) // 1000, now_us // 1_000_000)

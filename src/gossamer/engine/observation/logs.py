@@ -29,20 +29,22 @@ class Logs:
         self.latency: LatencyMonitor = LatencyMonitor()
         self.measures_commands: bool = True  # latency-tracking
 
-    def note_slow(self, client: Client, command: Command, argv: list[bytes], elapsed_us: i64) -> None:
+    def record_slow(self, client: Client, command: Command, argv: list[bytes], elapsed_us: i64) -> None:
         """Slow log and latency monitor, each by its own threshold."""
         if command.flags & SKIP_SLOWLOG == 0 and client.block_keys is None:
-            self.note_in(self.slow, client, command, argv, elapsed_us)
+            self.record_in(self.slow, client, command, argv, elapsed_us)
             event = b"fast-command" if command.flags & FAST else b"command"
-            self.latency.note(event, elapsed_us // 1000, self.loop_state.now_us // 1_000_000)
+            self.latency.record(event, elapsed_us // 1000, self.loop_state.now_us // 1_000_000)
 
-    def note_served(self, client: Client, command: Command, elapsed_us: i64) -> None:
+    def record_served(self, client: Client, command: Command, elapsed_us: i64) -> None:
         """Note a command that has waited, for slow log and latency monitor; its wait does not count."""
         if elapsed_us >= self.slow.watch_above:
-            self.note_in(self.slow, client, command, client.blocked_request, elapsed_us)
-            self.latency.note(b"command-unblocking", elapsed_us // 1000, self.loop_state.now_us // 1_000_000)
+            self.record_in(self.slow, client, command, client.blocked_request, elapsed_us)
+            self.latency.record(
+                b"command-unblocking", elapsed_us // 1000, self.loop_state.now_us // 1_000_000
+            )
 
-    def note_in(
+    def record_in(
         self, log: CommandLog, client: Client, command: Command, argv: list[bytes], cost: i64
     ) -> None:
         """Offer a command to a log. One of a script counts as its caller's since Redis 7.2, before that as nobody's."""
@@ -61,6 +63,6 @@ class Logs:
                     address, name = b"?:0", b""
                     if compat.since_72:
                         address, name = client.caller.address, client.caller.name
-                log.note(
+                log.record(
                     without_secrets(command, argv, compat), cost, self.loop_state.unix_us(), address, name
                 )

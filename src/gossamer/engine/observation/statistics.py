@@ -179,7 +179,7 @@ class Statistics:
         if commands > self.most_commands_in_cycle:
             self.most_commands_in_cycle = commands
 
-    def note_error(self, out: BytesWriter, mark: i64) -> None:
+    def record_error(self, out: BytesWriter, mark: i64) -> None:
         """Count the error reply that stands at `mark` of a reply buffer, by its first word."""
         if self.is_counted:
             self.is_counted = False

@@ -250,7 +250,7 @@ class ScriptDebugger(LuaDebugger):
 
     # -- what the script does -----------------------------------------------------------------------------
 
-    def note_text(self, text: bytes) -> None:
+    def record_text(self, text: bytes) -> None:
         """redis.debug()"""
         self.say_shortened(b"<debug> line %d: %b" % (self.current_line, text))
 
@@ -259,17 +259,17 @@ class ScriptDebugger(LuaDebugger):
         self.stops_by_script = True
         return True
 
-    def note_call(self, argv: list[bytes]) -> None:
+    def record_call(self, argv: list[bytes]) -> None:
         """A command of the script begins."""
         if self.stops_next:
             self.say((b"<command> " if self.is_valkey else b"<redis> ") + b" ".join(argv))
 
-    def note_refusal(self, reply: bytes) -> None:
+    def record_refusal(self, reply: bytes) -> None:
         """A command of the script was refused."""
         if self.stops_next:
             self.say(b"<error> " + reply[1:-2].removeprefix(b"ERR "))
 
-    def note_reply(self, reply: bytes) -> None:
+    def record_reply(self, reply: bytes) -> None:
         """A command of the script has replied."""
         if self.stops_next:
             if reply[:1] == b"-":

@@ -159,7 +159,7 @@ class LuaDebugger:
     def lua_source_line(self, line: int) -> bytes:
         raise NotImplementedError
 
-    def note_text(self, text: bytes) -> None:
+    def record_text(self, text: bytes) -> None:
         """redis.debug()"""
         raise NotImplementedError
 
@@ -167,15 +167,15 @@ class LuaDebugger:
         """redis.breakpoint()"""
         raise NotImplementedError
 
-    def note_call(self, argv: list[bytes]) -> None:
+    def record_call(self, argv: list[bytes]) -> None:
         """A command of the script begins."""
         raise NotImplementedError
 
-    def note_refusal(self, reply: bytes) -> None:
+    def record_refusal(self, reply: bytes) -> None:
         """A command of the script was refused."""
         raise NotImplementedError
 
-    def note_reply(self, reply: bytes) -> None:
+    def record_reply(self, reply: bytes) -> None:
         """A command of the script has replied."""
         raise NotImplementedError
 
@@ -377,7 +377,7 @@ class LuaWorld:
             session.lua_line,
             session.lua_told,
             session.lua_source_line,
-            session.note_text,
+            session.record_text,
             session.on_breakpoint,
         )
         self.open_debugger(chunk, *backends)

@@ -129,7 +129,7 @@ static void end_timer(void *unused)
 }
 #endif
 
-static void note_fork(void)
+static void record_fork(void)
 {
     forks++;
     watch.is_ticking = 0;
@@ -154,7 +154,7 @@ static Running begin_watch(lua_State *L, int table, int may_signal)
 /* When the module is loaded; whether it went well. */
 static int prepare_watch(void)
 {
-    return pthread_key_create(&at_thread_end, end_timer) == 0 && pthread_atfork(NULL, NULL, note_fork) == 0;
+    return pthread_key_create(&at_thread_end, end_timer) == 0 && pthread_atfork(NULL, NULL, record_fork) == 0;
 }
 
 #endif

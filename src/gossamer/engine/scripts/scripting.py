@@ -424,7 +424,7 @@ class Scripts:
             return NOT_ALLOWED
         debugger = self.debugger
         if debugger is not None:
-            debugger.note_call(argv)
+            debugger.record_call(argv)
         command = self.commands.find(argv)
         if command is None or command.function is None:
             return self.refused(self.spelled(UNKNOWN_COMMAND))
@@ -446,14 +446,14 @@ class Scripts:
         reply = out.getvalue()
         out.truncate(0)
         if debugger is not None:
-            debugger.note_reply(reply)
+            debugger.record_reply(reply)
         return reply
 
     def refused(self, reply: bytes) -> bytes:
         """Count an error that comes from no command, even if the script catches it. Returns the reply."""
         self.calls.statistics.count_error(reply[1:].split(maxsplit=1)[0])
         if self.debugger is not None:
-            self.debugger.note_refusal(reply)
+            self.debugger.record_refusal(reply)
         return reply
 
     def refusal_of(self, running: ScriptRun, command: Command, argv: list[bytes]) -> bytes:

@@ -25,7 +25,7 @@ class Failures:
         self.reason: bytes = b"N/A"
         self.key: bytes = b"N/A"
 
-    def note(self, key: bytes, reason: bytes) -> None:
+    def record(self, key: bytes, reason: bytes) -> None:
         self.count += 1
         self.key = key
         self.reason = reason

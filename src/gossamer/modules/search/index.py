@@ -81,7 +81,7 @@ class Index:
                     self.documents.set_deadline(self.store(key, source), deadline)
                     return
         except CommandError as error:
-            self.failures.note(key, error.message)
+            self.failures.record(key, error.message)
         self.remove(key)
 
     def passes_filter(self, key: bytes, source: Source) -> bool:
@@ -122,7 +122,7 @@ class Index:
             try:
                 prepared.append(part.prepare(matches[part.field.number], self.schema.on_json))
             except CommandError as error:
-                part.failures.note(key, error.message)
+                part.failures.record(key, error.message)
                 raise
             if part.plugin is not None:
                 self.work += _PLUGIN_WORK

@@ -60,7 +60,7 @@ def _rename_source(db: Database, key: bytes, old: bytes, new: bytes) -> None:
     if value is not None and value.content.source == old:
         value.content.source = new
         store_again(db, key, value)
-        db.state.note_unnamed_write(db.index, key)
+        db.state.record_unnamed_write(db.index, key)
 
 
 def _rename_destination(db: Database, key: bytes, old: bytes, new: bytes) -> None:
@@ -73,7 +73,7 @@ def _rename_destination(db: Database, key: bytes, old: bytes, new: bytes) -> Non
         source.rules = [rule for rule in source.rules if rule.destination != new]
         feeding.destination = new
         store_again(db, key, value)
-        db.state.note_unnamed_write(db.index, key)
+        db.state.record_unnamed_write(db.index, key)
 
 
 def follow_rename(db: Database, old: bytes, new: bytes, series: Series) -> None:
@@ -90,7 +90,7 @@ def _destination(session: Session, key: bytes, rule: Rule) -> ModuleValue | None
     if series is None or series.source != key or rule.destination == key:
         return None
     assert isinstance(value, ModuleValue)
-    session.state.note_unnamed_write(session.db.index, rule.destination)
+    session.state.record_unnamed_write(session.db.index, rule.destination)
     return value
 
 

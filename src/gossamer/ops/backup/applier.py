@@ -155,7 +155,7 @@ class Applier:
             names, self.touched = self.touched or set(), set()
             return names | self.stale
 
-    def note_import(self, origin: Origin, key: bytes) -> None:
+    def record_import(self, origin: Origin, key: bytes) -> None:
         """A shard has a key of a slot that it does not own."""
         with self.lock:
             self.importers.setdefault(key_slot(key), set()).add(origin.name)
@@ -167,7 +167,7 @@ class Applier:
             return not origin.owns(key) or not self.importers.get(key_slot(key), set()) <= {origin.name}
         if origin.owns(key):
             return False
-        self.note_import(origin, key)
+        self.record_import(origin, key)
         return True
 
     def apply(self, units: Iterable[Unit], origin: Origin) -> None:

@@ -89,7 +89,7 @@ class SegmentWriter:
         self.offset += len(data)
         self.pending_bytes += len(data)
 
-    def note_late(self, from_ms: int, to_ms: int) -> None:
+    def record_late(self, from_ms: int, to_ms: int) -> None:
         self.store.put(f"{self.folder}/late-{from_ms}-{to_ms}", b"")
 
     def checkpoint(self, at_ms: int, offset: int) -> None:
@@ -101,7 +101,7 @@ class SegmentWriter:
         self.store.delete(self.checkpoints[:-2])
         del self.checkpoints[:-2]
 
-    def note_count(self, count: KeyCount) -> None:
+    def record_count(self, count: KeyCount) -> None:
         """Store a key count. One a minute is kept, and the latest two."""
         if count == self.last_count:
             return

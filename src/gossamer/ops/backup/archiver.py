@@ -94,7 +94,7 @@ class Receiver:
 
     def checkpoint(self, at_ms: int) -> None:
         if covered := [count for count in self.counts if count.offset <= self.confirmed_offset]:
-            self.writer.note_count(covered[-1])
+            self.writer.record_count(covered[-1])
         self.writer.checkpoint(at_ms, self.confirmed_offset)
 
     def held_bytes(self) -> int:
@@ -371,7 +371,7 @@ class Archiver:
             self.in_parallel(lambda receiver: receiver.writer.flush())
             if timeline.is_confirmed and timeline.confirmed_ms > self.checkpoint_ms:
                 while timeline.late:
-                    self.receivers[0].writer.note_late(*timeline.late[-1])
+                    self.receivers[0].writer.record_late(*timeline.late[-1])
                     timeline.late.pop()
                 self.in_parallel(lambda receiver: receiver.checkpoint(timeline.confirmed_ms))
                 self.checkpoint_ms = timeline.confirmed_ms

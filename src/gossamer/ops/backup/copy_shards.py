@@ -119,7 +119,7 @@ class ShardCopy:
                 if self.origin.owns(entry.key):
                     destination.add(entry)
                 else:
-                    copy.applier.note_import(self.origin, entry.key)
+                    copy.applier.record_import(self.origin, entry.key)
                     copy.applier.mark_stale([(copy.applier.scope.source_db(entry.db_index), entry.key)])
             destination.writer.flush()
         reader.extras.report(ledger.losses, carries_modules=False, carries_definitions=True)

@@ -127,7 +127,7 @@ class Replayed:
                 self.delete_slots({int(slot)})
             case [b"CLUSTER", *_]:
                 if event := migration_event(argv):
-                    self.note_migration(event)
+                    self.record_migration(event)
             case [b"RESTORE", key, ttl, payload, *options] if payload.endswith(bytes(8)):
                 version = int.from_bytes(payload[-10:-8], "little")  # Redis omits the checksum in a migration
                 payload = with_footer(payload[:-PAYLOAD_FOOTER_BYTES], version)
@@ -135,7 +135,7 @@ class Replayed:
             case _:
                 self.send(db_index, argv)
 
-    def note_migration(self, event: MigrationEvent) -> None:
+    def record_migration(self, event: MigrationEvent) -> None:
         if not event.is_over:
             self.imports[event.name] = event.imported
         elif (slots := self.imports.pop(event.name, None)) and event.drops_keys and self.drops_failed_imports:

@@ -50,7 +50,7 @@ class Pace:
         self.least = 1 if self.rests else BATCH_KEYS_MIN
         self.keys = fixed_keys or self.least
 
-    def note(self, keys: int, took_s: float) -> None:
+    def record(self, keys: int, took_s: float) -> None:
         """Adapt to a batch that has been moved, and rest if a latency limit is set."""
         if not self.is_fixed:
             if took_s > self.bound_s:
@@ -79,7 +79,7 @@ class KeyMover:
             while keys := self.source.keys_in_slot(slot, self.pace.keys):
                 begun_s = time.monotonic()
                 self.move(slot, keys)
-                self.pace.note(len(keys), time.monotonic() - begun_s)
+                self.pace.record(len(keys), time.monotonic() - begun_s)
                 on_batch()
 
     def move(self, slot: int, keys: Sequence[bytes]) -> None:

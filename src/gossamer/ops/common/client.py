@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 
 from gossamer.base.errors import ProtocolError
 from gossamer.ops.common.guard import ReadOnlyError, check_change, is_dry_run
-from gossamer.ops.common.passwords import RenewablePassword, current, note_accepted, renewed
+from gossamer.ops.common.passwords import RenewablePassword, current, record_accepted, renewed
 from gossamer.ops.common.read_commands import first_write
 from gossamer.ops.common.refusals import is_denial, is_login_error
 from gossamer.ops.common.targets import EMBEDDED_FOLDER, Access, Address, Tls
@@ -217,7 +217,7 @@ class Connection:
             self.sent_password = current(password)
             self.exchange(["AUTH", *([user] if user else []), self.sent_password])
             self.login = (user, password)
-            note_accepted(password)
+            record_accepted(password)
 
     def log_in_to_sentinel(self) -> bool:
         try:

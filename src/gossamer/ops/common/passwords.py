@@ -80,7 +80,7 @@ def renewed(password: str, refused: str) -> bool:
     return isinstance(password, RenewablePassword) and password.renew(refused)
 
 
-def note_accepted(password: str) -> None:
+def record_accepted(password: str) -> None:
     """The next refusal is a new event, so the source is read at once."""
     if isinstance(password, RenewablePassword):
         password.retry_at_s = 0.0

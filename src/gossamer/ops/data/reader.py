@@ -173,7 +173,7 @@ class DataReader:
             try:
                 reader = EntryReader(read, True, SingleCopy())
                 batch = reader.batch(BATCH_BYTES)
-                self.note_head(reader)
+                self.record_head(reader)
                 while batch:
                     yield (
                         batch
@@ -181,7 +181,7 @@ class DataReader:
                         else list(map(released_form, batch))
                     )
                     batch = reader.batch(BATCH_BYTES)
-                self.note_head(reader)
+                self.record_head(reader)
                 if not part.is_live and (sequel := sequel_of(reader.reader.source)):
                     raise DataError(f"{part.name}: {sequel}")
                 while read(BATCH_BYTES):
@@ -191,7 +191,7 @@ class DataReader:
             finally:
                 self.progress.end()
 
-    def note_head(self, reader: EntryReader) -> None:
+    def record_head(self, reader: EntryReader) -> None:
         self.version = reader.version()
         self.aux = dict(reader.aux())
         created = self.aux.get(b"ctime", b"")

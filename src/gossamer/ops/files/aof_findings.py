@@ -178,7 +178,7 @@ class AofScan:
                 self.in_unit = False
                 findings.units += 1
         findings.commands += 1
-        self.note_prefix()
+        self.record_prefix()
 
     def scan_annotation(self, kind: int, until_s: int) -> None:
         findings = self.findings
@@ -190,14 +190,14 @@ class AofScan:
             if findings.first_timestamp_s < 0:
                 findings.first_timestamp_s = now_s
             findings.last_timestamp_s = now_s
-        self.note_prefix()
+        self.record_prefix()
         if kind == CHECKSUM:
             findings.checksum_lines += 1
             findings.verified_bytes = int(scanner.end_offset)
             self.verified_end = self.complete_end
             self.verified_commands = self.complete_commands
 
-    def note_prefix(self) -> None:
+    def record_prefix(self) -> None:
         if not self.in_unit:
             self.complete_end = int(self.scanner.complete_end)
             self.complete_commands = self.findings.commands

@@ -70,7 +70,7 @@ class Difference:
             growth.keys[side] += 1
             growth.memory[side] += record[MEMORY]
 
-    def note(self, change: Change) -> None:
+    def record(self, change: Change) -> None:
         self.counts[change.what] += 1
         self.changes += 1
         entry = (abs(change.grown_bytes()), -self.changes, change)
@@ -127,7 +127,7 @@ def compare(
             for source in sources:
                 side.add(source, progress, True, selection, False)
         for change in changes_between(before, after, difference):
-            difference.note(change)
+            difference.record(change)
             if on_change is not None:
                 on_change(change)
     return difference

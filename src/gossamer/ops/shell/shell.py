@@ -21,7 +21,7 @@ from gossamer.base.text_files import UTF8_MARK
 from gossamer.ops.common.client import REPLY_LIMIT_BYTES, Connection, Refused, Unreachable, reason_of
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.guard import DryRunStop, ReadOnlyError
-from gossamer.ops.common.passwords import RenewablePassword, current, note_accepted
+from gossamer.ops.common.passwords import RenewablePassword, current, record_accepted
 from gossamer.ops.common.read_commands import READING_SUBCOMMANDS, is_read
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.shell.reply_text import ERROR, NULL, PUSH, RAW, STANDARD, formatted
@@ -125,7 +125,7 @@ class Shell:
             if not isinstance(password, RenewablePassword):
                 self.prepare_by("AUTH failed", "AUTH", *user, sent)
             elif self.prepare_by("", "AUTH", *user, sent):
-                note_accepted(password)
+                record_accepted(password)
             else:
                 password.renew(sent)
                 self.prepare_by("AUTH failed", "AUTH", *user, password.latest)

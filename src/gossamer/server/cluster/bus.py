@@ -104,7 +104,7 @@ class Bus:
             self.waiting.pop(0).deliver()
         return -1
 
-    def note_bad_packet(self, reason: str) -> None:
+    def record_bad_packet(self, reason: str) -> None:
         self.bad_packets += 1
         if self.bad_packets % BAD_PACKETS_LOGGED == 1:
             self.log.warning(f"A packet on the Cluster bus is ignored: {reason}")
@@ -151,7 +151,7 @@ class BusConnection(OutgoingHandler):
             try:
                 message = decode(packet)
             except BadPacket as bad:
-                bus.note_bad_packet(str(bad))
+                bus.record_bad_packet(str(bad))
                 continue
             if not bus.router.loses(self.link, message.kind):
                 messages.append(message)

@@ -189,7 +189,7 @@ class SystemClusterBackend(ClusterBackend):
     def publish(self, channel: bytes, message: bytes, is_sharded: bool) -> None:
         pubsub = self.node.engine.pubsub
         if is_sharded:
-            self.node.router.usage.note_shard_message(channel, message)
+            self.node.router.usage.record_shard_message(channel, message)
             pubsub.publish_shard(channel, message)
         else:
             pubsub.publish(channel, message)

@@ -206,7 +206,7 @@ class Connection(ClientEndpoint):
         elif client.flags & CLIENT_LARGE_REQUEST:
             client.flags &= ~CLIENT_LARGE_REQUEST
         if engine.client_memory.is_counting:
-            engine.client_memory.note(client)
+            engine.client_memory.update(client)
             engine.client_memory.evict()
         return not self.closed
 
@@ -266,7 +266,7 @@ class Connection(ClientEndpoint):
         if self.closed:
             return
         if engine.client_memory.is_counting:
-            engine.client_memory.note(client)
+            engine.client_memory.update(client)
         if not client.pending:
             client.pending = True
             engine.loop_state.pending.append(client)
@@ -281,7 +281,7 @@ class Connection(ClientEndpoint):
         if waiting + self.client.queued_bytes <= self.engine.limits.client_query_buffer_limit_bytes:
             return False
         self.engine.statistics.query_buffer_limit_disconnections += 1
-        self.loop.note_closing(self.client, "Closing client that reached max query buffer length")
+        self.loop.record_closing(self.client, "Closing client that reached max query buffer length")
         self.close()
         return True
 
@@ -339,7 +339,7 @@ class Connection(ClientEndpoint):
         if is_over:
             self.drop_over_limit()
         else:
-            self.engine.client_memory.note_growth(client, max(length - len(client.reply.out), 0))
+            self.engine.client_memory.record_growth(client, max(length - len(client.reply.out), 0))
         return not client.is_dropped
 
     def is_over_output_limit(self, writer_bytes: i64) -> bool:
@@ -358,7 +358,7 @@ class Connection(ClientEndpoint):
         if not self.closed and self.loop.hooks.output_limit_reached(self.client, pending):
             self.close_over_limit()
         elif self.engine.client_memory.is_counting:
-            self.engine.client_memory.note(self.client)
+            self.engine.client_memory.update(self.client)
 
     def close_over_limit(self) -> None:
         self.drop_over_limit()
@@ -369,7 +369,7 @@ class Connection(ClientEndpoint):
         if self.client.is_dropped:
             return
         self.engine.statistics.output_buffer_limit_disconnections += 1
-        self.loop.note_closing(
+        self.loop.record_closing(
             self.client, "scheduled to be closed ASAP for overcoming of output buffer limits."
         )
         self.client.drop()
@@ -436,7 +436,7 @@ class Connection(ClientEndpoint):
         if self.unsent.size < before:
             self.client.last_interaction_us = self.engine.loop_state.now_us
             if self.engine.client_memory.is_counting:
-                self.engine.client_memory.note(self.client)
+                self.engine.client_memory.update(self.client)
         if self.unsent.size > 0:
             return
         self.loop.poller.set(self.descriptor, READ, True)
@@ -449,7 +449,7 @@ class Connection(ClientEndpoint):
         try:
             plaintext = tls.receive(data)
         except TlsError as error:
-            self.loop.note_closing(self.client, f"TLS error: {error}")
+            self.loop.record_closing(self.client, f"TLS error: {error}")
             self.send(tls.output())  # the alert that tells the peer why
             self.close()
             return b""

@@ -31,7 +31,7 @@ class OutputLimits:
             [limit for hard, soft, _ in self.by_class for limit in (hard, soft) if limit], default=MOST
         )
 
-    def note(self, client: Client, pending_bytes: i64) -> bool:
+    def check_pending(self, client: Client, pending_bytes: i64) -> bool:
         """Note how many bytes a client has not read; True if it must be closed for that.
 
         A client that must log in and has not gets no more than UNAUTHENTICATED_OUTPUT_BYTES.

@@ -35,7 +35,7 @@ class ChildProgress:
         FIELDS.pack_into(self.shared, 0, 0, 0, 0, int(self.clock.now_us()))
         self.keys = keys
 
-    def note_written(self, keys: i64) -> None:
+    def record_written(self, keys: i64) -> None:
         """In the child: so many keys are written."""
         _, copied, peak, counted_us = FIELDS.unpack_from(self.shared)
         now_us = int(self.clock.now_us())

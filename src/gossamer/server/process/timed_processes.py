@@ -29,7 +29,7 @@ class TimedProcesses(Processes):
         started_us: i64 = clock.now_us()
         self.progress.begin(self.engine.keyspace.size())
         process_id: i64 = self.inner.fork(job)
-        self.note_child(True)
+        self.record_child(True)
         if self.engine.debug.stops_after_fork:
             self.engine.backends.log.notice(
                 "The process stops until somebody continues it (DEBUG PAUSE-AFTER-FORK)."
@@ -38,25 +38,25 @@ class TimedProcesses(Processes):
         now_us: i64 = clock.now_us()
         self.engine.statistics.forks += 1
         self.engine.statistics.latest_fork_us = now_us - started_us
-        self.engine.logs.latency.note(b"fork", (now_us - started_us) // 1000, now_us // 1_000_000)
+        self.engine.logs.latency.record(b"fork", (now_us - started_us) // 1000, now_us // 1_000_000)
         return process_id
 
-    def note_child(self, runs: bool) -> None:
+    def record_child(self, runs: bool) -> None:
         self.progress.runs = runs
         self.engine.state.has_child = runs
 
     def exit_status(self, process_id: i64) -> i64 | None:
         status = self.inner.exit_status(process_id)
         if status is not None:
-            self.note_child(False)
+            self.record_child(False)
         return status
 
-    def note_written(self, keys: i64) -> None:
-        self.progress.note_written(keys)
+    def record_written(self, keys: i64) -> None:
+        self.progress.record_written(keys)
 
     def copied_bytes(self) -> i64:
         return self.inner.copied_bytes()
 
     def kill(self, process_id: i64) -> None:
         self.inner.kill(process_id)
-        self.note_child(False)
+        self.record_child(False)

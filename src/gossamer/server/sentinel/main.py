@@ -91,7 +91,7 @@ def watch(config: Config, lines: SentinelConfig, log: Log, supervisor: str) -> i
     if not server.listening.listeners:
         log.warning("Configured to not listen anywhere, exiting.")
         return 1
-    server.memory.note_startup(resident_bytes())
+    server.memory.record_startup(resident_bytes())
     log.server_started()
     ProcessTitle(config).begin()
     life = Life(

@@ -51,7 +51,7 @@ class SentinelLoopHooks(LoopHooks):
         self.server.log.warning(f"Client id={client.client_id} addr={client.address.decode()} {why}")
 
     def output_limit_reached(self, client: Client, pending_bytes: i64) -> bool:
-        return self.server.reception.output_limits.note(client, pending_bytes)
+        return self.server.reception.output_limits.check_pending(client, pending_bytes)
 
 
 @final
@@ -97,7 +97,7 @@ class SentinelServer:
         self.cron: Cron = Cron(self.engine, config, self.memory)
         self.run_id: bytes = host.new_identity()
         self.reception: Reception = Reception(self.engine, self.loop, config, log)
-        self.cron.is_over_output_limit = self.reception.output_limits.note
+        self.cron.is_over_output_limit = self.reception.output_limits.check_pending
         self.listening: Listening = Listening(config, self.loop, log, self.reception.welcome)
         self.links: SentinelLinks = SentinelLinks(self.loop, config, log, self.now_ms)
         self.scripts: SentinelScripts = SentinelScripts(lines.state.timings, self.announce, self.now_ms)
