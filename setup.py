@@ -55,7 +55,7 @@ OTHER_FLAGS = ["-O0"] if QUICK else ["-Og"]
 UNIT_BYTES = 2_000_000
 
 
-def say(line: str) -> None:
+def print_line(line: str) -> None:
     print(f"gossamer: {line}", file=sys.stderr, flush=True)
 
 
@@ -246,18 +246,18 @@ class CompiledModules:
         key = self.key()
         key_file = CACHE / "key"
         if key_file.exists() and key_file.read_text() == key:
-            say(f"{len(self.modules)} hot modules unchanged, taken from the build cache")
+            print_line(f"{len(self.modules)} hot modules unchanged, taken from the build cache")
             return self.output_dir
         key_file.unlink(missing_ok=True)
         for stale in (self.c_dir, self.output_dir):
             shutil.rmtree(stale, ignore_errors=True)
         started = time.monotonic()
-        say(f"translating {len(self.modules)} hot modules to C (mypyc)")
+        print_line(f"translating {len(self.modules)} hot modules to C (mypyc)")
         extensions = self.translate()
-        say(f"compiling C on {CORES} cores ({time.monotonic() - started:.0f} s so far)")
+        print_line(f"compiling C on {CORES} cores ({time.monotonic() - started:.0f} s so far)")
         self.compile(extensions)
         key_file.write_text(key)
-        say(f"compiled in {time.monotonic() - started:.0f} s")
+        print_line(f"compiled in {time.monotonic() - started:.0f} s")
         return self.output_dir
 
     def translate(self) -> list[Extension]:
@@ -303,7 +303,7 @@ class CompiledModules:
             packages = sorted({extension.name.rpartition(".")[0] for extension in loaders})
             loading = [pool.submit(self.build_loaders, package, loaders) for package in packages]
             loading.append(pool.submit(self.build_bridge))
-            tell_progress(jobs)
+            report_progress(jobs)
             self.link([job.result() for job in jobs], LIBRARY, self.link_time_flags)
             for job in loading:
                 job.result()
@@ -391,13 +391,13 @@ class CompiledModules:
         return target
 
 
-def tell_progress(jobs: list[Future[Path]]) -> None:
+def report_progress(jobs: list[Future[Path]]) -> None:
     """Return when all are done, and say every ten seconds how far they are."""
     told = time.monotonic()
     for done, _ in enumerate(as_completed(jobs), 1):
         if time.monotonic() - told > 10:
             told = time.monotonic()
-            say(f"  {done} of {len(jobs)} parts compiled")
+            print_line(f"  {done} of {len(jobs)} parts compiled")
 
 
 def run(command: list[str]) -> None:
@@ -420,7 +420,7 @@ class BuildExtensions(build_ext):
 
     def run(self) -> None:
         if self.inplace or getattr(self, "editable_mode", False):
-            say("an editable install runs interpreted: edits must show at once")
+            print_line("an editable install runs interpreted: edits must show at once")
             return
         shutil.copytree(CompiledModules(hot_modules()).build(), self.build_lib, dirs_exist_ok=True)
 
@@ -435,7 +435,7 @@ def main() -> None:
     building = any(command in sys.argv for command in ("bdist_wheel", "build", "build_ext", "install"))
     reason = reason_not_to_compile() if building else "nothing is built"
     if building and reason is not None:
-        say(f"INTERPRETED install, about ten times slower: {reason}")
+        print_line(f"INTERPRETED install, about ten times slower: {reason}")
     setup(
         # The name alone: BuildExtensions makes it, and its presence marks the wheel as made for this machine.
         ext_modules=[Extension(LIBRARY, sources=[])] if reason is None else [],

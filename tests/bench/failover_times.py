@@ -78,11 +78,11 @@ def one_run(make: str, server: str, down_after_ms: int, rng: random.Random) -> R
         assert isinstance(kept, bytes)
         seconds = written - killed
         if seconds > down_after_ms / 1000 + SLOW_S:
-            tell_why(group, make)
+            report_why(group, make)
         return Run(seconds, counter.acknowledged, max(0, counter.acknowledged - int(kept)))
 
 
-def tell_why(group: SentinelGroup, make: str) -> None:
+def report_why(group: SentinelGroup, make: str) -> None:
     """The events of every Sentinel, for a run that took long."""
     for number, sentinel in enumerate(group.sentinels, 1):
         for line in sentinel.log.read_text(errors="replace").splitlines():

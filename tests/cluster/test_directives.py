@@ -39,7 +39,7 @@ def test_replica_validity_factor(factor: int, stands: bool) -> None:
     replica.state.settings.repl_ping_period_ms = 0
     replica.first_sync_ms = world.now + 1_000_000  # it hears nothing new of its primary
     world.run_until(world.now + 500)
-    replica.heard_ms = world.now - 30 * world.node_timeout_ms
+    replica.last_received_ms = world.now - 30 * world.node_timeout_ms
     assert after_crash(world).state.myself.votes() is stands
 
 

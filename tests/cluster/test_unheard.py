@@ -133,13 +133,13 @@ def test_a_target_in_doubt_helps_to_replace_a_dead_source() -> None:
     assert move.owner_in_the_end().index == SOURCES_REPLICA
 
 
-@pytest.mark.parametrize("is_heard", [True, False])
-def test_writes_wait_for_the_source_but_not_for_long(is_heard: bool) -> None:
+@pytest.mark.parametrize("has_acknowledged", [True, False])
+def test_writes_wait_for_the_source_but_not_for_long(has_acknowledged: bool) -> None:
     move = Move(tuple(range(6)), ends=False)
-    move.source.paused = not is_heard
+    move.source.paused = not has_acknowledged
     assert not move.target.serves(MOVED)
     move.wait(150)
-    assert move.target.serves(MOVED) == is_heard
+    assert move.target.serves(MOVED) == has_acknowledged
     move.wait(unheard.HOLD_MS + 50)
     assert move.target.serves(MOVED) and b"unheardClaim" not in move.target.disk
 

@@ -6,7 +6,7 @@ from gossamer.base.clock import Clock
 from gossamer.base.compat import REDIS_70, VALKEY_80, Compat
 from gossamer.engine.client import Client
 from gossamer.engine.engine import Engine
-from gossamer.engine.interfaces import HEARS_REPLICAS, EngineHooks
+from gossamer.engine.interfaces import TARGET_REPLICAS, EngineHooks
 from gossamer.engine.memory import MemoryAccount
 from support import engines
 from support.engines import Ticking
@@ -115,8 +115,8 @@ def test_what_a_script_wrote_is_told_as_one_unit_and_the_script_is_not() -> None
 
 
 class ReplicaTape(Tape):
-    def hears(self) -> int:
-        return HEARS_REPLICAS
+    def target_mask(self) -> int:
+        return TARGET_REPLICAS
 
 
 def test_a_script_chooses_who_hears_of_its_effects() -> None:

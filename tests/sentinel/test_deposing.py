@@ -14,17 +14,17 @@ def switched(voted: tuple[int, ...] = (4, 4)) -> tuple[Bench, Instance]:
     """A Sentinel that has heard of the failover of epoch 4 from 10.0.0.1 to 10.0.0.2; and the old primary."""
     bench = Bench()
     bench.pass_ms(1200)
-    bench.tell_info(bench.primary, PRIMARY_INFO)
+    bench.report_info(bench.primary, PRIMARY_INFO)
     for number in range(len(voted)):
         bench.meet(number + 2)
     bench.pass_ms(1200)
     bench.hello(b"10.0.1.2,26379,%s,4,main,10.0.0.2,6379,4" % (b"2" * 40))
     bench.pass_ms(1200)
-    bench.tell_info(bench.primary, PRIMARY_INFO)
+    bench.report_info(bench.primary, PRIMARY_INFO)
     return bench, bench.primary.replicas[b"10.0.0.1:6379"]
 
 
-def tell_last_votes(bench: Bench, *epochs: int) -> list[list[bytes]]:
+def report_last_votes(bench: Bench, *epochs: int) -> list[list[bytes]]:
     """Answer the questions with the epochs of last votes; what was asked."""
     asked = bench.take(REQUEST_IS_DOWN)
     for (connection, _, request), epoch in zip(asked, epochs, strict=False):
@@ -38,10 +38,10 @@ def orders(bench: Bench) -> list[bytes]:
 
 def test_it_is_told_as_soon_as_a_majority_has_voted_for_no_later_leader() -> None:
     bench, old = switched()
-    bench.tell_info(old, PRIMARY_INFO)
+    bench.report_info(old, PRIMARY_INFO)
     bench.pass_ms(100)
     question = [b"SENTINEL", b"is-master-down-by-addr", b"10.0.0.2", b"6379", b"0", bench.state.my_id]
-    assert tell_last_votes(bench, 4) == [question] * 2
+    assert report_last_votes(bench, 4) == [question] * 2
     bench.pass_ms(100)
     assert orders(bench) == [b"SLAVEOF 10.0.0.2 6379"]
     assert bench.events(b"+convert-to-slave")
@@ -51,30 +51,32 @@ def test_it_is_told_as_soon_as_a_majority_has_voted_for_no_later_leader() -> Non
 @pytest.mark.parametrize("epochs", [(), (0, 0), (4, 5), (5, 5)])
 def test_it_is_not_told_at_once_where_a_later_leader_may_have_chosen_it(epochs: tuple[int, ...]) -> None:
     bench, old = switched()
-    bench.tell_info(old, PRIMARY_INFO)
+    bench.report_info(old, PRIMARY_INFO)
     for _ in range(50):
         bench.pass_ms(100)
-        tell_last_votes(bench, *epochs)
+        report_last_votes(bench, *epochs)
     assert orders(bench) == []
 
 
 def test_a_replica_that_somebody_else_promoted_is_given_its_time() -> None:
     bench, old = switched()
-    bench.tell_info(old, bench.replica_info(b"10.0.0.2"))
-    bench.tell_info(old, PRIMARY_INFO)  # it has followed, and was promoted by hand
+    bench.report_info(old, bench.replica_info(b"10.0.0.2"))
+    bench.report_info(old, PRIMARY_INFO)  # it has followed, and was promoted by hand
     for _ in range(50):
         bench.pass_ms(100)
-        tell_last_votes(bench, 4, 4)
+        report_last_votes(bench, 4, 4)
     assert orders(bench) == []
 
 
 def test_a_deposed_primary_is_the_last_choice() -> None:
     bench, old = switched()
-    bench.tell_info(bench.primary, PRIMARY_INFO + b"slave0:ip=10.0.0.3,port=6379,state=online,offset=0,lag=0")
+    bench.report_info(
+        bench.primary, PRIMARY_INFO + b"slave0:ip=10.0.0.3,port=6379,state=online,offset=0,lag=0"
+    )
     other = bench.primary.replicas[b"10.0.0.3:6379"]
     bench.pass_ms(300)
-    bench.tell_info(other, bench.replica_info(b"10.0.0.2", offset=5))
-    bench.tell_info(old, PRIMARY_INFO + b"master_repl_offset:900\r\n")
+    bench.report_info(other, bench.replica_info(b"10.0.0.2", offset=5))
+    bench.report_info(old, PRIMARY_INFO + b"master_repl_offset:900\r\n")
     old.replica_offset = 900
     assert bench.ask(b"failover", b"main") == b"+OK\r\n"
     bench.pass_ms(500)
@@ -88,5 +90,5 @@ def test_the_old_primary_of_a_failover_by_hand_is_told_with_the_promotion() -> N
     assert bench.ask(b"failover", b"main") == b"+OK\r\n"
     bench.pass_ms(500)
     assert orders(bench) == [b"SLAVEOF NO ONE"]
-    bench.tell_info(replica, PRIMARY_INFO)
+    bench.report_info(replica, PRIMARY_INFO)
     assert orders(bench) == [b"SLAVEOF NO ONE", b"SLAVEOF 10.0.0.2 6379"]

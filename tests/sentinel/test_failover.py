@@ -44,9 +44,9 @@ def test_the_choice_waits_for_what_the_replicas_tell_now(bench: Bench) -> None:
         b"+failover-state-select-slave", b"+selected-slave", b"-failover-abort-no-good-slave"
     ) == [b"+failover-state-select-slave master main 10.0.0.1 6379"]
     assert {request.instance.name for _, _, request in bench.take(REQUEST_INFO)} >= {second.name, third.name}
-    bench.tell_info(second, bench.replica_info(b"10.0.0.1", offset=10))
+    bench.report_info(second, bench.replica_info(b"10.0.0.1", offset=10))
     assert bench.events(b"+selected-slave") == []
-    bench.tell_info(third, bench.replica_info(b"10.0.0.1", offset=20))
+    bench.report_info(third, bench.replica_info(b"10.0.0.1", offset=20))
     assert [text.split()[2] for text in bench.events(b"+selected-slave")] == [b"10.0.0.3:6379"]
 
 
@@ -54,7 +54,7 @@ def test_a_failover_by_hand_from_the_first_event_to_the_last(bench: Bench) -> No
     second, third = bench.add_replicas(2, 3)
     bench.primary.client_reconfig_script = b"/bin/reconfig"
     bench.primary.notification_script = b"/bin/notify"
-    bench.tell_info(third, bench.replica_info(b"10.0.0.1", offset=500))
+    bench.report_info(third, bench.replica_info(b"10.0.0.1", offset=500))
     bench.backend.events.clear()
     assert bench.ask(b"failover", b"main") == b"+OK\r\n"
     bench.take(REQUEST_IGNORED)
@@ -67,11 +67,11 @@ def test_a_failover_by_hand_from_the_first_event_to_the_last(bench: Bench) -> No
         [b"CLIENT", b"KILL", b"TYPE", b"pubsub"],
         [b"EXEC"],
     ]
-    bench.tell_info(third, b"role:master\r\n")
+    bench.report_info(third, b"role:master\r\n")
     bench.pass_ms(100)
     assert orders(bench, second)[1] == [b"SLAVEOF", b"10.0.0.3", b"6379"]
-    bench.tell_info(second, bench.replica_info(b"10.0.0.3", link=b"down"))
-    bench.tell_info(second, bench.replica_info(b"10.0.0.3"))
+    bench.report_info(second, bench.replica_info(b"10.0.0.3", link=b"down"))
+    bench.report_info(second, bench.replica_info(b"10.0.0.3"))
     bench.pass_ms(200)
     primary, chosen = b"master main 10.0.0.1 6379", b"slave 10.0.0.3:6379 10.0.0.3 6379 @ main 10.0.0.1 6379"
     other = b"slave 10.0.0.2:6379 10.0.0.2 6379 @ main 10.0.0.1 6379"
@@ -170,7 +170,7 @@ def test_a_promotion_that_does_not_come_ends_the_failover(bench: Bench) -> None:
         b"-failover-abort-slave-timeout master main 10.0.0.1 6379"
     ]
     assert not bench.primary.flags & FAILOVER_IN_PROGRESS and bench.primary.promoted_replica is None
-    bench.tell_info(replica, b"role:master\r\n")
+    bench.report_info(replica, b"role:master\r\n")
     assert bench.events(b"+promoted-slave") == []
 
 
@@ -179,11 +179,11 @@ def test_a_promotion_counts_only_when_it_is_saved(bench: Bench) -> None:
     bench.ask(b"failover", b"main")
     bench.pass_ms(400)
     bench.backend.fails = True
-    bench.tell_info(replica, b"role:master\r\n")
+    bench.report_info(replica, b"role:master\r\n")
     assert bench.primary.config_epoch == 0 and bench.events(b"+promoted-slave") == []
     bench.backend.fails = False
     bench.pass_ms(1100)
-    bench.tell_info(replica, b"role:master\r\n")
+    bench.report_info(replica, b"role:master\r\n")
     assert bench.primary.config_epoch == 1 and len(bench.events(b"+promoted-slave")) == 1
 
 
@@ -192,7 +192,7 @@ def test_replicas_that_do_not_follow_are_left_after_the_timeout(bench: Bench) ->
     second, third, fourth = bench.add_replicas(2, 3, 4)
     bench.ask(b"failover", b"main")
     bench.pass_ms(400)
-    bench.tell_info(second, b"role:master\r\n")
+    bench.report_info(second, b"role:master\r\n")
     bench.pass_ms(300)
     assert len(bench.events(b"+slave-reconf-sent")) == 1
     bench.pass_ms(10_200)
@@ -225,5 +225,5 @@ def test_a_simulated_failure_ends_the_process(bench: Bench, when: bytes) -> None
     assert bench.backend.exited == (when == b"crash-after-election")
     bench.pass_ms(300)
     if when == b"crash-after-promotion":
-        bench.tell_info(replica, b"role:master\r\n")
+        bench.report_info(replica, b"role:master\r\n")
     assert bench.backend.exited

@@ -127,7 +127,7 @@ def test_a_newer_configuration_ends_ones_own_failover_even_if_it_names_the_old_a
     bench.meet(2)
     assert bench.ask(b"failover", b"main") == b"+OK\r\n"
     bench.pass_ms(500)
-    bench.tell_info(replica, b"role:master\r\n")
+    bench.report_info(replica, b"role:master\r\n")
     assert current_address(bench.primary).ip == b"10.0.0.2"
     bench.hello(b"10.0.1.2,26379,%s,4,main,10.0.0.1,6379,4" % OTHER)
     assert current_address(bench.primary).ip == b"10.0.0.1"
@@ -146,11 +146,11 @@ def test_a_promotion_is_told_when_redis_sentinels_can_take_it(down_after_ms: int
     bench.absent.add(bench.primary)
     while not bench.events(b"+odown"):
         bench.pass_ms(100)
-    bench.tell_vote(other, 1, MY_ID, bench.primary.failover_epoch)
-    bench.tell_info(replica, bench.replica_info(b"10.0.0.1"))
+    bench.report_vote(other, 1, MY_ID, bench.primary.failover_epoch)
+    bench.report_info(replica, bench.replica_info(b"10.0.0.1"))
     bench.pass_ms(100)
     bench.take(REQUEST_PUBLISH)
-    bench.tell_info(replica, b"role:master\r\n")
+    bench.report_info(replica, b"role:master\r\n")
     promoted = bench.now
     while not any(b"10.0.0.2,6379,1" in argv[2] for _, argv, _ in bench.take(REQUEST_PUBLISH)):
         bench.pass_ms(50)

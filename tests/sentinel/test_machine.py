@@ -42,7 +42,7 @@ def test_what_is_said_first_on_each_connection() -> None:
 def test_ping_every_second_and_info_every_ten() -> None:
     bench = Bench()
     bench.pass_ms(1200)
-    bench.tell_info(bench.primary, b"role:master\r\n")
+    bench.report_info(bench.primary, b"role:master\r\n")
     pings = infos = 0
     for _ in range(300):
         bench.pass_ms(100, answers=False)
@@ -87,7 +87,7 @@ def test_a_script_that_keeps_the_server_busy_is_killed_once() -> None:
 def test_a_primary_that_says_that_it_is_a_replica_is_down_after_a_while() -> None:
     bench = Bench()
     bench.pass_ms(1200)
-    bench.tell_info(bench.primary, b"role:slave\r\n")
+    bench.report_info(bench.primary, b"role:slave\r\n")
     assert bench.events() == [b"-role-change master main 10.0.0.1 6379 new reported role is slave"]
     bench.pass_ms(22_900)
     assert not bench.primary.flags & SUBJECTIVELY_DOWN

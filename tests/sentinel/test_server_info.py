@@ -30,7 +30,7 @@ def followed(bench: Bench, server: Instance) -> list[list[bytes]]:
 )
 def test_replicas_are_found_in_both_forms(bench: Bench, line: bytes) -> None:
     for _ in range(2):
-        bench.tell_info(bench.primary, b"role:master\r\n" + line + b"\r\n")
+        bench.report_info(bench.primary, b"role:master\r\n" + line + b"\r\n")
     assert bench.events(b"+slave") == [b"+slave slave 10.0.0.2:6380 10.0.0.2 6380 @ main 10.0.0.1 6379"]
     bench.pass_ms(100)
     assert bench.backend.saves == 1
@@ -47,7 +47,7 @@ def test_replicas_are_found_in_both_forms(bench: Bench, line: bytes) -> None:
     ],
 )
 def test_a_line_that_names_no_replica_is_passed_over(bench: Bench, line: bytes) -> None:
-    bench.tell_info(bench.primary, b"role:master\r\n" + line + b"\r\n")
+    bench.report_info(bench.primary, b"role:master\r\n" + line + b"\r\n")
     assert bench.primary.replicas == {}
 
 
@@ -58,7 +58,7 @@ def test_fields_of_a_replica_are_taken(bench: Bench) -> None:
         b"master_link_status:down\r\nmaster_link_down_since_seconds:7\r\nslave_repl_offset:99\r\n"
         b"slave_priority:5\r\nreplica_announced:0\r\n"
     )
-    bench.tell_info(replica, text)
+    bench.report_info(replica, text)
     assert replica.run_id == b"2" * 40
     assert replica.primary_link_down_ms == 7000 and not replica.replica_primary_link_up
     assert (replica.replica_offset, replica.replica_priority, replica.replica_announced) == (99, 5, False)
@@ -67,9 +67,9 @@ def test_fields_of_a_replica_are_taken(bench: Bench) -> None:
 
 def test_another_run_id_is_a_reboot(bench: Bench) -> None:
     bench.primary.primary_reboot_down_after_ms = 500
-    bench.tell_info(bench.primary, b"run_id:" + b"1" * 40 + b"\r\nrole:master\r\n")
+    bench.report_info(bench.primary, b"run_id:" + b"1" * 40 + b"\r\nrole:master\r\n")
     assert bench.events(b"+reboot") == []
-    bench.tell_info(bench.primary, b"run_id:" + b"3" * 40 + b"\r\nrole:master\r\n")
+    bench.report_info(bench.primary, b"run_id:" + b"3" * 40 + b"\r\nrole:master\r\n")
     assert bench.events(b"+reboot") == [b"+reboot master main 10.0.0.1 6379"]
     assert bench.primary.flags & PRIMARY_REBOOT
     for _ in range(20):
@@ -86,47 +86,47 @@ def test_another_run_id_is_a_reboot(bench: Bench) -> None:
 
 def test_a_replica_that_turned_primary_is_turned_back_after_a_wait(bench: Bench) -> None:
     replica = bench.add_replicas(2)[0]
-    bench.tell_info(replica, b"role:master\r\n")
+    bench.report_info(replica, b"role:master\r\n")
     bench.pass_ms(7900)
-    bench.tell_info(replica, b"role:master\r\n")
+    bench.report_info(replica, b"role:master\r\n")
     assert followed(bench, replica) == []
     bench.pass_ms(200)
-    bench.tell_info(bench.primary, b"role:master\r\n")
-    bench.tell_info(replica, b"role:master\r\n")
+    bench.report_info(bench.primary, b"role:master\r\n")
+    bench.report_info(replica, b"role:master\r\n")
     assert followed(bench, replica) == [[b"SLAVEOF", b"10.0.0.1", b"6379"]]
     assert len(bench.events(b"+convert-to-slave")) == 1
 
 
 def test_a_replica_of_somebody_else_is_put_right_after_the_failover_timeout(bench: Bench) -> None:
     replica = bench.add_replicas(2)[0]
-    bench.tell_info(replica, bench.replica_info(b"10.0.0.7"))
+    bench.report_info(replica, bench.replica_info(b"10.0.0.7"))
     bench.pass_ms(9900)
-    bench.tell_info(replica, bench.replica_info(b"10.0.0.7"))
+    bench.report_info(replica, bench.replica_info(b"10.0.0.7"))
     assert followed(bench, replica) == []
     bench.pass_ms(200)
-    bench.tell_info(bench.primary, b"role:master\r\n")
-    bench.tell_info(replica, bench.replica_info(b"10.0.0.7"))
+    bench.report_info(bench.primary, b"role:master\r\n")
+    bench.report_info(replica, bench.replica_info(b"10.0.0.7"))
     assert followed(bench, replica) == [[b"SLAVEOF", b"10.0.0.1", b"6379"]]
     assert len(bench.events(b"+fix-slave-config")) == 1
 
 
 def test_nobody_is_turned_while_the_primary_is_not_known_to_be_well(bench: Bench) -> None:
     replica = bench.add_replicas(2)[0]
-    bench.tell_info(replica, b"role:master\r\n")
+    bench.report_info(replica, b"role:master\r\n")
     bench.pass_ms(8200)
-    bench.tell_info(bench.primary, b"role:slave\r\n")
-    bench.tell_info(replica, b"role:master\r\n")
+    bench.report_info(bench.primary, b"role:slave\r\n")
+    bench.report_info(replica, b"role:master\r\n")
     assert followed(bench, replica) == []
 
 
 def test_commands_go_by_the_names_that_the_servers_know(bench: Bench) -> None:
     replica = bench.add_replicas(2)[0]
     assert bench.ask(b"set", b"main", b"rename-command", b"slaveof", b"hidden") == b"+OK\r\n"
-    bench.tell_info(replica, b"role:master\r\n")
+    bench.report_info(replica, b"role:master\r\n")
     bench.pass_ms(8200)
-    bench.tell_info(bench.primary, b"role:master\r\n")
+    bench.report_info(bench.primary, b"role:master\r\n")
     bench.take(REQUEST_IGNORED)
-    bench.tell_info(replica, b"role:master\r\n")
+    bench.report_info(replica, b"role:master\r\n")
     sent = [argv[0] for _, argv, _ in bench.take(REQUEST_IGNORED)]
     assert sent == [b"MULTI", b"hidden", b"CONFIG", b"CLIENT", b"CLIENT", b"EXEC"]
 
@@ -135,7 +135,7 @@ def test_a_replica_under_another_name_is_the_same_one(bench: Bench) -> None:
     bench.state.resolve_hostnames = True
     bench.backend.names = {b"two.example": b"10.0.0.2"}
     for host in (b"two.example", b"10.0.0.2", b"two.example"):
-        bench.tell_info(bench.primary, b"role:master\r\nslave0:ip=%s,port=6379,state=online\r\n" % host)
+        bench.report_info(bench.primary, b"role:master\r\nslave0:ip=%s,port=6379,state=online\r\n" % host)
     assert bench.events(b"+slave") == [b"+slave slave 10.0.0.2:6379 10.0.0.2 6379 @ main 10.0.0.1 6379"]
 
 
@@ -143,6 +143,6 @@ def test_names_are_announced_where_that_is_asked_for(bench: Bench) -> None:
     bench.state.resolve_hostnames = True
     bench.state.announce_hostnames = True
     bench.backend.names = {b"two.example": b"10.0.0.2"}
-    bench.tell_info(bench.primary, b"role:master\r\nslave0:ip=two.example,port=6379,state=online\r\n")
+    bench.report_info(bench.primary, b"role:master\r\nslave0:ip=two.example,port=6379,state=online\r\n")
     assert list(bench.primary.replicas) == [b"two.example:6379"]
     assert bench.ask(b"is-master-down-by-addr", b"10.0.0.1", b"6379", b"0", b"*").startswith(b"*3")

@@ -79,10 +79,10 @@ def test_down_for_enough_is_objectively_down(bench: Bench) -> None:
     bench.pass_ms(1500)
     down(bench)
     assert bench.events(b"+odown") == []
-    bench.tell_vote(other, 1, b"*", 0)
+    bench.report_vote(other, 1, b"*", 0)
     bench.machine.tick(bench.now)
     assert bench.events(b"+odown") == [b"+odown master main 10.0.0.1 6379 #quorum 2/2"]
-    bench.tell_vote(other, 0, b"*", 0)
+    bench.report_vote(other, 0, b"*", 0)
     bench.machine.tick(bench.now)
     assert bench.events(b"-odown") == [b"-odown master main 10.0.0.1 6379"]
 
@@ -91,7 +91,7 @@ def test_an_opinion_grows_old(bench: Bench) -> None:
     other = bench.meet(2)
     bench.pass_ms(1500)
     down(bench)
-    bench.tell_vote(other, 1, b"*", 0)
+    bench.report_vote(other, 1, b"*", 0)
     bench.primary.failover_start_ms = bench.now  # no failover now
     bench.machine.tick(bench.now)
     assert bench.primary.flags & OBJECTIVELY_DOWN
@@ -121,14 +121,14 @@ def test_a_leader_needs_a_majority_and_the_quorum(
     sentinels = {number: bench.meet(number) for number in range(2, 2 + others)}
     bench.pass_ms(200)
     for number, choice in votes.items():
-        bench.tell_vote(sentinels[number], 1, choice, 6)
+        bench.report_vote(sentinels[number], 1, choice, 6)
     assert voting.elected_leader(bench.machine, bench.primary, 6) == leader
 
 
 def test_votes_of_another_epoch_do_not_count(bench: Bench) -> None:
     other = bench.meet(2)
     bench.pass_ms(200)
-    bench.tell_vote(other, 1, MY_ID, 5)
+    bench.report_vote(other, 1, MY_ID, 5)
     assert voting.elected_leader(bench.machine, bench.primary, 6) == b""
 
 
@@ -137,7 +137,7 @@ def test_votes_are_asked_for_in_the_epoch_of_the_failover(bench: Bench) -> None:
     bench.pass_ms(1500)
     down(bench)
     bench.take(REQUEST_IS_DOWN)
-    bench.tell_vote(other, 1, b"*", 0)
+    bench.report_vote(other, 1, b"*", 0)
     bench.pass_ms(100, answers=False)
     assert bench.primary.flags & FAILOVER_IN_PROGRESS
     assert bench.take(REQUEST_IS_DOWN)[0][1][4:] == [b"1", MY_ID]
@@ -151,7 +151,7 @@ def test_an_opinion_about_the_primary_before_says_nothing_about_the_next(bench: 
     bench.pass_ms(1500)
     down(bench)
     connection, _, question = bench.take(REQUEST_IS_DOWN)[0]
-    bench.tell_vote(other, 1, b"*", 0)
+    bench.report_vote(other, 1, b"*", 0)
     bench.hello(b"10.0.1.2,26379,%s,4,main,10.0.0.2,6379,4" % (b"2" * 40))
     assert not other.flags & PRIMARY_DOWN
     bench.machine.on_reply(connection, question, [1, b"*", 0], bench.now)

@@ -8,10 +8,10 @@ import pytest
 
 from gossamer.server.process.process import (
     Signals,
+    notify_supervisor,
     remove_file,
     restore_signals,
     supervisor_of,
-    tell_supervisor,
     write_pid_file,
 )
 
@@ -49,15 +49,15 @@ def test_systemd_hears_that_the_server_is_ready(tmp_path, monkeypatch):
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
         listener.bind(path)
         monkeypatch.setenv("NOTIFY_SOCKET", path)
-        assert tell_supervisor("systemd", "READY=1\n")
+        assert notify_supervisor("systemd", "READY=1\n")
         assert listener.recv(100) == b"READY=1\n"
 
 
 def test_nobody_is_told_where_nobody_listens(tmp_path, monkeypatch):
-    assert not tell_supervisor("systemd", "READY=1\n")
+    assert not notify_supervisor("systemd", "READY=1\n")
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "none"))
-    assert not tell_supervisor("systemd", "READY=1\n")
-    assert not tell_supervisor("", "READY=1\n")
+    assert not notify_supervisor("systemd", "READY=1\n")
+    assert not notify_supervisor("", "READY=1\n")
 
 
 def test_a_signal_arrives_as_an_event_and_a_second_interrupt_would_kill():

@@ -133,7 +133,7 @@ class Bench:
         self.backend.sent = [each for each in self.backend.sent if each[2].kind != kind]
         return found
 
-    def tell_info(self, instance: Instance, text: bytes) -> None:
+    def report_info(self, instance: Instance, text: bytes) -> None:
         """Answer INFO whether it was asked or not."""
         self.take(REQUEST_INFO)
         connection = instance.link.commands
@@ -141,7 +141,7 @@ class Bench:
         instance.link.pending_commands += 1
         self.machine.on_reply(connection, Request(REQUEST_INFO, instance), text, self.now)
 
-    def tell_vote(self, sentinel: Instance, down: int, leader: bytes, epoch: int) -> None:
+    def report_vote(self, sentinel: Instance, down: int, leader: bytes, epoch: int) -> None:
         connection = sentinel.link.commands
         assert connection is not None
         sentinel.link.pending_commands += 1
@@ -178,11 +178,11 @@ class Bench:
             b"slave%d:ip=10.0.0.%d,port=6379,state=online,offset=0,lag=0" % (index, number)
             for index, number in enumerate(numbers)
         ]
-        self.tell_info(self.primary, b"\r\n".join([b"run_id:" + b"1" * 40, b"role:master", *lines]))
+        self.report_info(self.primary, b"\r\n".join([b"run_id:" + b"1" * 40, b"role:master", *lines]))
         replicas = [self.primary.replicas[b"10.0.0.%d:6379" % number] for number in numbers]
         self.pass_ms(200)
         for replica in replicas:
-            self.tell_info(replica, self.replica_info(b"10.0.0.1"))
+            self.report_info(replica, self.replica_info(b"10.0.0.1"))
         return replicas
 
     @staticmethod

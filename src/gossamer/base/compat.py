@@ -48,7 +48,7 @@ class Compat:
         self.server: bytes = name.partition(":")[0].encode()  # HELLO's `server`
         self.version: bytes = RELEASES[at][1]
         self.dump_version: int = RELEASES[at][2]
-        self.says_valkey: bool = self.server == b"valkey" and not poses_as_redis
+        self.reports_valkey: bool = self.server == b"valkey" and not poses_as_redis
         # fmt: off
 
         # Release ranges: the marks of commands, directives and INFO fields.
@@ -150,7 +150,7 @@ class Compat:
 
         # Clients, transactions and pub/sub.
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
-        self.tells_io_thread: bool =            row(".   .   .   x   x   .   .", at)
+        self.shows_io_thread: bool =            row(".   .   .   x   x   .   .", at)
         self.client_info_watch: bool =          row(".   .   x   x   x   x   x", at)
         self.client_info_totals: bool =         row(".   .   .   .   x   x   x", at)
         self.client_kill_maxage: bool =         row(".   .   x   x   x   x   x", at)
@@ -173,7 +173,7 @@ class Compat:
         #                                            7.0 7.2 7.4 8.0 8.8 V8  V9.1
         self.evicts_eval_scripts: bool =        row(".   .   x   x   x   x   x", at)
         self.lua_server_api: bool =             row(".   .   .   .   .   x   x", at)
-        self.says_log_level: bool =             row(".   .   x   x   x   x   x", at)
+        self.shows_log_level: bool =             row(".   .   x   x   x   x   x", at)
         self.pluggable_script_engines: bool =   row(".   .   .   .   .   .   x", at)
         self.script_error_names_script: bool =  row("x   x   x   x   x   x   .", at)
 
@@ -224,7 +224,7 @@ class Compat:
 
     def signed(self, text: bytes) -> bytes:
         """A text for clients, which is written with the name Redis, with the name that this server says."""
-        return text.replace(b"Redis", b"Valkey") if self.says_valkey else text
+        return text.replace(b"Redis", b"Valkey") if self.reports_valkey else text
 
     def redis_version(self) -> bytes:
         """The version of Redis that it says it is equal to."""

@@ -12,7 +12,7 @@ from gossamer.cli.options import Arguments, Option, UsageError, flag
 from gossamer.cli.runner import run
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.tools import all_subcommands
-from gossamer.ops.common.console import complain
+from gossamer.ops.common.console import print_error
 
 ON_SENTINELS: Final = (
     "info sentinel|masters sentinel|slaves sentinel|sentinels sentinel|get-master-addr-by-name "
@@ -60,7 +60,7 @@ def needs_of(names: Sequence[str]) -> list[str]:
         option.name for option in options if not all(covers(needs, each) for each in option.needs.split())
     }
     if others and sys.stderr.isatty():
-        complain(
+        print_error(
             f"These options need more permissions; append those that you use: {' '.join(sorted(others))}"
         )
     return needs

@@ -18,7 +18,7 @@ from gossamer.cli.runner import ERROR, execute, overview
 from gossamer.cli.session import options_of
 from gossamer.cli.subcommand import Subcommand
 from gossamer.ops.cluster.session import Stop
-from gossamer.ops.common.console import complain
+from gossamer.ops.common.console import print_error
 from gossamer.ops.common.targets import Address, access_from_environment, with_seed_name, without_passwords
 
 WRONG_NUMBER: Final = "[ERR] Wrong number of arguments for specified --cluster sub command"
@@ -45,7 +45,7 @@ def run_cluster(subcommands: Sequence[Subcommand], argv: list[str]) -> int:
         print(text)
         return 0
     except UsageError as error:
-        complain(without_passwords(str(error)))
+        print_error(without_passwords(str(error)))
         return ERROR
     return execute(subcommand, arguments)
 

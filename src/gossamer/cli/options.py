@@ -11,7 +11,7 @@ import copy
 from collections.abc import Callable, Container, Mapping
 from typing import Any, Final
 
-from gossamer.ops.common.console import complain
+from gossamer.ops.common.console import print_error
 
 
 class UsageError(Exception):
@@ -28,7 +28,7 @@ class Arguments(argparse.Namespace):
         self.dry_run = False
 
     def warn(self, text: str) -> None:
-        complain(f"{self.program}: warning: {text}")
+        print_error(f"{self.program}: warning: {text}")
 
 
 class Option:

@@ -84,12 +84,12 @@ def find(arguments: Arguments, places: list[str]) -> list[Source]:
     return sources_of(places, access_of(arguments))
 
 
-def say_all(lines: list[str]) -> None:
+def print_all(lines: list[str]) -> None:
     """Print the lines on standard error: standard output may be the file that is written."""
-    from gossamer.ops.common.console import complain
+    from gossamer.ops.common.console import print_error
 
     for line in lines:
-        complain(line)
+        print_error(line)
 
 
 def report(arguments: Arguments) -> None:
@@ -162,7 +162,7 @@ def convert(arguments: Arguments) -> None:
             f"found {len(sources)} snapshots; convert takes one, gossamer rdb merge takes several"
         )
     progress = Progress(sys.stderr, arguments.progress)
-    say_all(
+    print_all(
         rdb_files.convert(
             sources[0],
             arguments.output,
@@ -179,7 +179,7 @@ def merge(arguments: Arguments) -> None:
     from gossamer.ops.common.progress import Progress
     from gossamer.ops.files import rdb_files
 
-    say_all(
+    print_all(
         rdb_files.merge(
             find(arguments, arguments.sources),
             arguments.output,
@@ -209,7 +209,7 @@ def split(arguments: Arguments) -> None:
     paths = [arguments.output.replace("{}", str(index)) for index in range(len(ranges))]
     progress = Progress(sys.stderr, arguments.progress)
     sources = find(arguments, arguments.sources)
-    say_all(
+    print_all(
         rdb_files.split(
             sources,
             paths,

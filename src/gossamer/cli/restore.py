@@ -70,7 +70,7 @@ def options_of(arguments: Arguments, source: str, target: str) -> Options:
 
 
 def restore(arguments: Arguments) -> int:
-    from gossamer.ops.backup.jobs import tell
+    from gossamer.ops.backup.jobs import report
     from gossamer.ops.backup.live_copy import LiveCopy
     from gossamer.ops.backup.restore_jobs import run_restore
     from gossamer.ops.common.progress import Progress
@@ -96,7 +96,7 @@ def restore(arguments: Arguments) -> int:
         )
     source = target_of(arguments, arguments.backup, uses_database=True)
     with event_on("SIGTERM", "SIGINT") as stop, event_on("SIGUSR1") as switch:
-        LiveCopy(source, target, progress, tell, options=options).run(stop, switch)
+        LiveCopy(source, target, progress, report, options=options).run(stop, switch)
     return 0
 
 

@@ -11,7 +11,7 @@ from gossamer.cli.options import Arguments, UsageError
 from gossamer.cli.subcommand import Subcommand
 from gossamer.ops.common import guard
 from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.common.console import complain, drop_output
+from gossamer.ops.common.console import drop_output, print_error
 from gossamer.ops.common.targets import PlaceError, without_passwords
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ def run_tool(tool: str, subcommands: Sequence[Subcommand], argv: list[str]) -> i
     if wants_overview:
         print(text)
         return 0
-    complain(without_passwords(f"gossamer {tool}: no such subcommand: {argv[0]}"))
+    print_error(without_passwords(f"gossamer {tool}: no such subcommand: {argv[0]}"))
     print(f"\n{text}", file=sys.stderr)
     return USAGE
 
@@ -65,7 +65,7 @@ def run(subcommand: Subcommand, argv: list[str]) -> int:
 
 
 def usage_error(subcommand: Subcommand, error: UsageError) -> int:
-    complain(without_passwords(f"gossamer {subcommand.name}: {error}"))
+    print_error(without_passwords(f"gossamer {subcommand.name}: {error}"))
     print(f"\n{subcommand.parser().format_usage()}Use --help to list the options.", file=sys.stderr)
     return subcommand.usage_status
 
@@ -78,7 +78,7 @@ def execute(subcommand: Subcommand, arguments: Arguments) -> int:
         sys.stdout.flush()
         return status or 0
     except guard.DryRunStop as stop:
-        complain(without_passwords(f"Dry run: nothing was changed. The next step would {stop}"))
+        print_error(without_passwords(f"Dry run: nothing was changed. The next step would {stop}"))
         return 0
     except KeyboardInterrupt:
         print(file=sys.stderr)
@@ -92,7 +92,7 @@ def execute(subcommand: Subcommand, arguments: Arguments) -> int:
         text = str(error)
         if isinstance(error, OSError) and error.strerror:
             text = f"{error.filename2 or error.filename or ''}: {error.strerror}".removeprefix(": ")
-        complain(without_passwords(f"{arguments.program}: {text}"))
+        print_error(without_passwords(f"{arguments.program}: {text}"))
         return ERROR
 
 

@@ -43,14 +43,14 @@ def run_session(options: Options, job: Job) -> int:
         text = str(stop)
         session.document["error"] = text.strip()
         if text and stop.to_stderr:
-            session.complain(text)
+            session.print_error(text)
         elif text:
-            session.say(text)
+            session.print_line(text)
         return stop.status
     except Refused as error:
-        session.say(f"[ERR] {error.address}: {refusal(error)}")
+        session.print_line(f"[ERR] {error.address}: {refusal(error)}")
     except Unreachable as error:
-        session.complain_of(error)
+        session.print_error_for(error)
     except DryRunStop as stop:
         session.document["next_step"] = str(stop)
         raise

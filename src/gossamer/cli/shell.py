@@ -31,7 +31,7 @@ from gossamer.ops.common.targets import (
     with_seed_name,
 )
 from gossamer.ops.shell import reply_text
-from gossamer.ops.shell.shell import Failed, Shell, ShellOptions, complain, leading_number, run_lines
+from gossamer.ops.shell.shell import Failed, Shell, ShellOptions, leading_number, print_error, run_lines
 
 WARNING: Final = (
     "Warning: Using a password with '-a' or '-u' option on the command line interface may not be safe."
@@ -125,7 +125,7 @@ class Words:
             arguments.warn("--user has no effect without a password")
         is_exposed = access.password and ("-a" in self.flags or "@" in url)
         if is_exposed and self.flags.isdisjoint(("--no-auth-warning", "--askpass")):
-            complain(WARNING)
+            print_error(WARNING)
         return replace(
             target,
             seeds=(seed, *target.seeds[1:]),
@@ -158,7 +158,7 @@ class Words:
         for_people = sys.stdout.isatty() or "FAKETTY" in os.environ
         pushes = self.values.get("--show-pushes", "yes" if for_people else "no")
         if pushes[:1].lower() not in ("y", "n"):
-            complain(f"Unknown --show-pushes value '{pushes}' (valid: '[y]es', '[n]o')")
+            print_error(f"Unknown --show-pushes value '{pushes}' (valid: '[y]es', '[n]o')")
         wants_json = self.form in (reply_text.JSON, reply_text.QUOTED_JSON)
         return ShellOptions(
             self.target(),
@@ -220,7 +220,7 @@ def cli(words: list[str], program: str = "Redis") -> int:
     try:
         arguments = split(words)
     except UsageError as error:
-        complain(str(error))
+        print_error(str(error))
         return 1
     arguments.product = program
     return execute(CLI, arguments)
@@ -245,7 +245,7 @@ def shell(arguments: Arguments) -> int:
         print(error)
         return 1
     except (UsageError, TargetError) as error:
-        complain(str(error))
+        print_error(str(error))
         return 1
     except KeyboardInterrupt:
         return 130
@@ -285,11 +285,11 @@ def run_mode(given: Words, options: ShellOptions) -> int:
                 connection.call("SELECT", options.target.database)
             return mode_of(given)(connection, given, options)
     except Unreachable as error:
-        complain(f"Could not connect to {options.program} at {address}: {error.reason}")
+        print_error(f"Could not connect to {options.program} at {address}: {error.reason}")
     except Refused as error:
-        complain(f"Error: {error.error.message.decode('utf-8', 'replace')}")
+        print_error(f"Error: {error.error.message.decode('utf-8', 'replace')}")
     except (Failed, LookupError) as error:
-        complain(f"Error: {error.args[0]}")
+        print_error(f"Error: {error.args[0]}")
     return 1
 
 
@@ -316,13 +316,13 @@ def pattern_of(given: Words) -> bytes:
 def sample_keys(connection: Connection, given: Words, options: ShellOptions) -> int:
     from gossamer.ops.shell.key_sampling import biggest_keys, hottest_keys
 
-    def say(text: str) -> None:
+    def print_line(text: str) -> None:
         print(text, flush=True)
 
     if given.mode == "--hotkeys":
-        return hottest_keys(connection, say, pattern_of(given), options.interval_s)
+        return hottest_keys(connection, print_line, pattern_of(given), options.interval_s)
     samples = given.number("--memkeys-samples") if given.mode == "--memkeys" else -1
-    biggest_keys(connection, say, pattern_of(given), options.interval_s, samples)
+    biggest_keys(connection, print_line, pattern_of(given), options.interval_s, samples)
     return 0
 
 

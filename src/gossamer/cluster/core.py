@@ -25,7 +25,7 @@ from gossamer.cluster.wire import (
     MEETING,
     PAUSED,
     PING,
-    SPEAKS_HANDOVER,
+    SUPPORTS_HANDOVER,
     TYPE_COUNT,
     Message,
 )
@@ -54,7 +54,7 @@ class Pace:
     """How simultaneous failovers are kept apart. Only a simulation changes this, to compare with Valkey."""
 
     def __init__(self) -> None:
-        self.tells_heirs: bool = True  # a primary's replicas hear at once that it is suspected
+        self.notifies_successors: bool = True  # a primary's replicas hear at once that it is suspected
         self.asks_again: bool = True  # a replica with too few votes asks again before its attempt ends
         self.shard_delay_ms: i64 = 25  # time for one election: a request, a vote on disk, an answer
 
@@ -93,7 +93,7 @@ class Core:
         self.asked_ms: i64 = 0  # when a replica was last asked to take over
         self.suspects: i64 = 0  # nodes with PFAIL, as of the last tick
         self.new_suspects: list[Node] = []  # since the last tick
-        self.told_suspects: bytes = b""  # their entries in heartbeats; empty: to be built again
+        self.suspect_entries: bytes = b""  # their entries in heartbeats; empty: to be built again
         self.random: Random64 = Random64(1)  # chooses the nodes to ping and to tell of; start() seeds it
         self.packets: i64 = 0  # packets with gossip that were sent so far
         self.left_slots: set[int] = set()  # this replica's primary has lost them, and may not know it
@@ -239,7 +239,7 @@ class Core:
         if myself.primary is not None:
             message.primary = myself.primary.node_id
         message.voters = state.settings.voters_mark
-        message.features = SPEAKS_HANDOVER
+        message.features = SUPPORTS_HANDOVER
         message.term = primary.term
         if state.handovers:
             message.features |= HAS_HANDOVERS

@@ -194,10 +194,10 @@ def begin(core: Core, tries: i64) -> None:
     text = b"Start of election delayed for %d milliseconds (rank #%d, offset %d)."
     core.log(LOG_WARNING, text % (election.start_ms - core.now_ms, rank, core.backend.offset()))
     core.look_at_failover = True
-    tell_shard(core)
+    notify_shard(core)
 
 
-def tell_shard(core: Core) -> None:
+def notify_shard(core: Core) -> None:
     """Tell the other replicas of the same primary the offset of this one."""
     primary = core.state.myself.primary
     assert primary is not None

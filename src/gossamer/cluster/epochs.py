@@ -26,7 +26,7 @@ def greatest(core: Core) -> i64:
     return most
 
 
-def hear(core: Core, current_epoch: i64) -> None:
+def observe(core: Core, current_epoch: i64) -> None:
     """A member has told its current epoch: keep the greater one."""
     if current_epoch > core.state.current_epoch:
         core.state.current_epoch = current_epoch

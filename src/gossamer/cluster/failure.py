@@ -44,7 +44,7 @@ def watch(core: Core, node: Node) -> None:
         core.log(LOG_DEBUG, b"*** NODE %b possibly failing" % node.node_id)
         node.flags |= PFAIL
         core.suspects += 1
-        core.told_suspects = b""
+        core.suspect_entries = b""
         core.new_suspects.append(node)
         core.look_at_state = True
         judge(core, node)
@@ -107,7 +107,7 @@ def reporters(core: Core, node: Node) -> list[Node]:
 
 def mark_failed(core: Core, node: Node) -> None:
     node.flags = node.flags & ~PFAIL | FAILED
-    core.told_suspects = b""
+    core.suspect_entries = b""
     node.failed_ms = core.now_ms
     core.look_at_failover = True
     core.changed()
@@ -126,7 +126,7 @@ def on_answer(core: Core, node: Node) -> None:
     """A node has answered a PING."""
     if node.flags & PFAIL:
         node.flags &= ~PFAIL
-        core.told_suspects = b""
+        core.suspect_entries = b""
         core.changed()
     elif node.flags & FAILED:
         clear_failure(core, node)

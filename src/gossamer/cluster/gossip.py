@@ -54,7 +54,7 @@ from gossamer.cluster.wire import (
 
 FUTURE_MS: Final = 500  # how far a PONG that others received may be ahead of this node's clock
 ENTRIES_MIN: Final = 3
-HEIRS_TOLD_MAX: Final = 5  # in a tick
+SUCCESSORS_NOTIFIED_MAX: Final = 5  # in a tick
 PFAIL_ENTRIES_MAX: Final = 600  # a packet stays below 64 KB
 MORE_NULS: Final = bytes(8)
 KINDS_KNOWN: Final = 64
@@ -73,7 +73,7 @@ def heartbeat(core: Core, link: Link, kind: i64) -> Message:
     message.gossip = choose_entries(core)
     node = link.node
     message.extensions = extensions_for(core, node)
-    if kind == PING and node is not None and node.speaks_handover and core.state.myself.is_primary():
+    if kind == PING and node is not None and node.supports_handover and core.state.myself.is_primary():
         message.features |= LISTS_HANDOVERS
         for record in core.state.handovers.values():
             if record.stage != OFFERED:
@@ -89,7 +89,7 @@ def announce(core: Core) -> None:
             send_heartbeat(core, node.link, PONG)
 
 
-def tell_heirs(core: Core) -> None:
+def notify_successors(core: Core) -> None:
     """Tell the replicas of new suspects at once: a node that hears it from most primaries can declare FAIL.
 
     By chance alone it takes seconds until most primaries of a large cluster have spoken to any one node. A
@@ -98,10 +98,10 @@ def tell_heirs(core: Core) -> None:
     """
     suspects = core.new_suspects
     core.new_suspects = []
-    if not quorum.has_vote(core.state, core.state.myself) or not core.pace.tells_heirs:
+    if not quorum.has_vote(core.state, core.state.myself) or not core.pace.notifies_successors:
         return
     suspects.sort(key=id_of)
-    left: i64 = HEIRS_TOLD_MAX
+    left: i64 = SUCCESSORS_NOTIFIED_MAX
     for node in suspects:
         for heir in node.replicas:
             if left > 0 and heir.link is not None and heir.flags & (PFAIL | FAILED) == 0:
@@ -137,9 +137,9 @@ def choose_entries(core: Core) -> bytes:
         fresh -= 1
         wanted -= 1
     if core.suspects:
-        if not core.told_suspects:
-            core.told_suspects = suspects_entries(core)
-        out.write(core.told_suspects)
+        if not core.suspect_entries:
+            core.suspect_entries = suspects_entries(core)
+        out.write(core.suspect_entries)
     return out.getvalue()
 
 
@@ -181,7 +181,7 @@ def extensions_for(core: Core, node: Node | None) -> list[Extension]:
     """
     myself = core.state.myself
     found: list[Extension] = []
-    if node is None or not node.speaks_extensions:
+    if node is None or not node.supports_extensions:
         if myself.hostname and not core.state.settings.compat.since_72:
             found.append(text_extension(EXT_HOSTNAME, myself.hostname))
         return found
@@ -195,7 +195,7 @@ def extensions_for(core: Core, node: Node | None) -> list[Extension]:
             found.append(text_extension(EXT_HUMAN_NAME, myself.human_name))
         found.append(Extension(EXT_SHARD_ID, myself.shard_id))
         if core.state.forgotten:
-            found += [Extension(EXT_FORGOTTEN, data) for data in membership.forgotten_to_tell(core)]
+            found += [Extension(EXT_FORGOTTEN, data) for data in membership.forgotten_to_gossip(core)]
     is_valkey: bool = node.flags & TAKES_LIGHT != 0
     if is_valkey and myself.client_ipv4:
         found.append(text_extension(EXT_CLIENT_IPV4, myself.client_ipv4))
@@ -229,7 +229,7 @@ def read_gossip(core: Core, message: Message, sender: Node | None) -> None:
         node = nodes.get(node_id)
         if node is None:
             if flags & NO_ADDRESS == 0 and not membership.is_forgotten(core, node_id):
-                membership.add_by_hearsay(core, entry_at(entries, position))
+                membership.add_from_gossip(core, entry_at(entries, position))
         elif flags & (FAILED | PFAIL):
             if judges and node.flags & MYSELF == 0:
                 read_report(core, node, sender, True)

@@ -91,7 +91,7 @@ class Cluster:
         unheard.advance(core)
         handover.advance(core, True)
         if self.ticks % TICKS_A_SECOND == 0:
-            core.told_suspects = b""
+            core.suspect_entries = b""
             self.ping_oldest()
         self.look_after_all()
         core.late_ms = 0
@@ -162,7 +162,7 @@ class Cluster:
             if node.meets_again:
                 membership.meet(core, node.ip, node.port, node.bus_port)
         if core.new_suspects:
-            gossip.tell_heirs(core)
+            gossip.notify_successors(core)
         if without_link:
             self.connect_to_members()
 
@@ -338,8 +338,8 @@ class Cluster:
         core = self.core
         membership.record_sender(message, sender)
         if message.voters != sender.voters_mark:
-            quorum.hear_mark(core, sender, message.voters)
-        epochs.hear(core, message.current_epoch)
+            quorum.on_mark(core, sender, message.voters)
+        epochs.observe(core, message.current_epoch)
         if message.config_epoch > sender.config_epoch:
             ownership.record_given_up(self.state, message, sender)
             sender.config_epoch = message.config_epoch

@@ -30,15 +30,15 @@ from gossamer.cluster.wire import (
     PFAIL,
     PRIMARY,
     REPLICA,
-    SPEAKS_HANDOVER,
+    SUPPORTS_HANDOVER,
     GossipEntry,
     Message,
 )
 
 HANDSHAKE_MIN_MS: Final = 1000
 FORGOTTEN_MAX_S: Final = 60  # the longest time that another node may ask for
-FORGOTTEN_TOLD_MAX: Final = 100  # in one packet
-HEARSAY_FLAGS: Final = PRIMARY | REPLICA
+FORGOTTEN_GOSSIPED_MAX: Final = 100  # in one packet
+GOSSIP_FLAGS: Final = PRIMARY | REPLICA
 
 
 def handshake_ms(core: Core) -> i64:
@@ -108,11 +108,11 @@ def finish_handshake(core: Core, link: Link, message: Message, sender: Node | No
     return True
 
 
-def add_by_hearsay(core: Core, entry: GossipEntry) -> None:
+def add_from_gossip(core: Core, entry: GossipEntry) -> None:
     """Add a node that is not known here, because a member tells of it."""
     if not core.backend.normal_address(entry.ip) or not is_node_id(entry.node_id):
         return
-    node = Node(entry.node_id, entry.flags & HEARSAY_FLAGS, core.now_ms)
+    node = Node(entry.node_id, entry.flags & GOSSIP_FLAGS, core.now_ms)
     node.ip = entry.ip
     node.port = entry.port
     node.bus_port = entry.bus_port
@@ -209,7 +209,7 @@ def drop(core: Core, node: Node) -> None:
     if core.manual.replica is node:
         roles.end_manual_failover(core)  # clients wait for its end
     core.close_links_of(node)
-    core.told_suspects = b""
+    core.suspect_entries = b""
     core.state.remove(node)
 
 
@@ -230,7 +230,7 @@ def is_forgotten(core: Core, node_id: bytes) -> bool:
     return False
 
 
-def forgotten_to_tell(core: Core) -> list[bytes]:
+def forgotten_to_gossip(core: Core) -> list[bytes]:
     """The nodes that were forgotten last and have not been met again: each one's id, and the seconds that are left."""
     state = core.state
     found: list[bytes] = []
@@ -238,7 +238,7 @@ def forgotten_to_tell(core: Core) -> list[bytes]:
         if is_forgotten(core, node_id) and node_id not in state.nodes:
             seconds = int(min((state.forgotten[node_id] - core.now_ms) // 1000, FORGOTTEN_MAX_S))
             found.append(node_id + seconds.to_bytes(8, "big"))
-    return found[-FORGOTTEN_TOLD_MAX:]
+    return found[-FORGOTTEN_GOSSIPED_MAX:]
 
 
 def read_forgotten(core: Core, sender: Node, data: bytes) -> None:
@@ -254,9 +254,9 @@ def read_forgotten(core: Core, sender: Node, data: bytes) -> None:
 
 def record_sender(message: Message, sender: Node) -> None:
     """Note what every packet tells of its sender."""
-    sender.speaks_handover = message.features & SPEAKS_HANDOVER != 0
+    sender.supports_handover = message.features & SUPPORTS_HANDOVER != 0
     if message.message_flags & HAS_EXTENSIONS:
-        sender.speaks_extensions = True
+        sender.supports_extensions = True
 
 
 def is_reachable(node: Node) -> bool:

@@ -117,7 +117,7 @@ class Node:
         # what it serves
         self.config_epoch: i64 = 0
         self.slots: bytes = NO_SLOTS  # never changed in place, since packets carry the same object
-        self.told_slots: bytes = b""  # the bitmap for which slots_text was built
+        self.formatted_slots: bytes = b""  # the bitmap for which slots_text was built
         self.slots_text: bytes = b""
         self.primary: Node | None = None
         self.replicas: list[Node] = []
@@ -136,8 +136,8 @@ class Node:
         self.offset: i64 = 0  # of replication
         self.offset_ms: i64 = 0
         self.voters_mark: bytes = b""  # which cluster-voters it has, as it last told
-        self.speaks_extensions: bool = False
-        self.speaks_handover: bool = False
+        self.supports_extensions: bool = False
+        self.supports_handover: bool = False
         self.term: i64 = 0  # succession.py; NO_TERM once it is known to have none
         self.replaced_epoch: i64 = 0  # of the failover that replaced it, while it may not know
         self.sent_extensions: i64 = 0  # a bit for each kind that it has sent

@@ -116,8 +116,8 @@ def node_line(state: State, node: Node, port: i64, ip: bytes, names: bytes) -> b
 
 def slots_text(node: Node) -> bytes:
     """The node's slots as text, built again only after a change: every slot that moves rewrites the file."""
-    if node.told_slots is not node.slots:
-        node.told_slots = node.slots
+    if node.formatted_slots is not node.slots:
+        node.formatted_slots = node.slots
         ranges = ranges_in(node.slots)
         node.slots_text = b" ".join([b"%d" % a if a == b else b"%d-%d" % (a, b) for a, b in ranges])
     return node.slots_text

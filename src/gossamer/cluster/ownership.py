@@ -256,7 +256,7 @@ def on_update(core: Core, message: Message) -> None:
     myself = core.state.myself
     if node is None or node is myself:
         return
-    succession.hear_term(core, node, message.term)
+    succession.on_term(core, node, message.term)
     if message.features & REFUSES_CLAIM and without(myself.slots, message.about_slots) != myself.slots:
         succession.on_refusal(core)
     if node.config_epoch < message.about_epoch:

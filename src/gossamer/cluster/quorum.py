@@ -97,7 +97,7 @@ def all_count_alike(state: State) -> bool:
     return True
 
 
-def hear_mark(core: Core, sender: Node, mark: bytes) -> None:
+def on_mark(core: Core, sender: Node, mark: bytes) -> None:
     """A member says which list it has."""
     sender.voters_mark = mark
     core.look_at_state = True

@@ -348,7 +348,7 @@ class Router(ClusterRouting):
         refusal = self.answer(client, command, keys, command.flags & WRITE != 0)
         client.set_flag(CLIENT_ASKING, False)
         if refusal is not None:
-            return self.told_in_script(command, refusal)
+            return self.script_error_for(command, refusal)
         if running.may_cross_slots():
             self.script_crosses = True
             return None
@@ -358,7 +358,7 @@ class Router(ClusterRouting):
         self.request_slot = running.slot
         return None if running.slot == keys.slot else SCRIPT_ACROSS_SLOTS
 
-    def told_in_script(self, command: Command, refusal: bytes) -> bytes:
+    def script_error_for(self, command: Command, refusal: bytes) -> bytes:
         """The error that a script gets for a refusal."""
         if refusal is HANDING_OVER:
             return refusal

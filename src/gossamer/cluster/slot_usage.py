@@ -8,7 +8,7 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.commands.key_positions import find_keys
-from gossamer.engine.interfaces import HEARS_REPLICAS, WriteFeed
+from gossamer.engine.interfaces import TARGET_REPLICAS, WriteFeed
 from gossamer.engine.observation.command_log import wire_bytes
 from gossamer.engine.server_flags import SERVER_SLOT_STATS
 
@@ -37,8 +37,8 @@ class SlotUsage(WriteFeed):
         for slot in slots:
             self.cpu_us[slot] = self.bytes_in[slot] = self.bytes_out[slot] = 0
 
-    def hears(self) -> i64:
-        return HEARS_REPLICAS
+    def target_mask(self) -> i64:
+        return TARGET_REPLICAS
 
     def feed(self, db_index: i64, argv: list[bytes]) -> None:
         replicas: i64 = self.engine.backends.replication.count()

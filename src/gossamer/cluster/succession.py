@@ -26,7 +26,7 @@ def record_replaced(node: Node, epoch: i64) -> None:
         node.replaced_epoch = epoch
 
 
-def hear_term(core: Core, node: Node, term: i64) -> None:
+def on_term(core: Core, node: Node, term: i64) -> None:
     node.term = max(node.term, term)
     if node.replaced_epoch and term >= node.replaced_epoch:
         forget_replaced(core, node)
@@ -38,7 +38,7 @@ def read_heartbeat(core: Core, message: Message, sender: Node) -> None:
     if message.term == NO_TERM and is_primary:
         sender.term = NO_TERM
     elif is_primary:
-        hear_term(core, sender, message.term)
+        on_term(core, sender, message.term)
     if sender.replaced_epoch:
         if not is_primary or sender.term == NO_TERM or without(message.slots, sender.slots) == NO_SLOTS:
             forget_replaced(core, sender)

@@ -99,7 +99,7 @@ HAS_EXTENSIONS: Final = 4  # the sender understands extensions
 
 # Features, which only Gossamer sets.
 FEATURES_AT: Final = 2224
-SPEAKS_HANDOVER: Final = 1
+SUPPORTS_HANDOVER: Final = 1
 LISTS_HANDOVERS: Final = 2  # this packet carries all handover records of its sender
 HAS_HANDOVERS: Final = 4
 HAS_TERM: Final = 16  # only on the wire: a Message has NO_TERM instead

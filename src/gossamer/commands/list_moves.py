@@ -12,7 +12,7 @@ from gossamer.base.errors import CommandError
 from gossamer.base.intrinsics import upper
 from gossamer.base.numbers import format_int
 from gossamer.commands.arguments import integer_argument_or
-from gossamer.commands.lists import reply_popped, say_removed
+from gossamer.commands.lists import notify_removed, reply_popped
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
 from gossamer.commands.timeouts import parse_timeout_ms
@@ -98,7 +98,7 @@ def move(session: Session, source_key: bytes, target_key: bytes, from_front: boo
         element = source.pop(from_front)
         source.push([element], 0, to_front)
         session.notify(NOTIFY_LIST, push_event, target_key)
-        say_removed(session, source_key, source, pop_event, 1)
+        notify_removed(session, source_key, source, pop_event, 1)
     else:
         target = db.lookup_list(target_key, True)
         if target is None:
@@ -107,7 +107,7 @@ def move(session: Session, source_key: bytes, target_key: bytes, from_front: boo
         target.push([element], 0, to_front)
         db.store(target_key, target)
         session.changed(target_key, NOTIFY_LIST, push_event, 0)  # the move is one change: that of the source
-        say_removed(session, source_key, source, pop_event, 1)
+        notify_removed(session, source_key, source, pop_event, 1)
     session.reply.bulk(element)
     return True
 
@@ -137,7 +137,7 @@ def pop_or_block(session: Session, argv: list[bytes], at_front: bool) -> None:
             reply.array(2)
             reply.bulk(key)
             reply.bulk(value.pop(at_front))
-            say_removed(session, key, value, b"lpop" if at_front else b"rpop", 1)
+            notify_removed(session, key, value, b"lpop" if at_front else b"rpop", 1)
             session.propagate([b"LPOP" if at_front else b"RPOP", key])
             return
         i += 1

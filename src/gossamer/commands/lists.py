@@ -48,7 +48,7 @@ def parse_not_negative(argument: bytes, message: bytes) -> i64:
     return value
 
 
-def say_removed(session: Session, key: bytes, value: List, event: bytes, removed: i64) -> None:
+def notify_removed(session: Session, key: bytes, value: List, event: bytes, removed: i64) -> None:
     """Store a list that lost elements, or delete the key of an empty one, and report the change."""
     emptied = value.length() == 0
     if emptied:
@@ -120,7 +120,7 @@ def pop(session: Session, argv: list[bytes], at_front: bool) -> None:
             reply.null()
             return
         reply.bulk(value.pop(at_front))
-        say_removed(session, key, value, event, 1)
+        notify_removed(session, key, value, event, 1)
         return
     if size > 3:
         raise CommandError(wrong_arity(event))
@@ -142,7 +142,7 @@ def reply_popped(session: Session, key: bytes, value: List, at_front: bool, coun
     while left > 0:
         session.reply.bulk(value.pop(at_front))
         left -= 1
-    say_removed(session, key, value, b"lpop" if at_front else b"rpop", count)
+    notify_removed(session, key, value, b"lpop" if at_front else b"rpop", count)
     return count
 
 
@@ -301,7 +301,7 @@ def ltrim(session: Session, argv: list[bytes]) -> None:
     removed: i64 = start + length - 1 - stop
     session.reply.ok()
     if removed > 0:
-        say_removed(session, key, value, b"ltrim", removed)
+        notify_removed(session, key, value, b"ltrim", removed)
         return
     # Nothing to save or to propagate, but Redis breaks WATCH and sends the event all the same.
     value.shrink()
@@ -321,7 +321,7 @@ def lrem(session: Session, argv: list[bytes]) -> None:
     if value is not None:
         removed = value.remove(argv[3], limit)
         if removed > 0:
-            say_removed(session, key, value, b"lrem", removed)
+            notify_removed(session, key, value, b"lrem", removed)
     session.reply.integer(removed)
 
 

@@ -109,7 +109,7 @@ class Deletion:
         for name, ids in self.acknowledged.items():
             session.propagate([b"XACK", key, name, *[format_id(stream_id) for stream_id in ids]])
 
-    def tell(self, session: Session, key: bytes) -> None:
+    def report(self, session: Session, key: bytes) -> None:
         """Store the stream, if it changed, and report the change."""
         stream = self.stream
         for ids in self.acknowledged.values():
@@ -151,7 +151,7 @@ def xdelex(session: Session, argv: list[bytes]) -> None:
             if options.strategy == DELREF:
                 deletion.forget_references(stream_id)
         session.reply.integer(answer)
-    deletion.tell(session, key)
+    deletion.report(session, key)
 
 
 def xackdel(session: Session, argv: list[bytes]) -> None:
@@ -177,7 +177,7 @@ def xackdel(session: Session, argv: list[bytes]) -> None:
             if options.strategy == DELREF:
                 deletion.forget_references(stream_id)
         session.reply.integer(answer)
-    deletion.tell(session, key)
+    deletion.report(session, key)
 
 
 COMMANDS: Final = (

@@ -46,7 +46,7 @@ _SCORE_IS_NAN: Final = b"ERR resulting score is not a number (NaN)"
 _HALF_INT64_MAX: Final = 0x7FFFFFFFFFFFFFFF // 2
 
 
-def say_changed(session: Session, key: bytes, event: bytes, changes: i64) -> None:
+def notify_changed(session: Session, key: bytes, event: bytes, changes: i64) -> None:
     """Members were added, updated or removed: save points count each of them."""
     session.changed(key, NOTIFY_ZSET, event, changes)
 
@@ -58,7 +58,7 @@ def save_removed(session: Session, key: bytes, zset: ZSet, event: bytes, removed
         session.db.delete(key)
     else:
         session.db.store(key, zset)
-    say_changed(session, key, event, removed)
+    notify_changed(session, key, event, removed)
     if emptied:
         session.notify(NOTIFY_GENERIC, b"del", key)
 
@@ -141,7 +141,7 @@ def add_members(session: Session, argv: list[bytes], options: i64, event: bytes)
         i += 1
     if added + updated > 0:
         session.db.store(key, zset)
-        say_changed(session, key, event, added + updated)
+        notify_changed(session, key, event, added + updated)
     if options & ADD_INCREMENT:
         if outcome == DID_NOTHING:
             session.reply.null()

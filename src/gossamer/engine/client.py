@@ -101,7 +101,7 @@ class TrackingState:
         self.opts_in: bool = False
         self.opts_out: bool = False
         self.no_loop: bool = False
-        self.caching_said: bool = False  # CLIENT CACHING, for the next command
+        self.caching_requested: bool = False  # CLIENT CACHING, for the next command
         self.is_broken: bool = False  # the client that the messages go to is gone
         self.prefixes: list[bytes] = []
 

@@ -126,7 +126,7 @@ def client_line(client: Client, now_us: i64) -> bytes:
     ]
     if compat.since_72:
         fields += [(b"lib-name", client.library_name), (b"lib-ver", client.library_version)]
-    if compat.tells_io_thread:
+    if compat.shows_io_thread:
         fields.append((b"io-thread", 0))
     if compat.client_info_totals:
         fields += [

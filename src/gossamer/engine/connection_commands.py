@@ -140,9 +140,9 @@ def write_hello(client: Caller, compat: Compat) -> None:
     zone = client.engine.config.settings.availability_zone if compat.hello_availability_zone else b""
     reply.map((6 if mode == b"sentinel" else 7) + (1 if zone else 0))
     reply.bulk(b"server")
-    reply.bulk(compat.server if compat.says_valkey else b"redis")
+    reply.bulk(compat.server if compat.reports_valkey else b"redis")
     reply.bulk(b"version")
-    reply.bulk(compat.version if compat.says_valkey else compat.redis_version())
+    reply.bulk(compat.version if compat.reports_valkey else compat.redis_version())
     reply.bulk(b"proto")
     reply.integer(reply.protocol)
     reply.bulk(b"id")

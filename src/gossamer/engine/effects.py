@@ -15,7 +15,7 @@ from gossamer.base.compat import Compat
 from gossamer.base.limits import Limits
 from gossamer.engine.interfaces import WriteFeed
 
-HEARERS_SHIFT: Final = 40  # above the database: which kinds of feed hear of it; 0: all
+TARGETS_SHIFT: Final = 40  # above the database: which kinds of feed hear of it; 0: all
 DATABASE_MASK: Final = 0xFFFFFFFFFF
 
 
@@ -56,7 +56,7 @@ class Effects:
         for i in range(mark, n):
             db_index: i64 = databases[i]
             if db_index >= 0:
-                databases[i] = db_index | hearers << HEARERS_SHIFT
+                databases[i] = db_index | hearers << TARGETS_SHIFT
                 self.differ = True
 
     def flush(self, as_unit: bool) -> None:
@@ -72,7 +72,7 @@ class Effects:
         for feed in self.feeds:
             if differ:
                 feed_effects(
-                    feed, *effects_for(feed.hears(), effects, databases), as_unit, self.limits.compat
+                    feed, *effects_for(feed.target_mask(), effects, databases), as_unit, self.limits.compat
                 )
             else:
                 feed_effects(feed, effects, databases, as_unit, self.limits.compat)
@@ -105,7 +105,7 @@ def effects_for(
     own_databases: list[i64] = []
     for i in range(len(effects)):
         db_index: i64 = databases[i]
-        hearers: i64 = db_index >> HEARERS_SHIFT if db_index >= 0 else 0
+        hearers: i64 = db_index >> TARGETS_SHIFT if db_index >= 0 else 0
         if hearers == 0 or hearers & feed:
             own.append(effects[i])
             own_databases.append(db_index if db_index < 0 else db_index & DATABASE_MASK)

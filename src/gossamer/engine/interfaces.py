@@ -18,8 +18,8 @@ from gossamer.engine.snapshot_door import SnapshotBackend, no_rewrite
 
 InfoFields = dict[bytes, bytes | int]  # the values of INFO's fields, by name
 
-HEARS_AOF: Final = 1  # the values of redis.REPL_AOF and REPL_REPLICA
-HEARS_REPLICAS: Final = 2
+TARGET_AOF: Final = 1  # the values of redis.REPL_AOF and REPL_REPLICA
+TARGET_REPLICAS: Final = 2
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -30,9 +30,9 @@ class WriteFeed:
     `end`. Selecting a database is the feed's own business.
     """
 
-    def hears(self) -> i64:
+    def target_mask(self) -> i64:
         """What kind of feed it is, for effects that are not for all (redis.set_repl)."""
-        return HEARS_AOF
+        return TARGET_AOF
 
     def begin(self) -> None:
         """What is fed up to `end` belongs together (MULTI)."""

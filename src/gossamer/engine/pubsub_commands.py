@@ -80,11 +80,11 @@ def give_up(
 
 def publish(client: Caller, argv: list[bytes]) -> None:
     receivers = client.engine.pubsub.publish(argv[1], argv[2])
-    tell_others(client, argv, False)
+    propagate_message(client, argv, False)
     client.reply.integer(receivers)
 
 
-def tell_others(client: Caller, argv: list[bytes], is_sharded: bool) -> None:
+def propagate_message(client: Caller, argv: list[bytes], is_sharded: bool) -> None:
     """Pass a message on to the subscribers of other servers: the nodes of the cluster, or the replicas."""
     engine = client.engine
     if engine.backends.cluster is not None:
@@ -95,7 +95,7 @@ def tell_others(client: Caller, argv: list[bytes], is_sharded: bool) -> None:
 
 def spublish(client: Caller, argv: list[bytes]) -> None:
     receivers = client.engine.pubsub.publish_shard(argv[1], argv[2])
-    tell_others(client, argv, True)
+    propagate_message(client, argv, True)
     client.reply.integer(receivers)
 
 

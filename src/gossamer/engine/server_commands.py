@@ -142,7 +142,7 @@ def lolwut(client: Caller, argv: list[bytes]) -> None:
     rings = min(max(numbers[2] if len(numbers) > 2 else 5, 1), 40)
     compat = client.engine.limits.compat
     web = gossamer_web(columns, spokes, rings, client.rng)
-    name, version = ("Valkey", compat.version) if compat.says_valkey else ("Redis", compat.redis_version())
+    name, version = ("Valkey", compat.version) if compat.reports_valkey else ("Redis", compat.redis_version())
     client.reply.verbatim(b"txt", f"{web}\n{name} ver. {version.decode()}\n".encode())
 
 

@@ -72,7 +72,7 @@ class Tracking:
             self.tracking_clients += 1
         else:
             state.prefixes = list(dict.fromkeys(known.prefixes + state.prefixes))
-            state.caching_said = known.caching_said
+            state.caching_requested = known.caching_requested
         client.tracking = state
         client.set_tracking_flag(True)
         if state.broadcasting:
@@ -116,7 +116,7 @@ class Tracking:
         if state is None:
             return
         if command.flags & READONLY and not state.broadcasting and command.name not in SCRIPTS:
-            if state.caching_said if state.opts_in else not (state.opts_out and state.caching_said):
+            if state.caching_requested if state.opts_in else not (state.opts_out and state.caching_requested):
                 if caller is not None and not client.limits.compat.since_72:
                     script_command = self.commands.find(asked)  # it counts as the reader of its keys
                     command = script_command if script_command is not None else command
@@ -127,7 +127,7 @@ class Tracking:
             and client.queued is None
             and not command.full_name.startswith(b"client|")
         ):
-            state.caching_said = False
+            state.caching_requested = False
 
     def remember(self, client_id: i64, command: Command, argv: list[bytes]) -> None:
         by_slot = self.by_slot
@@ -235,7 +235,7 @@ class Tracking:
             other = self.clients.get(state.redirect)
             if other is None:
                 state.is_broken = True
-                self.tell_broken(client, state)
+                self.notify_redirect_broken(client, state)
                 return
             receiver = other
         reply = self.writer_to(receiver)
@@ -254,7 +254,7 @@ class Tracking:
             reply.bulk_array(keys)
         receiver.mark_pending()
 
-    def tell_broken(self, client: Client, state: TrackingState) -> None:
+    def notify_redirect_broken(self, client: Client, state: TrackingState) -> None:
         """Tell a client that the client it redirects to is gone."""
         if client.reply.protocol > 2:
             reply = self.writer_to(client)

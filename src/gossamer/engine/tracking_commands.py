@@ -126,7 +126,7 @@ def client_caching(client: Caller, argv: list[bytes]) -> None:
             )
     else:
         raise CommandError(SYNTAX)
-    state.caching_said = True
+    state.caching_requested = True
     client.reply.ok()
 
 
@@ -148,9 +148,9 @@ def client_trackinginfo(client: Caller, argv: list[bytes]) -> None:
         for is_set, word in (
             (state.broadcasting, b"bcast"),
             (state.opts_in, b"optin"),
-            (state.opts_in and state.caching_said, b"caching-yes"),
+            (state.opts_in and state.caching_requested, b"caching-yes"),
             (state.opts_out, b"optout"),
-            (state.opts_out and state.caching_said, b"caching-no"),
+            (state.opts_out and state.caching_requested, b"caching-no"),
             (state.no_loop, b"noloop"),
             (state.is_broken, b"broken_redirect"),
         ):

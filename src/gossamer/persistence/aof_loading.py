@@ -158,7 +158,7 @@ class AofClient:
         if size == 0:
             return
         if out[0] == 45:
-            self.tell_error(out.getvalue(), told_as or command.full_name)
+            self.log_error(out.getvalue(), told_as or command.full_name)
             if loses_data(argv):
                 self.refuse_or_skip(command, offset)
         if size > REPLY_KEPT_BYTES:
@@ -166,7 +166,7 @@ class AofClient:
         else:
             out.truncate(0)
 
-    def tell_error(self, reply: bytes, name: bytes) -> None:
+    def log_error(self, reply: bytes, name: bytes) -> None:
         """A command fails that succeeded when it was written: the data set differs."""
         text = error_for_log(self.engine.config, reply).removeprefix("-ERR ")
         self.log.warning(

@@ -55,7 +55,7 @@ FAILED: Final = b"ERR"
 
 RETRY_DELAY_S: Final = 5  # between attempts of save points after a failure
 INCREMENTAL_SYNC_BYTES: Final = 4 << 20
-TOLD_EACH_KEYS: Final = 1024  # how often a child says how far it is
+REPORT_EVERY_KEYS: Final = 1024  # how often a child says how far it is
 
 # What is kept beside a key of how it was used.
 HINT_NONE: Final = 0
@@ -203,7 +203,7 @@ class SnapshotContent:
         walker = Walker(database)
         while walker.next():
             self.keys_written += 1
-            if self.keys_written % TOLD_EACH_KEYS == 1 and self.processes is not None:
+            if self.keys_written % REPORT_EVERY_KEYS == 1 and self.processes is not None:
                 self.processes.record_written(self.keys_written)
             expire: i64 = walker.expire_ms if walker.expire_ms != 0 else -1
             idle: i64 = -1

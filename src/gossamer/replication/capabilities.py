@@ -153,11 +153,11 @@ class ProbeAttempt:
         replica = self.replica
         commands = self.probe.commands
         failure = self.probe.failure
-        if not failure and VALKEY_9 in commands and (ARRAYS in commands or not replica.says_valkey):
+        if not failure and VALKEY_9 in commands and (ARRAYS in commands or not replica.reports_valkey):
             failure = "another server answers at its address"  # behind NAT, possibly this one
         if failure:
             release = self.engine.limits.compat
-            if replica.says_valkey:
+            if replica.reports_valkey:
                 release = compat_for("valkey", str(int(replica.valkey_version)))
             elif release.valkey:
                 release = REDIS_72
@@ -167,10 +167,10 @@ class ProbeAttempt:
                     f"Cannot ask replica {replica.label()} for its commands ({failure}): "
                     f"assuming {release.name} without modules, unless allow-newer-data is set"
                 )
-        supported = requirements.met_by(commands, replica.says_valkey)
-        if not failure and not replica.says_valkey:
+        supported = requirements.met_by(commands, replica.reports_valkey)
+        if not failure and not replica.reports_valkey:
             replica.back_lengths = SHORT if ARRAYS in commands and REDIS_812 not in commands else LONG
-        if not failure or replica.says_valkey:
+        if not failure or replica.reports_valkey:
             supported.add(BACK_LENGTHS)
         replica.supported = supported
         replica.is_identified = not failure

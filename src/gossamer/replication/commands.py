@@ -205,7 +205,7 @@ def configure(replicas: Replicas, client: Caller, name: bytes, value: bytes) -> 
     elif name == b"version":
         parts = value.split(b".")
         replica = replicas.replica_of(client)
-        replica.says_valkey = True
+        replica.reports_valkey = True
         replica.back_lengths = form_of_release(True, value)
         replica.valkey_version = int(parts[0]) if parts[0].isdigit() and len(parts[0]) < 4 else 0
         if not client.limits.compat.replconf_version:  # Redis answers so; a replica goes on all the same

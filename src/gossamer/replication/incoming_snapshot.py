@@ -192,7 +192,7 @@ class IncomingSnapshot(LinkBackend):
         timeout_us: i64 = self.config.settings.repl_timeout * 1_000_000
         self.surroundings.serve_others(WAIT_S)
         self.deliver()
-        if self.engine.loop_state.now_us - self.link.heard_us > timeout_us:
+        if self.engine.loop_state.now_us - self.link.last_received_us > timeout_us:
             self.link.break_off("Timeout receiving bulk data from MASTER...")
 
     # -- the snapshot arrives -----------------------------------------------------------------------------

@@ -135,7 +135,7 @@ class OutgoingSnapshots(TransferBackend):
         except OSError as error:
             self.log.warning(f"Can't make a snapshot for replicas: {error.strerror or error}")
             return False
-        self.tell_persistence()
+        self.notify_persistence()
         return True
 
     def start_to_disk(self, replicas: list[Replica]) -> None:
@@ -179,7 +179,7 @@ class OutgoingSnapshots(TransferBackend):
         work.aux += self.find_moves()
         self.child_id = self.persistence.processes.fork(Job(b"rdb-to-replicas", work.run))
 
-    def tell_persistence(self) -> None:
+    def notify_persistence(self) -> None:
         self.persistence.transfer_runs = self.child_id != -1
         self.persistence.watch_children()
 
@@ -209,7 +209,7 @@ class OutgoingSnapshots(TransferBackend):
             for replica in receivers:
                 self.replicas.transferred(replica, True)
         self.remove_file()
-        self.tell_persistence()
+        self.notify_persistence()
         self.replicas.start_transfers()
 
     def refuse_receivers(self, receivers: list[Replica], requirement: bytes) -> None:
@@ -237,7 +237,7 @@ class OutgoingSnapshots(TransferBackend):
             self.ended = None
         self.close_pipe()
         self.remove_file()
-        self.tell_persistence()
+        self.notify_persistence()
 
     # -- through a pipe -----------------------------------------------------------------------------------
 
@@ -366,9 +366,9 @@ class OutgoingSnapshots(TransferBackend):
 
 def readers_of(replicas: list[Replica]) -> i64:
     """The servers whose formats all these replicas understand."""
-    if all([replica.says_valkey for replica in replicas]):
+    if all([replica.reports_valkey for replica in replicas]):
         return READERS_VALKEY
-    if any([replica.says_valkey or replica.rdb_only for replica in replicas]):
+    if any([replica.reports_valkey or replica.rdb_only for replica in replicas]):
         return READERS_UNKNOWN
     return READERS_REDIS
 

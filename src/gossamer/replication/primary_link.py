@@ -99,7 +99,7 @@ class PrimaryLink:
         self.received_bytes: i64 = 0
         self.asked: list[i64] = []
         self.buffer: bytes = b""  # bytes that have arrived and are not parsed yet
-        self.heard_us: i64 = 0  # when the last bytes came, or the state began
+        self.last_received_us: i64 = 0  # when the last bytes came, or the state began
         self.down_since_us: i64 = 0
         self.has_data: bool = False  # the primary's, as of the moment when the link was lost or later
         self.asks_to_take_over: bool = False  # PSYNC ... FAILOVER
@@ -143,7 +143,7 @@ class PrimaryLink:
         """The ms since the primary was last heard; very large before the first copy of its data."""
         if not self.has_data:
             return NEVER_MS
-        since_us: i64 = self.heard_us if self.state == CONNECTED else self.down_since_us
+        since_us: i64 = self.last_received_us if self.state == CONNECTED else self.down_since_us
         return (self.engine.loop_state.now_us - since_us) // 1000
 
     def label(self) -> str:
@@ -157,7 +157,7 @@ class PrimaryLink:
 
     def enter(self, state: i64) -> None:
         self.state = state
-        self.heard_us = self.engine.loop_state.now_us
+        self.last_received_us = self.engine.loop_state.now_us
         self.replicas.serves = state in (NO_PRIMARY, CONNECTED)
 
     def connect(self) -> None:
@@ -213,7 +213,7 @@ class PrimaryLink:
 
     def receive(self, data: bytes) -> None:
         """Bytes from the primary."""
-        self.heard_us = self.engine.loop_state.now_us
+        self.last_received_us = self.engine.loop_state.now_us
         self.received_bytes += len(data)
         if self.state == CONNECTED:
             self.apply(data)
@@ -230,9 +230,9 @@ class PrimaryLink:
             if not line:
                 continue  # a sign of life while a snapshot is made
             if self.state == HANDSHAKE:
-                self.hear_answer(line)
+                self.handle_handshake_reply(line)
             else:
-                self.hear_header(line)
+                self.handle_snapshot_header(line)
 
     def pop_line(self) -> bytes | None:
         """The next line without its end, or None where it is not complete."""
@@ -245,7 +245,7 @@ class PrimaryLink:
         self.buffer = self.buffer[end + 1 :]
         return line.removesuffix(b"\r")
 
-    def hear_answer(self, line: bytes) -> None:
+    def handle_handshake_reply(self, line: bytes) -> None:
         """An answer of the handshake."""
         if not self.asked:
             self.break_off("an answer to nothing")
@@ -267,7 +267,7 @@ class PrimaryLink:
                 self.log.notice(f"Unable to AUTH to MASTER: {text}")
                 self.break_off("AUTH was refused")
         elif what == ASKED_PSYNC:
-            self.hear_psync(line, text)
+            self.handle_psync_reply(line, text)
         elif what == ASKED_COPY:
             if not self.guard.read_copy(line):
                 self.send_request(ASKED_INFO, [b"INFO"])
@@ -321,7 +321,7 @@ class PrimaryLink:
         )
         self.send_request(ASKED_PSYNC, request)
 
-    def hear_psync(self, line: bytes, text: str) -> None:
+    def handle_psync_reply(self, line: bytes, text: str) -> None:
         """The answer to PSYNC."""
         words = line.split()
         kind = words[0] if words else b""
@@ -370,7 +370,7 @@ class PrimaryLink:
 
     # -- snapshot -----------------------------------------------------------------------------------------
 
-    def hear_header(self, line: bytes) -> None:
+    def handle_snapshot_header(self, line: bytes) -> None:
         """`$EOF:mark` or `$bytes`, or an error."""
         if line.startswith(b"$EOF:") and len(line) == 5 + MARK_BYTES:
             self.mark = line[5:]
@@ -526,16 +526,19 @@ class PrimaryLink:
         if self.state == CONNECT and engine.loop_state.now_us >= self.health.retry_at_us:
             self.log.notice(f"Connecting to MASTER {self.label()}")
             self.connect()
-        elif self.state in (CONNECTING, HANDSHAKE) and engine.loop_state.now_us - self.heard_us > timeout_us:
+        elif (
+            self.state in (CONNECTING, HANDSHAKE)
+            and engine.loop_state.now_us - self.last_received_us > timeout_us
+        ):
             self.break_off("Timeout connecting to the MASTER...")
-        elif self.state == TRANSFER and engine.loop_state.now_us - self.heard_us > timeout_us:
+        elif self.state == TRANSFER and engine.loop_state.now_us - self.last_received_us > timeout_us:
             self.break_off(
                 "Timeout receiving bulk data from MASTER... If the problem persists try to set the 'repl-timeout' "
                 "parameter in redis.conf to a larger value."
             )
         elif self.state == LOADING:
             self.backend.send(b"\n")
-        elif self.state == CONNECTED and engine.loop_state.now_us - self.heard_us > timeout_us:
+        elif self.state == CONNECTED and engine.loop_state.now_us - self.last_received_us > timeout_us:
             self.log.notice("MASTER timeout: no data nor PING received...")
             self.break_off("timeout")
         elif self.state == CONNECTED:
@@ -567,7 +570,9 @@ class PrimaryLink:
         info_fields[b"master_host"] = self.host
         info_fields[b"master_port"] = self.port
         info_fields[b"master_link_status"] = b"up" if up else b"down"
-        info_fields[b"master_last_io_seconds_ago"] = (now_us - self.heard_us) // 1_000_000 if up else -1
+        info_fields[b"master_last_io_seconds_ago"] = (
+            (now_us - self.last_received_us) // 1_000_000 if up else -1
+        )
         info_fields[b"master_sync_in_progress"] = 1 if syncing else 0
         info_fields[b"slave_read_repl_offset"] = self.incoming.read_offset() if up else offset
         info_fields[b"slave_repl_offset"] = offset
@@ -579,7 +584,7 @@ class PrimaryLink:
             info_fields[b"master_sync_perc"] = b"%.2f" % (
                 100 * int(self.taken_bytes) / int(total) if total else 0.0
             )
-            info_fields[b"master_sync_last_io_seconds_ago"] = (now_us - self.heard_us) // 1_000_000
+            info_fields[b"master_sync_last_io_seconds_ago"] = (now_us - self.last_received_us) // 1_000_000
         if not up:
             info_fields[b"master_link_down_since_seconds"] = max(
                 0, (now_us - self.down_since_us) // 1_000_000

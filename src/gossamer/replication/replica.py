@@ -37,7 +37,7 @@ class Replica:
         self.address: bytes = b""
         self.filter: i64 = 0
         self.rdb_only: bool = False
-        self.says_valkey: bool = False  # REPLCONF version, which Redis does not say
+        self.reports_valkey: bool = False  # REPLCONF version, which Redis does not say
         self.valkey_version: i64 = 0  # the first number of its version
         self.back_lengths: i64 = UNKNOWN  # the form that it reads, by its version or its commands
         self.is_server: bool = False  # it announced a listening port, which tools do not
@@ -50,7 +50,7 @@ class Replica:
         self.wanted_id: bytes = b""  # the arguments of a PSYNC that waits for the probe
         self.wanted_offset: i64 = 0
         self.version: int = 0  # of the snapshot that it waits for or has
-        self.is_heard: bool = False  # it has acknowledged something
+        self.has_acknowledged: bool = False  # it has acknowledged something
         self.acknowledges: bool = True  # a replica that came with SYNC does not
         self.position: i64 = 0  # the next byte of the stream to send
         self.acknowledged: i64 = 0
@@ -81,7 +81,7 @@ class Replica:
 
     def has_data(self) -> bool:
         """Whether it has been given the data set."""
-        return self.is_heard or self.state == BULK or self.state == ONLINE
+        return self.has_acknowledged or self.state == BULK or self.state == ONLINE
 
     def wanted_back_lengths(self) -> i64:
         """Every release of Gossamer reads the long form."""

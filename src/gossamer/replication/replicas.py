@@ -190,7 +190,7 @@ class Replicas(ReplicationBackend):
         self.open_stream()
         replica.state = WAIT_START
         configured = self.engine.config.settings.rdb_version
-        replica.version = self.versions.choose(replica.endpoint(), replica.says_valkey, configured)
+        replica.version = self.versions.choose(replica.endpoint(), replica.reports_valkey, configured)
         replica.since_us = self.engine.loop_state.now_us
         replica.acknowledged_us = self.engine.loop_state.now_us
         if not self.join(replica):
@@ -320,7 +320,7 @@ class Replicas(ReplicationBackend):
             return
         # A quick replica has loaded the snapshot, and said so, before this server sees that its child has ended.
         replica.awaits_acknowledgement = (
-            awaits_acknowledgement and replica.acknowledges and not replica.is_heard
+            awaits_acknowledgement and replica.acknowledges and not replica.has_acknowledged
         )
         self.put_online(replica)
         self.log.notice(f"Synchronization with replica {replica.label()} succeeded")
@@ -334,8 +334,8 @@ class Replicas(ReplicationBackend):
         replica.acknowledged = max(replica.acknowledged, offset)
         replica.durable = max(replica.durable, durable)
         replica.acknowledged_us = self.engine.loop_state.now_us
-        if not replica.is_heard:
-            replica.is_heard = True
+        if not replica.has_acknowledged:
+            replica.has_acknowledged = True
             self.versions.accept(replica.endpoint())
         if replica.state == ONLINE:
             replica.awaits_acknowledgement = False
@@ -394,7 +394,7 @@ class Replicas(ReplicationBackend):
     def learn_version(self, replica: Replica) -> None:
         """A replica has left: if it acknowledged nothing after a snapshot, it may not know that version."""
         endpoint = replica.endpoint()
-        if not replica.version or replica.is_heard or replica.rdb_only or not endpoint:
+        if not replica.version or replica.has_acknowledged or replica.rdb_only or not endpoint:
             return
         is_whole = replica.state == ONLINE
         is_partial = replica.state == BULK or (replica.state == WAIT_END and not self.backend.runs_to_disk())

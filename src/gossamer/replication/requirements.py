@@ -163,11 +163,11 @@ def _of_payload(payload: bytes) -> list[bytes]:
     return [FIELD_EXPIRY] if _TYPES_WITH_FIELD_EXPIRY.find(payload[:1]) >= 0 else NONE
 
 
-def met_by(commands: set[bytes], says_valkey: bool) -> set[bytes]:
+def met_by(commands: set[bytes], reports_valkey: bool) -> set[bytes]:
     """The requirements that a server with these commands meets."""
     met = commands | {rdb_version(version) for version, name in RDB_READERS.items() if name in commands}
     # Valkey does not read the versions of Redis 7.4. An older Gossamer, which also announces a version, does.
-    if says_valkey and REDIS_82 not in commands:
+    if reports_valkey and REDIS_82 not in commands:
         met.discard(rdb_version(12))
     return met
 

@@ -94,7 +94,7 @@ class Shutdown:
 
     def finish(self) -> bool:
         """Save as asked, and end the server; False where the save failed and the server goes on."""
-        self.tell_of_replicas()
+        self.log_lagging_replicas()
         if not self.persistence.before_shutdown(self.save, self.force):
             self.log.warning("Errors trying to shut down the server. Check the logs for more information.")
             self.call_off()
@@ -122,7 +122,7 @@ class Shutdown:
         offset: i64 = self.replicas.offset()
         return [replica for replica in self.counted() if replica.acknowledged != offset]
 
-    def tell_of_replicas(self) -> None:
+    def log_lagging_replicas(self) -> None:
         """Log which replicas lack a part of the stream, and how much."""
         counted = self.counted()
         if not counted:

@@ -32,12 +32,12 @@ class SnapshotVersions:
         self.cuts: dict[bytes, int] = {}  # how many in a row
         self.hopeless: dict[bytes, int] = {}  # replicas that refused the oldest version; the log has said so
 
-    def choose(self, endpoint: bytes, says_valkey: bool, configured: int) -> int:
+    def choose(self, endpoint: bytes, reports_valkey: bool, configured: int) -> int:
         """The version for a replica that asks for a snapshot."""
         if configured == VERSION_VALKEY:
             configured = NEWEST_FOR_VALKEY  # expiring fields raise it to what the replica reads
         version = min(self.learned.get(endpoint, configured), configured)
-        return min(version, NEWEST_FOR_VALKEY) if says_valkey else version
+        return min(version, NEWEST_FOR_VALKEY) if reports_valkey else version
 
     def accept(self, endpoint: bytes) -> None:
         """The replica has loaded the snapshot that it was sent."""

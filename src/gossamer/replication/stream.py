@@ -11,7 +11,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.copies import Copy
-from gossamer.engine.interfaces import HEARS_REPLICAS, WriteFeed
+from gossamer.engine.interfaces import TARGET_REPLICAS, WriteFeed
 from gossamer.replication.backlog import BLOCK_BYTES, Backlog
 from gossamer.replication.requirements import may_require, of_write
 from gossamer.resp.writer import ReplyWriter
@@ -133,8 +133,8 @@ class Stream(WriteFeed):
 
     # -- what is told -------------------------------------------------------------------------------------
 
-    def hears(self) -> i64:
-        return HEARS_REPLICAS
+    def target_mask(self) -> i64:
+        return TARGET_REPLICAS
 
     def begin(self) -> None:
         self.writer.raw(_MULTI)

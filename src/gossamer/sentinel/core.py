@@ -71,7 +71,7 @@ class SentinelCore:
             if primary.notification_script:
                 backend.run_script([primary.notification_script, kind, text])
 
-    def tell_reconfiguration(self, primary: Instance, role: bytes, old: Address, new: Address) -> None:
+    def report_reconfiguration(self, primary: Instance, role: bytes, old: Address, new: Address) -> None:
         """Run the client-reconfig-script for a new address; `role` is leader or observer."""
         if primary.client_reconfig_script:
             hosts = [self.state.announced(old), self.state.announced(new)]

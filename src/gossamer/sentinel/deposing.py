@@ -71,7 +71,7 @@ def no_vote_since(core: SentinelCore, primary: Instance) -> bool:
         return False
     agree = 1
     for sentinel in primary.sentinels.values():
-        if is_recent(core, sentinel.last_vote_told_ms, ANSWERS_VALID_MS):
+        if is_recent(core, sentinel.last_vote_logged_ms, ANSWERS_VALID_MS):
             if sentinel.last_vote_epoch > epoch:
                 return False
             agree += 1

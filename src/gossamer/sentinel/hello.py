@@ -265,7 +265,7 @@ def adopt_configuration(core: SentinelCore, primary: Instance, sentinel: Instanc
         announce_switch(core, primary, old, address)
     change_address(core, primary, address)
     if moves:
-        core.tell_reconfiguration(primary, b"observer", old, primary.address)
+        core.report_reconfiguration(primary, b"observer", old, primary.address)
 
 
 def is_overtaken(primary: Instance, hello: Hello) -> bool:

@@ -233,7 +233,7 @@ class Instance:
         self.leader_epoch: int = 0
         self.voted_ms: int = 0  # when this Sentinel last voted about this primary
         self.last_vote_epoch: int = 0  # of another Sentinel: the last epoch in which it voted, as it said
-        self.last_vote_told_ms: int = 0
+        self.last_vote_logged_ms: int = 0
         # of a replica: it was the primary before, and has not reported to be a replica since
         self.is_deposed: bool = False
         self.votes_asked_ms: int = 0

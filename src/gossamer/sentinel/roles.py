@@ -117,7 +117,7 @@ def complete_promotion(core: SentinelCore, primary: Instance, replica: Instance)
         # the old primary is alive and takes writes that will be lost: do not wait
         core.log(LOG_NOTICE, b"The old primary was told to follow: " + core.describe(replica))
     core.event(LOG_WARNING, b"+failover-state-reconf-slaves", primary)
-    core.tell_reconfiguration(primary, b"leader", primary.address, replica.address)
+    core.report_reconfiguration(primary, b"leader", primary.address, replica.address)
     hello.hurry(core, primary)
 
 

@@ -98,7 +98,7 @@ def on_is_down_reply(core: SentinelCore, sentinel: Instance, reply: Reply) -> No
         sentinel.flags &= ~PRIMARY_DOWN
     if epoch > 0:  # it knows this primary, and was asked for a vote
         sentinel.last_vote_epoch = epoch
-        sentinel.last_vote_told_ms = core.now_ms
+        sentinel.last_vote_logged_ms = core.now_ms
     if leader != NOBODY:
         if sentinel.leader_epoch != epoch:
             core.log(LOG_VERBOSE, b"%s voted for %s %d" % (sentinel.name, leader, epoch))

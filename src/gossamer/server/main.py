@@ -27,9 +27,9 @@ from gossamer.server.process.process import (
     DEFAULT_PID_FILE,
     Launch,
     daemonize,
+    notify_supervisor,
     release_parent,
     supervisor_of,
-    tell_supervisor,
 )
 from gossamer.server.process.start_code import release_start_code
 from gossamer.server.process.system import resident_bytes
@@ -149,8 +149,8 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
         lambda name: stop_for_signal(server, log, name),
     )
     server.shutdown.when_called_off.append(life.signals.stop_failed)
-    server.tell_supervisor = functools.partial(tell_supervisor, supervisor)
-    tell_of_start(log, config)
+    server.notify_supervisor = functools.partial(notify_supervisor, supervisor)
+    log_start(log, config)
     warn_of_overcommit(log, "/proc/sys/vm/overcommit_memory")
     log.notice("Server initialized")
 
@@ -160,7 +160,7 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
         host.attach(server.persistence)
         if config.settings.daemonize and not supervisor:
             release_parent()
-        server.load(lambda: tell_of_readiness(log, supervisor, server))
+        server.load(lambda: log_readiness(log, supervisor, server))
         collect_never()
         server.run()
 
@@ -203,7 +203,7 @@ def announce(config: Config, log: Log) -> None:
     warn_of_ignored(config, log)
 
 
-def tell_of_start(log: Log, config: Config) -> None:
+def log_start(log: Log, config: Config) -> None:
     """One line, or with always-show-logo, which the official test suite waits for, one for each fact."""
     port = config.settings.port
     if not config.settings.always_show_logo:
@@ -231,10 +231,10 @@ def warn_of_overcommit(log: Log, setting_path: str) -> None:
         )
 
 
-def tell_of_readiness(log: Log, supervisor: str, server: Server) -> None:
+def log_readiness(log: Log, supervisor: str, server: Server) -> None:
     """The data set is loaded."""
     log.notice("Ready to accept connections")
-    tell_supervisor(supervisor, "STATUS=Ready to accept connections\nREADY=1\n")
+    notify_supervisor(supervisor, "STATUS=Ready to accept connections\nREADY=1\n")
     server.host.ready(server.loop.add_timer, server.loop.stop)
 
 

@@ -187,7 +187,7 @@ class Server:
         self.listening: Listening = Listening(config, self.loop, log, self.reception.welcome)
         self.info_fields: ProcessInfo | None = None  # since it listens
         self.launch: Launch | None = None  # of a server that is a process of its own
-        self.tell_supervisor: Callable[[str], bool] = nobody
+        self.notify_supervisor: Callable[[str], bool] = nobody
         self.when_closed: list[Callable[[], None]] = []
         self.cron.tasks.append(self.persistence.on_cron)
         self.allocator: Allocator = Allocator(self.memory, config.settings)
@@ -325,7 +325,7 @@ class Server:
             client.close_soon()  # later requests would be answered, and their writes lost
         if self.engine.scripts.running is not None:
             self.engine.effects.feeds = []  # half a script must reach neither the append only file nor a replica
-        self.tell_supervisor("STOPPING=1\n")
+        self.notify_supervisor("STOPPING=1\n")
         self.stop()
 
     def restart(self, gracefully: bool, delay_ms: int) -> None:
@@ -345,7 +345,7 @@ class Server:
             self.log.warning(f"Can't restart: {problem}")
             return
         time.sleep(delay_ms / 1000)
-        self.tell_supervisor(f"RELOADING=1\nMONOTONIC_USEC={time.monotonic_ns() // 1000}\n")
+        self.notify_supervisor(f"RELOADING=1\nMONOTONIC_USEC={time.monotonic_ns() // 1000}\n")
         try:
             launch.again()
         except OSError as error:

@@ -38,7 +38,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import parse_qs, urlsplit
 
-from gossamer.ops.common.console import complain, say
+from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.monitor import node_actions
 from gossamer.ops.monitor.feed import Feed
@@ -137,9 +137,9 @@ class Page:
         if is_daemon:
             check_change("start the monitor in the background")
         with self.open() as server:
-            complain(f"The page is at {self.address_text(server)}")
+            print_error(f"The page is at {self.address_text(server)}")
             if self.password and not os.environ.get(PASSWORD_VARIABLE):
-                complain(
+                print_error(
                     f"Its password is {self.password} (any user name; the variable {PASSWORD_VARIABLE} sets another)"
                 )
             options.speed = options.speed or 1.0
@@ -155,7 +155,7 @@ class Page:
             )  # report unreachable servers while a terminal is still there
             child = os.fork()
             if child:
-                say(f"Running in the background as process {child}")
+                print_line(f"Running in the background as process {child}")
                 sys.stdout.flush()
                 os._exit(0)  # the child has the connections
             os.setsid()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossamer.ops.cluster.epoch_guard import require_heard
+from gossamer.ops.cluster.epoch_guard import require_epoch_known
 from gossamer.ops.cluster.session import Stop
 from gossamer.ops.cluster.view import address_at, view_cluster
 from gossamer.ops.common.targets import Access
@@ -175,7 +175,7 @@ def test_a_cut_off_redis_primary_is_given_no_slot(monkeypatch):
         with view_cluster([address_at(at(cluster))], Access()) as view:
             cluster.call(0, "CLUSTER", "BUMPEPOCH")
             with pytest.raises(Stop, match="not all primaries have heard"):
-                require_heard(view, view.members[0])
+                require_epoch_known(view, view.members[0])
 
 
 @pytest.mark.peers

@@ -432,7 +432,7 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "takes a new epoch of its own accord": [(epochs, "resolve_collision", larger_bumps_too)],
     "takes slots at equal epochs": [(ownership, "apply_claim", takes_equal_claims)],
     "does not answer old claims": [(ownership, "answer_old_claim", nothing)],
-    "does not take over the current epoch": [(epochs, "hear", nothing)],
+    "does not take over the current epoch": [(epochs, "observe", nothing)],
     "does not keep epochs": [(cluster_world, "file_text", forgets_epochs)],
     "wins with the old epoch": [(election, "replace_primary", keeps_the_old_epoch)],
     "gives nodes up alone": [(failure, "judge", fails_alone)],

@@ -128,7 +128,7 @@ class Connection(ExportLink):
 
     # -- the source's link --------------------------------------------------------------------------------
 
-    def say(self, word: bytes) -> None:
+    def send_syncslots(self, word: bytes) -> None:
         if word.startswith(b"CAPA") and self.exports.as_valkey:
             return
         self.later(self.target, self.exports.jobs[self.target].on_source_word, self, word.lower())

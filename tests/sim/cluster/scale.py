@@ -244,7 +244,7 @@ class ScaleWorld(Timeline):
                 node.pong_received_ms = self.now - self.random.randrange(self.node_timeout_ms // 2)
                 node.data_received_ms = node.offset_ms = self.now - 1000
                 node.offset = 1
-                node.speaks_extensions = True
+                node.supports_extensions = True
                 state.add(node)
             views.append(node)
         owners: list[Node | None] = []

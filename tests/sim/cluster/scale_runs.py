@@ -40,7 +40,7 @@ def take_valkey_8(world: ScaleWorld) -> None:
     """Suspicion spreads by chance, all shards stand at once, and who loses waits for the end of the attempt."""
     for member in world.members:
         pace = member.machine.core.pace
-        pace.tells_heirs, pace.asks_again, pace.shard_delay_ms = False, False, 0
+        pace.notifies_successors, pace.asks_again, pace.shard_delay_ms = False, False, 0
 
 
 def take_valkey_9(world: ScaleWorld) -> None:

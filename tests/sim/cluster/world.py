@@ -86,7 +86,7 @@ class Process:
         self.indexed = EMPTY  # the version for which `slots_with_keys` was computed
         self.slots_with_keys: set[int] = set()
         self.upstream: bytes = b""  # ip of whom it replicates
-        self.heard_ms = 0
+        self.last_received_ms = 0
         self.has_data = False  # of the primary that it follows
         self.loses_data = False  # with the next start
         self.doubts_until_ms = 0  # it may have less than its replicas
@@ -125,7 +125,7 @@ class Process:
         self.asked = {}
         self.has_data = False
         self.upstream = b""
-        self.heard_ms = world.now
+        self.last_received_ms = world.now
         self.held_until_ms = 0
         self.machine = Cluster(state, WorldBackend(self), WorldLog(self))
         self.guard(self.machine.start, world.now)
@@ -246,7 +246,7 @@ class Process:
     def take_version(self, ip: bytes, version: Version) -> None:
         if ip == self.upstream:
             self.version = self.synced = version
-            self.heard_ms = self.world.now
+            self.last_received_ms = self.world.now
             self.has_data = True
 
     def replica_count(self) -> int:
@@ -350,7 +350,7 @@ class WorldBackend(ClusterBackend):
         return 0 if process.upstream and not process.has_data else process.version.offset
 
     def data_age_ms(self) -> int:
-        return self.world.now - self.process.heard_ms if self.process.has_data else 1 << 50
+        return self.world.now - self.process.last_received_ms if self.process.has_data else 1 << 50
 
     def ask_to_take_over(self, replica: Node, forced: bool) -> None:
         world, process = self.world, self.process

@@ -219,7 +219,7 @@ def is_source_fenced(core: Core, record: Handover) -> bool:
             return False
         for replica in owner.replicas:
             answer = record.answers.get(replica.node_id)
-            if answer is not None and replica.speaks_handover and answer.stage == NO_RECORD:
+            if answer is not None and replica.supports_handover and answer.stage == NO_RECORD:
                 return False
     return True
 

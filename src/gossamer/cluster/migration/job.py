@@ -38,7 +38,7 @@ class ExportLink:
     def send_keys(self) -> None:
         """Begin to send every key, and every new write. After the keys, call SlotJobs.on_keys_sent()."""
 
-    def say(self, word: bytes) -> None:
+    def send_syncslots(self, word: bytes) -> None:
         """CLUSTER SYNCSLOTS word, behind everything that was sent."""
 
     def unsent_bytes(self) -> i64:
@@ -79,8 +79,8 @@ class Job:
         self.created_ms: i64 = unix_ms
         self.changed_ms: i64 = unix_ms
         self.acked_ms: i64 = unix_ms
-        self.heard_ms: i64 = 0
-        self.said_ms: i64 = 0  # when the last ACK left
+        self.last_received_ms: i64 = 0
+        self.ack_sent_ms: i64 = 0  # when the last ACK left
         self.state: bytes = WAITING_FOR_ACK if is_import else CONNECTING
         self.message: bytes = b""
         self.client: Client | None = None  # of an import: the source's connection

@@ -112,7 +112,7 @@ class SlotJobs:
         job.changed_ms = self.unix_ms()
 
     def add(self, job: Job) -> None:
-        job.heard_ms = job.said_ms = self.core.now_ms
+        job.last_received_ms = job.ack_sent_ms = self.core.now_ms
         self.jobs.insert(0, job)
         self.core.left_slots.difference_update(job.slots)
 
@@ -130,21 +130,21 @@ class SlotJobs:
         """The target waits for the keys."""
         link = job.link
         if link is not None:
-            job.heard_ms = self.core.now_ms
-            link.say(b"CAPA HANDOVER")
-            link.say(b"ACK")
+            job.last_received_ms = self.core.now_ms
+            link.send_syncslots(b"CAPA HANDOVER")
+            link.send_syncslots(b"ACK")
             self.enter(job, SNAPSHOTTING)
             link.send_keys()
 
     def on_keys_sent(self, job: Job) -> None:
         link = job.link
         if link is not None:
-            link.say(b"SNAPSHOT-EOF")
+            link.send_syncslots(b"SNAPSHOT-EOF")
             self.enter(job, STREAMING)
 
     def on_word(self, job: Job, word: bytes) -> None:
         """The target has said CLUSTER SYNCSLOTS word."""
-        job.heard_ms = self.core.now_ms
+        job.last_received_ms = self.core.now_ms
         if word == b"ack":
             job.acked_ms = self.unix_ms()
         elif word.startswith(b"task:"):
@@ -175,7 +175,7 @@ class SlotJobs:
             elif not self.begin_handover(job):
                 return
             self.judge_pause()
-            link.say(b"PAUSED")
+            link.send_syncslots(b"PAUSED")
             self.enter(job, PAUSED)
 
     def begin_handover(self, job: Job) -> bool:
@@ -202,7 +202,7 @@ class SlotJobs:
             self.fail(job, b"Unpaused before failover completed")
             return
         job.pause_ends_ms = max(job.pause_ends_ms, self.core.now_ms + GRANTED_MS)
-        link.say(b"FAILOVER-GRANTED")
+        link.send_syncslots(b"FAILOVER-GRANTED")
         self.enter(job, GRANTED)
 
     def judge_pause(self) -> None:
@@ -242,7 +242,7 @@ class SlotJobs:
             client.brings_own_data = True
             client.set_reply_mode(REPLY_OFF)
             self.core.backend.delete_keys(sorted(job.slots))  # left by an earlier move: they would mix
-            self.tell_replicas(job.establish_words())
+            self.notify_replicas(job.establish_words())
         if not self.hide():
             self.fail(job, b"Cannot remember the import")
 
@@ -270,7 +270,7 @@ class SlotJobs:
         job = self.job_of(client)
         if job is None:
             return
-        job.heard_ms = self.core.now_ms
+        job.last_received_ms = self.core.now_ms
         self.imported_bytes += wire_bytes(argv)
         command = self.engine.commands.find(argv)
         if command is None or not arriving_writes.is_allowed(client, command, argv, job.slots):
@@ -309,7 +309,7 @@ class SlotJobs:
         job = self.job_of(client)
         if job is None:
             return False
-        job.heard_ms = self.core.now_ms
+        job.last_received_ms = self.core.now_ms
         if word == b"ack":
             job.acked_ms = self.unix_ms()
             if job.state == WAITING_FOR_ACK:
@@ -393,7 +393,7 @@ class SlotJobs:
         self.finish(job, SUCCESS, b"")
         self.judge_pause()
 
-    def tell_replicas(self, words: list[bytes]) -> None:
+    def notify_replicas(self, words: list[bytes]) -> None:
         """Replicas hide the keys as well, and drop them if they take over meanwhile."""
         if self.engine.backends.replication.count_followers_of_slots(VERSION_WITH_JOBS) >= 0:
             self.engine.effects.add_message(0, words)
@@ -461,7 +461,7 @@ class SlotJobs:
                 if len(strays) < len(job.slots):
                     state = SUCCESS  # any other state tells a reader of the stream to drop the keys that stay
             words = [b"CLUSTER", b"SYNCSLOTS", b"FINISH", b"STATE", state, b"NAME", job.name]
-            self.tell_replicas([*words, b"MESSAGE", message] if message else words)
+            self.notify_replicas([*words, b"MESSAGE", message] if message else words)
         elif not was_on_primary:
             core.log(LOG_NOTICE, b"The new primary says what becomes of slot migration " + job.name)
         self.hide()
@@ -536,7 +536,7 @@ class SlotJobs:
             self.fail(job, text if job.state == GRANTED else b"Timed out before streaming completed")
         elif job.state == GRANTED:
             return  # the target's claim must come now, even if the connection is lost
-        elif now_ms - job.heard_ms > self.engine.config.settings.repl_timeout * 1000:
+        elif now_ms - job.last_received_ms > self.engine.config.settings.repl_timeout * 1000:
             self.fail(job, b"Timed out after too long with no interaction")
         elif job.state == WAITING_TO_PAUSE:
             self.try_pause(job)
@@ -547,10 +547,10 @@ class SlotJobs:
             self.fail(job, text + b"more information.")
         elif job.state == WAITING_FOR_PAUSED and job.paused_ms:
             self.try_request(job)
-        if job.is_over() or job.record is not None or now_ms - job.said_ms < ACK_EVERY_MS:
+        if job.is_over() or job.record is not None or now_ms - job.ack_sent_ms < ACK_EVERY_MS:
             return
-        job.said_ms = now_ms
+        job.ack_sent_ms = now_ms
         if client is not None and job.state != WAITING_FOR_ACK:
             self.answer(client, b"ACK")
         elif job.link is not None and job.state != CONNECTING:
-            job.link.say(b"ACK")
+            job.link.send_syncslots(b"ACK")

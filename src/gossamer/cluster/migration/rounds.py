@@ -112,7 +112,7 @@ def is_complete(core: Core, record: Handover) -> bool:
 def read_answers(core: Core, message: Message, sender: Node) -> None:
     """A PONG has come back on a link that this node opened."""
     records = core.state.handovers
-    if not sender.speaks_handover:
+    if not sender.supports_handover:
         for each in records.values():
             if message.current_epoch >= each.epoch:
                 each.answers[sender.node_id] = Answer(message, NO_RECORD, True)

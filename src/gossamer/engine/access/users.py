@@ -31,7 +31,7 @@ DENIED_AUTHENTICATION: Final = 3
 DENIED_CHANNEL: Final = 4
 DENIED_CERTIFICATE: Final = 5
 
-SANITIZE_UNSAID: Final = 0
+SANITIZE_UNSET: Final = 0
 SANITIZE: Final = 1
 SKIP_SANITIZE: Final = 2
 
@@ -92,7 +92,7 @@ class User:
         self.all_channels_at_first: bool = all_channels  # acl-pubsub-default
         self.enabled: bool = False
         self.needs_no_password: bool = False
-        self.sanitize: i64 = SANITIZE if catalogue.remembers_words else SANITIZE_UNSAID
+        self.sanitize: i64 = SANITIZE if catalogue.remembers_words else SANITIZE_UNSET
         self.passwords: list[bytes] = []  # SHA-256 in hexadecimal digits
         self.root: Selector = Selector(catalogue, all_channels)
         self.selectors: list[Selector] = []

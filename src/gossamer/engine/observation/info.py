@@ -148,7 +148,7 @@ class EngineInfo:
         statistics = engine.statistics
         compat = engine.limits.compat
         uptime_s = (engine.loop_state.now_us - statistics.started_us) // 1_000_000
-        info_fields[b"server_mode" if compat.says_valkey else b"redis_mode"] = engine.mode
+        info_fields[b"server_mode" if compat.reports_valkey else b"redis_mode"] = engine.mode
         info_fields[b"redis_version"] = compat.redis_version()
         info_fields[b"server_name"] = compat.server
         info_fields[b"valkey_version"] = compat.version

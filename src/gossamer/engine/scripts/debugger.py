@@ -77,8 +77,8 @@ class ScriptDebugger(LuaDebugger):
         self.stops_by_script: bool = False  # redis.breakpoint() was called
         self.current_line: i64 = 0
         self.max_len_bytes: i64 = MAX_LEN_BYTES
-        self.told_of_max_len: bool = False
-        self.said: list[bytes] = []  # not sent yet
+        self.max_len_hint_shown: bool = False
+        self.pending_lines: list[bytes] = []  # not sent yet
         self.running_since_us: i64 = scripts.loop_state.clock.now_us()
 
     # -- Lua's backends --------------------------------------------------------------------------------------
@@ -86,37 +86,37 @@ class ScriptDebugger(LuaDebugger):
     def lua_line(self, line: int, is_count: bool) -> object:
         return self.on_line(i64(int(line)), is_count)
 
-    def lua_told(self, text: bytes) -> object:
-        return self.told(text)
+    def on_lua_answer(self, text: bytes) -> object:
+        return self.on_answer(text)
 
     def lua_source_line(self, line: int) -> bytes:
         return self.source_line(i64(int(line)))
 
     # -- what the client reads ----------------------------------------------------------------------------
 
-    def say(self, line: bytes) -> None:
-        self.said.append(line.translate(LINE_BREAKS))
+    def log_line(self, line: bytes) -> None:
+        self.pending_lines.append(line.translate(LINE_BREAKS))
 
     def spelled(self, line: bytes) -> bytes:
         """A text in the words of the server that this one answers as (Redis or Valkey)."""
         return VALKEY_LINES.get(line, line) if self.is_valkey else line
 
-    def say_shortened(self, line: bytes) -> None:
+    def log_shortened(self, line: bytes) -> None:
         """Say a line, cut off if it is too long."""
         limit = int(self.max_len_bytes)
         if limit and len(line) > limit:
-            self.say(line[:limit] + b" ...")
-            if not self.told_of_max_len:
-                self.told_of_max_len = True
-                self.say(b"<hint> The above reply was trimmed. Use 'maxlen 0' to disable trimming.")
+            self.log_line(line[:limit] + b" ...")
+            if not self.max_len_hint_shown:
+                self.max_len_hint_shown = True
+                self.log_line(b"<hint> The above reply was trimmed. Use 'maxlen 0' to disable trimming.")
         else:
-            self.say(line)
+            self.log_line(line)
 
     def send(self) -> None:
-        if self.said:
-            lines = [b"*%d\r\n" % len(self.said)]
-            lines += [b"+" + line + b"\r\n" for line in self.said]
-            self.said = []
+        if self.pending_lines:
+            lines = [b"*%d\r\n" % len(self.pending_lines)]
+            lines += [b"+" + line + b"\r\n" for line in self.pending_lines]
+            self.pending_lines = []
             self.backend.write(b"".join(lines))
 
     def source_line(self, number: i64) -> bytes:
@@ -130,7 +130,7 @@ class ScriptDebugger(LuaDebugger):
     def list_source(self, around: i64, context: i64) -> None:
         middle: i64 = around if around > 0 else self.current_line
         for number in range(max(1, int(middle - context)), min(len(self.lines), int(middle + context)) + 1):
-            self.say(self.source_line(number))
+            self.log_line(self.source_line(number))
 
     # -- stops --------------------------------------------------------------------------------------------
 
@@ -151,14 +151,14 @@ class ScriptDebugger(LuaDebugger):
             return None
         self.stops_next = False
         self.stops_by_script = False
-        self.say(b"* Stopped at %d, stop reason = %b" % (line, reason))
-        self.say(self.source_line(line))
+        self.log_line(b"* Stopped at %d, stop reason = %b" % (line, reason))
+        self.log_line(self.source_line(line))
         return self.serve(is_count)
 
-    def told(self, text: bytes) -> tuple[bytes, bytes] | None:
+    def on_answer(self, text: bytes) -> tuple[bytes, bytes] | None:
         """Lua has answered a request: send its lines (a zero byte between them), and serve the next."""
         for line in text.split(b"\0"):
-            self.say_shortened(line)
+            self.log_shortened(line)
         return self.serve(False)
 
     def serve(self, is_endless: bool) -> tuple[bytes, bytes] | None:
@@ -190,7 +190,7 @@ class ScriptDebugger(LuaDebugger):
         """Answer a request that does not need Lua."""
         if word in (b"h", b"help"):
             for line in HELP:
-                self.say(self.spelled(line))
+                self.log_line(self.spelled(line))
         elif word in (b"l", b"list"):
             context = leading_integer(argv[2]) if len(argv) > 2 else CONTEXT_LINES
             self.list_source(leading_integer(argv[1]) if len(argv) > 1 else 0, context)
@@ -205,34 +205,34 @@ class ScriptDebugger(LuaDebugger):
             self.scripts.call(argv[1:])
             self.stops_next = False
         else:
-            self.say(self.spelled(UNKNOWN))
+            self.log_line(self.spelled(UNKNOWN))
 
     def change_breakpoints(self, argv: list[bytes]) -> None:
         """break [line] [-line] [0] ..."""
         if len(argv) == 1:
             if not self.breakpoints:
-                self.say(b"No breakpoints set. Use 'b <line>' to add one.")
+                self.log_line(b"No breakpoints set. Use 'b <line>' to add one.")
                 return
-            self.say(b"%d breakpoints set:" % len(self.breakpoints))
+            self.log_line(b"%d breakpoints set:" % len(self.breakpoints))
             for number in self.breakpoints:
-                self.say(self.source_line(number))
+                self.log_line(self.source_line(number))
         for word in argv[1:]:
             number = leading_integer(word)
             if not is_int64(word):
-                self.say(b"Invalid argument:'" + word + b"'")
+                self.log_line(b"Invalid argument:'" + word + b"'")
             elif number == 0:
                 self.breakpoints = []
-                self.say(b"All breakpoints removed.")
+                self.log_line(b"All breakpoints removed.")
             elif number < 0:
                 if -number in self.breakpoints:
                     self.breakpoints.remove(-number)
-                    self.say(b"Breakpoint removed.")
+                    self.log_line(b"Breakpoint removed.")
                 else:
-                    self.say(b"No breakpoint in the specified line.")
+                    self.log_line(b"No breakpoint in the specified line.")
             elif len(self.breakpoints) == BREAKPOINTS_MAX:
-                self.say(b"Too many breakpoints set.")
+                self.log_line(b"Too many breakpoints set.")
             elif number > len(self.lines) or number in self.breakpoints:
-                self.say(b"Wrong line number.")
+                self.log_line(b"Wrong line number.")
             else:
                 self.breakpoints.append(number)
                 self.list_source(number, 1)
@@ -242,17 +242,17 @@ class ScriptDebugger(LuaDebugger):
         if len(argv) == 2:
             limit = leading_integer(argv[1])
             self.max_len_bytes = limit if limit <= 0 else max(limit, LEAST_MAX_LEN_BYTES)
-            self.told_of_max_len = True
+            self.max_len_hint_shown = True
         if self.max_len_bytes > 0:
-            self.say(b"<value> replies are truncated at %d bytes." % self.max_len_bytes)
+            self.log_line(b"<value> replies are truncated at %d bytes." % self.max_len_bytes)
         else:
-            self.say(b"<value> replies are unlimited.")
+            self.log_line(b"<value> replies are unlimited.")
 
     # -- what the script does -----------------------------------------------------------------------------
 
     def record_text(self, text: bytes) -> None:
         """redis.debug()"""
-        self.say_shortened(b"<debug> line %d: %b" % (self.current_line, text))
+        self.log_shortened(b"<debug> line %d: %b" % (self.current_line, text))
 
     def on_breakpoint(self) -> bool:
         """redis.breakpoint()"""
@@ -262,19 +262,19 @@ class ScriptDebugger(LuaDebugger):
     def record_call(self, argv: list[bytes]) -> None:
         """A command of the script begins."""
         if self.stops_next:
-            self.say((b"<command> " if self.is_valkey else b"<redis> ") + b" ".join(argv))
+            self.log_line((b"<command> " if self.is_valkey else b"<redis> ") + b" ".join(argv))
 
     def record_refusal(self, reply: bytes) -> None:
         """A command of the script was refused."""
         if self.stops_next:
-            self.say(b"<error> " + reply[1:-2].removeprefix(b"ERR "))
+            self.log_line(b"<error> " + reply[1:-2].removeprefix(b"ERR "))
 
     def record_reply(self, reply: bytes) -> None:
         """A command of the script has replied."""
         if self.stops_next:
             if reply[:1] == b"-":
-                self.say(b"<error> " + reply[:-2])
-            self.say_shortened(b"<reply> " + shown_reply(reply, 0)[0])
+                self.log_line(b"<error> " + reply[:-2])
+            self.log_shortened(b"<reply> " + shown_reply(reply, 0)[0])
 
 
 def shown_reply(reply: bytes, at: int) -> tuple[bytes, int]:
@@ -342,7 +342,7 @@ def debug_script(
     finally:
         scripts.debugger = None
         scripts.world().debug(None)
-    debugger.say(b"<endsession>")
+    debugger.log_line(b"<endsession>")
     debugger.send()
     reply = out.getvalue()[mark:]
     out.truncate(mark)

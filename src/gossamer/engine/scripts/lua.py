@@ -51,7 +51,7 @@ def lua_constants(compat: Compat) -> bytes:
     if compat.lua_server_api:
         words += [b"SERVER_NAME=valkey", b"VALKEY_VERSION=" + compat.version]
         words += [b"VALKEY_VERSION_NUM=" + version_number(compat.version)]
-    words.append(b"level_word:log" if compat.says_log_level else b"level_word:debug")  # for error texts
+    words.append(b"level_word:log" if compat.shows_log_level else b"level_word:debug")  # for error texts
     words.append(b"set_repl_wants:one" if compat.since_72 else b"set_repl_wants:two")
     return b" ".join(words)
 
@@ -152,7 +152,7 @@ class LuaDebugger:
         """Called before each line of the script: None to run on, or a request and its argument."""
         raise NotImplementedError
 
-    def lua_told(self, text: bytes) -> object:
+    def on_lua_answer(self, text: bytes) -> object:
         """Take Lua's answer to a request; return the next request."""
         raise NotImplementedError
 
@@ -375,7 +375,7 @@ class LuaWorld:
         chunk = self.runtime.compile(source_of("debugger"), name=b"@gossamer")
         backends = (
             session.lua_line,
-            session.lua_told,
+            session.on_lua_answer,
             session.lua_source_line,
             session.record_text,
             session.on_breakpoint,

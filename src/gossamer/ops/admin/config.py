@@ -63,7 +63,7 @@ def differences(settings: dict[str, Settings], with_own: bool = False) -> dict[s
 
 def run_get(session: Session, target: Target, patterns: Sequence[str]) -> int:
     with open_system(target, session.connect) as opened:
-        tell_absent(session, opened)
+        report_absent(session, opened)
         settings: dict[str, Settings] = {}
         for server in opened.servers:
             known: Settings = {}
@@ -81,16 +81,16 @@ def run_get(session: Session, target: Target, patterns: Sequence[str]) -> int:
         for name in names:
             if name not in differing:
                 value = next(known[name] for known in settings.values() if name in known)
-                session.say(f"{name} {shown(name, value)}")
+                session.print_line(f"{name} {shown(name, value)}")
             else:
-                tell_values(session, name, differing[name])
+                report_values(session, name, differing[name])
         return 1 if opened.absent else 0
 
 
-def tell_values(session: Session, name: str, values: dict[str, list[str]]) -> None:
-    session.say(f"{name}:")
+def report_values(session: Session, name: str, values: dict[str, list[str]]) -> None:
+    session.print_line(f"{name}:")
     for value, servers in values.items():
-        session.say(f"  {shown(name, value)}  {', '.join(servers)}")
+        session.print_line(f"  {shown(name, value)}  {', '.join(servers)}")
 
 
 def amount(text: str) -> int | str:
@@ -100,9 +100,9 @@ def amount(text: str) -> int | str:
     return int(number) * factor if factor and number.isascii() and number.isdigit() else text
 
 
-def tell_absent(session: Session, opened: OpenSystem) -> None:
+def report_absent(session: Session, opened: OpenSystem) -> None:
     for node, reason in opened.absent:
-        session.complain(f"{node.address} does not answer: {reason}")
+        session.print_error(f"{node.address} does not answer: {reason}")
 
 
 def run_diff(session: Session, targets: Sequence[Target], with_own: bool) -> int:
@@ -111,18 +111,18 @@ def run_diff(session: Session, targets: Sequence[Target], with_own: bool) -> int
     is_whole = True
     for target in targets:
         with open_system(target, session.connect) as opened:
-            tell_absent(session, opened)
+            report_absent(session, opened)
             is_whole = is_whole and not opened.absent
             settings.update({str(server): settings_of(server) for server in opened.servers})
     found = differences(settings, with_own)
     for name, values in found.items():
-        tell_values(session, name, values)
+        report_values(session, name, values)
     session.document["differences"] = {
         name: {shown(name, value): servers for value, servers in values.items()}
         for name, values in found.items()
     }
     if not found:
-        session.say(f"[OK] {len(settings)} servers have the same configuration.")
+        session.print_line(f"[OK] {len(settings)} servers have the same configuration.")
     return UNHEALTHY if found else 0 if is_whole else 1
 
 
@@ -133,7 +133,7 @@ def run_set(session: Session, target: Target, wanted: Settings) -> int:
     with open_system(target, session.connect) as opened:
         opened.refuse_absent()
         before = {str(server): current(server, wanted) for server in opened.servers}
-        changed = [server for server in opened.servers if tell_change(session, server, before, wanted)]
+        changed = [server for server in opened.servers if report_change(session, server, before, wanted)]
         session.document["changes"] = [str(server) for server in changed]
         if changed:
             if session.options.dry_run:
@@ -148,7 +148,9 @@ def run_set(session: Session, target: Target, wanted: Settings) -> int:
         if not LOGINS.isdisjoint(wanted):
             warn_of_stale_logins(session, opened, target, wanted)
         done = f"{len(opened.servers)} servers have the new settings"
-        session.say(f"[ERR] {done}, but {unsaved} could not save them." if unsaved else f"[OK] {done}.")
+        session.print_line(
+            f"[ERR] {done}, but {unsaved} could not save them." if unsaved else f"[OK] {done}."
+        )
         return 1 if unsaved else 0
 
 
@@ -163,7 +165,7 @@ def warn_of_stale_logins(session: Session, opened: OpenSystem, target: Target, w
         warnings.append(f"Each Sentinel needs the new password too: SENTINEL SET {name} auth-pass ...")
     session.document["warnings"] = warnings
     for warning in warnings:
-        session.say(f"[WARNING] {warning}")
+        session.print_line(f"[WARNING] {warning}")
 
 
 def current(server: Server, wanted: Settings) -> Settings:
@@ -176,7 +178,7 @@ def current(server: Server, wanted: Settings) -> Settings:
     return known
 
 
-def tell_change(session: Session, server: Server, before: dict[str, Settings], wanted: Settings) -> bool:
+def report_change(session: Session, server: Server, before: dict[str, Settings], wanted: Settings) -> bool:
     known = before[str(server)]
     parts = [
         f"{name} {shown(name, known[name])} -> {shown(name, value)}"
@@ -184,7 +186,7 @@ def tell_change(session: Session, server: Server, before: dict[str, Settings], w
         if known[name] != value and amount(known[name]) != amount(value)
     ]
     if parts:
-        session.say(f"{server}: {', '.join(parts)}")
+        session.print_line(f"{server}: {', '.join(parts)}")
     return bool(parts)
 
 
@@ -220,7 +222,7 @@ def undo(session: Session, server: Server, before: Settings) -> bool:
         if current(server, before) != before:
             set_together(server, before)
     except (Refused, Unreachable) as error:
-        session.complain(f"{error}: it may still have the new {', '.join(before)}")
+        session.print_error(f"{error}: it may still have the new {', '.join(before)}")
         return False
     return True
 
@@ -232,7 +234,9 @@ def write_file(session: Session, server: Server, wanted: Settings) -> int:
     try:
         server.call("CONFIG", "REWRITE")
     except Refused as error:
-        session.say(f"*** {server} will lose the change at its next restart: {error.error.message.decode()}")
+        session.print_line(
+            f"*** {server} will lose the change at its next restart: {error.error.message.decode()}"
+        )
         return 1
     return 0
 
@@ -247,14 +251,14 @@ def wait_for_append_only_file(session: Session, server: Server) -> None:
         is_busy = "1" in (fields.get("aof_rewrite_in_progress"), fields.get("aof_rewrite_scheduled"))
         return not is_busy
 
-    def tell() -> None:
+    def report() -> None:
         session.put(".")
 
-    is_done = wait_for(is_written, session.options.wait_s, tell)
+    is_done = wait_for(is_written, session.options.wait_s, report)
     if not is_done or fields.get("aof_last_bgrewrite_status") != "ok":
         why = "failed" if is_done else f"is not written after {session.options.wait_s:.0f} s (--wait)"
         raise Stop(
             f"[ERR] The append-only file of {server} {why}: its configuration file still says appendonly no. "
             "Run the command again to resume."
         )
-    session.say(f">>> {server} has written its append-only file.")
+    session.print_line(f">>> {server} has written its append-only file.")

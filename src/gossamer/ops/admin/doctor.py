@@ -87,15 +87,15 @@ def run_doctor(
     session.document["findings"] = [vars(finding) for finding in findings]
     grave = [finding for finding in findings if finding.severity != NOTICE]
     for finding in grave if quiet else findings:
-        session.say(f"{finding.severity}: {finding.text} [{finding.kind}]")
-        session.say(f"    {finding.where}")
-        session.say(f"    {finding.why}")
-        session.say(f"    -> {finding.remedy}")
+        session.print_line(f"{finding.severity}: {finding.text} [{finding.kind}]")
+        session.print_line(f"    {finding.where}")
+        session.print_line(f"    {finding.why}")
+        session.print_line(f"    -> {finding.remedy}")
     if not quiet:
         count = sum(node.role != SENTINEL for node in sample_of(evidence).nodes)
         noticed = len(findings) - len(grave)
         mark = "[ERR]" if grave else "[OK]"
-        session.say(f"{mark} {count} servers: {len(grave)} problems, {noticed} notices.")
+        session.print_line(f"{mark} {count} servers: {len(grave)} problems, {noticed} notices.")
     return UNHEALTHY if grave else 0
 
 

@@ -50,7 +50,7 @@ class Wish:
 
 def run_failover(session: Session, target: Target, wish: Wish) -> int:
     if wish.steps_down and is_replica(session, target):
-        session.say(f"[OK] {target.seeds[0]} is a replica: there is nothing to hand over.")
+        session.print_line(f"[OK] {target.seeds[0]} is a replica: there is nothing to hand over.")
         return 0
     system = find_system(target, session.connect)
     if wish.to is not None:
@@ -70,14 +70,14 @@ def run_failover(session: Session, target: Target, wish: Wish) -> int:
             opened.refuse_absent()
             raise Stop(f"[ERR] {shard.primary.address} does not answer.")
         if wish.to == primary.node.address:
-            session.say(f"[OK] {primary} is the primary.")
+            session.print_line(f"[OK] {primary} is the primary.")
             return 0
         watcher = sentinel_of(session, target, primary)
         if watcher is not None:
             return by_sentinels(session, watcher, wish)
         heir = chosen(session, opened, shard, wish)
         if wish.force and not rejected_writes(heir):
-            session.complain(f"warning: --force has no effect: {primary} answers")
+            session.print_error(f"warning: --force has no effect: {primary} answers")
         return by_hand(session, opened, primary, heir)
 
 
@@ -88,7 +88,7 @@ def is_replica(session: Session, target: Target) -> bool:
 
 def agreed(session: Session, plan: str) -> bool:
     """Show the plan. Returns whether the user agrees; always False in a dry run."""
-    session.say(f">>> {plan}")
+    session.print_line(f">>> {plan}")
     session.document["plan"] = plan
     return not session.options.dry_run and session.agreed("Proceed? (type 'yes' to accept): ")
 
@@ -123,7 +123,7 @@ def check_rejections(session: Session, heir: Server | Member, wish: Wish) -> Non
     if reason := rejected_writes(heir):
         if not wish.force and not wish.steps_down:
             raise Stop(f"[ERR] {reason} --force promotes it as it is.")
-        session.complain(f"warning: {reason}")
+        session.print_error(f"warning: {reason}")
 
 
 def best_of(replicas: Sequence[Replica], primary: object) -> Replica:
@@ -185,10 +185,10 @@ def by_hand(session: Session, opened: OpenSystem, primary: Server, heir: Server)
         raise Stop(
             f"[ERR] {heir} did not catch up within {session.options.wait_s:.0f} s: nothing has changed."
         )
-    session.say(f"[OK] {heir} is the primary, after {time.monotonic() - begun_s:.1f} s.")
+    session.print_line(f"[OK] {heir} is the primary, after {time.monotonic() - begun_s:.1f} s.")
     follow(session, heir, [primary, *others])
     for node, _ in opened.absent:
-        session.say(f"*** {node.address} does not answer: it still follows {primary}.")
+        session.print_line(f"*** {node.address} does not answer: it still follows {primary}.")
     return 0
 
 
@@ -207,7 +207,7 @@ def follow(session: Session, heir: Server, others: list[Server]) -> None:
         write_down(session, server)
     session.document["primary"] = str(heir)
     if others:
-        session.say(f"[OK] {', '.join(map(str, others))} follow{'s' if len(others) == 1 else ''} it.")
+        session.print_line(f"[OK] {', '.join(map(str, others))} follow{'s' if len(others) == 1 else ''} it.")
 
 
 def write_down(session: Session, server: Server) -> None:
@@ -215,7 +215,9 @@ def write_down(session: Session, server: Server) -> None:
     try:
         server.call("CONFIG", "REWRITE")
     except Refused as error:
-        session.say(f"*** {server} will lose its new role at a restart: {error.error.message.decode()}")
+        session.print_line(
+            f"*** {server} will lose its new role at a restart: {error.error.message.decode()}"
+        )
 
 
 def without_primary(session: Session, target: Target, opened: OpenSystem, wish: Wish) -> int:
@@ -237,11 +239,11 @@ def without_primary(session: Session, target: Target, opened: OpenSystem, wish: 
     if heir is None or heir not in orphans:
         raise Stop(f"[ERR] {wish.to} is not a reachable replica of {name}.")
     if reason := divergence_in(heir.info("replication")):  # named with --to: it may be the only copy left
-        session.say(f"*** {heir} has diverged from {name}: {reason}")
+        session.print_line(f"*** {heir} has diverged from {name}: {reason}")
     if not agreed(session, f"{heir} becomes the primary without {name}; unreplicated writes are lost"):
         return declined(session)
     heir.call("REPLICAOF", "NO", "ONE")
-    session.say(f"[OK] {heir} is the primary. Do not restart {name} as a primary.")
+    session.print_line(f"[OK] {heir} is the primary. Do not restart {name} as a primary.")
     follow(session, heir, [server for server in orphans if server is not heir])
     return 0
 
@@ -265,11 +267,13 @@ def sentinel_of(session: Session, target: Target, primary: Server) -> Target | N
                 return None
             message = listener.receive()
     except Refused as error:
-        session.say(f"*** Cannot tell whether Sentinels monitor it; if so, use a sentinel:// target: {error}")
+        session.print_line(
+            f"*** Cannot tell whether Sentinels monitor it; if so, use a sentinel:// target: {error}"
+        )
         return None
     assert isinstance(message, list)
     host, port, _, _, name = text_of(message[2]).split(",")[:5]
-    session.say(f"*** Sentinels watch {primary} as {name}; using {host}:{port}.")
+    session.print_line(f"*** Sentinels watch {primary} as {name}; using {host}:{port}.")
     return replace(target, seeds=(Address(host, int(port)),), sentinel_name=name)
 
 
@@ -298,14 +302,14 @@ def by_sentinels(session: Session, target: Target, wish: Wish) -> int:
     with session.connect(target.seeds[0], target.access) as sentinel:
         before = primary_by(sentinel, name)
         if wish.to == before:
-            session.say(f"[OK] {before} is the primary.")
+            session.print_line(f"[OK] {before} is the primary.")
             return 0
         wait_for(lambda: not misses_replicas(session, target, before), session.options.wait_s)
         with open_system(target, session.connect) as opened:
             replica = chosen_in_sync(session, opened, wish)
             heir = replica.node.address
             if wish.force and not rejected_writes(replica):
-                session.complain(
+                session.print_error(
                     "warning: --force has no effect: the Sentinels replace a dead primary by themselves"
                 )
             priorities = {
@@ -328,7 +332,7 @@ def by_sentinels(session: Session, target: Target, wish: Wish) -> int:
             raise Stop(
                 f"[ERR] The Sentinels promoted {after} instead of {heir}: see the log of {sentinel.address}."
             )
-        session.say(f"[OK] {after} is the primary, after {time.monotonic() - begun_s:.1f} s.")
+        session.print_line(f"[OK] {after} is the primary, after {time.monotonic() - begun_s:.1f} s.")
         session.document["primary"] = str(after)
 
         def is_settled() -> bool:
@@ -341,7 +345,7 @@ def by_sentinels(session: Session, target: Target, wish: Wish) -> int:
 
         if not wait_for(is_settled, session.options.wait_s):
             raise Stop(f"[ERR] {before} does not follow it yet: its log says why.")
-        session.say(f"[OK] {before} follows it.")
+        session.print_line(f"[OK] {before} follows it.")
         return 0
 
 
@@ -474,12 +478,12 @@ def in_cluster(session: Session, target: Target, wish: Wish) -> int:
                 "[ERR] A cluster has several primaries: use --to ADDRESS, or --step-down for this one."
             )
         if named is not None and named.is_primary:
-            session.say(f"[OK] {named} is a primary.")
+            session.print_line(f"[OK] {named} is a primary.")
             return 0
         if named is None:
             primary = view.members[0]
             if not primary.me.slots:
-                session.say(f"[OK] {primary} has no slots: there is nothing to hand over.")
+                session.print_line(f"[OK] {primary} has no slots: there is nothing to hand over.")
                 return 0
             heir = best_of(view.replicas_of(primary.node_id), primary)
         else:
@@ -496,12 +500,12 @@ def in_cluster(session: Session, target: Target, wish: Wish) -> int:
             primary is heir or heir.info("replication").get("master_link_status") != "up"
         )
         if wish.force and not is_forced:
-            session.complain(f"warning: {primary} answers, so it is paused until {heir} has caught up")
+            session.print_error(f"warning: {primary} answers, so it is paused until {heir} has caught up")
         name = str(primary) if primary is not heir else "its primary, which is gone"
         if not agreed(session, f"{heir} takes over from {name}"):
             return declined(session)
         begun_s = time.monotonic()
         hand_over(session, view, primary, heir, is_forced)
-        session.say(f"[OK] {heir} is the primary, after {time.monotonic() - begun_s:.1f} s.")
+        session.print_line(f"[OK] {heir} is the primary, after {time.monotonic() - begun_s:.1f} s.")
         session.document["primary"] = str(heir)
         return 0

@@ -23,7 +23,7 @@ SCAN_COUNT: Final = 500
 SHARE: Final = 0.25  # of a server's time
 REST_MAX_S: Final = 1.0
 EXAMPLES: Final = 5
-TELL_EACH_S: Final = 5.0
+REPORT_EVERY_S: Final = 5.0
 
 
 @dataclass(frozen=True)
@@ -58,7 +58,7 @@ def run_keys(session: Session, target: Target, job: Job) -> int:
         session.document.update(
             pattern=job.pattern.decode("utf-8", "backslashreplace"), keys=found.keys, servers=found.by_server
         )
-        tell(session, found, job)
+        report(session, found, job)
         if not target.names_database:
             report_others(session, opened, job, [each for each in used if each not in databases])
         if job.verb == "count" or not found.keys or session.options.dry_run:
@@ -76,10 +76,10 @@ def report_others(session: Session, opened: OpenSystem, job: Job, databases: Seq
         try:
             others[database] = keys = count(opened, job, [database]).keys
         except Refused as error:
-            session.say(f"*** Database {database} was not searched: {error}")
+            session.print_line(f"*** Database {database} was not searched: {error}")
             continue
         if keys:
-            session.say(
+            session.print_line(
                 f"*** {keys} more in database {database} are not included: use --db {database} or --all-databases."
             )
     session.document["other_databases"] = others
@@ -116,13 +116,13 @@ def count(opened: OpenSystem, job: Job, databases: Sequence[int]) -> Found:
     return found
 
 
-def tell(session: Session, found: Found, job: Job) -> None:
+def report(session: Session, found: Found, job: Job) -> None:
     pattern = key_text(job.pattern)
     for server, keys in found.by_server.items():
-        session.say(f"{server}: {keys} keys")
-    session.say(f"[OK] {found.keys} keys match {pattern}.")
+        session.print_line(f"{server}: {keys} keys")
+    session.print_line(f"[OK] {found.keys} keys match {pattern}.")
     if found.keys and job.verb != "count":
-        session.say(f"    For example: {', '.join(found.examples)}")
+        session.print_line(f"    For example: {', '.join(found.examples)}")
 
 
 def apply(server: Server, job: Job, keys: list[bytes]) -> list[Reply]:
@@ -150,7 +150,7 @@ def apply(server: Server, job: Job, keys: list[bytes]) -> list[Reply]:
 def change(session: Session, opened: OpenSystem, job: Job, databases: Sequence[int]) -> int:
     """Change each key. Returns 1 if a server refused some, else 0."""
     seen, done, refused = 0, 0, dict[str, int]()
-    told_s = time.monotonic()
+    reported_s = time.monotonic()
     for server in opened.servers:
         for keys in batches(server, job, databases):
             seen += len(keys)
@@ -160,15 +160,15 @@ def change(session: Session, opened: OpenSystem, job: Job, databases: Sequence[i
                     refused[code] = refused.get(code, 0) + 1
                 elif isinstance(reply, int):
                     done += reply
-            if time.monotonic() - told_s > TELL_EACH_S:
-                told_s = time.monotonic()
-                session.complain(f"{done} keys so far")
+            if time.monotonic() - reported_s > REPORT_EVERY_S:
+                reported_s = time.monotonic()
+                session.print_error(f"{done} keys so far")
     word = "deleted" if job.verb == "delete" else "will expire"
-    session.say(f"[OK] {done} keys {word}.")
+    session.print_line(f"[OK] {done} keys {word}.")
     if job.verb == "expire" and not job.extends and (sooner := seen - done - sum(refused.values())):
-        session.say(f"    {sooner} keys already expire sooner; --extend lengthens their TTL.")
+        session.print_line(f"    {sooner} keys already expire sooner; --extend lengthens their TTL.")
     session.document.update(done=done, refused=refused)
     for code, times in refused.items():
         hint = ": slots are migrating; run the command again for the rest" if code in ("MOVED", "ASK") else ""
-        session.say(f"[ERR] {times} were refused with {code}{hint}")
+        session.print_line(f"[ERR] {times} were refused with {code}{hint}")
     return 1 if refused else 0

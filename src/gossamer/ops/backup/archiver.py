@@ -173,11 +173,13 @@ class Timeline:
 class Archiver:
     """One backup, and the stream of writes after it."""
 
-    def __init__(self, backup: Backup, open_store: Callable[[], Store], every_s: float, say: Say) -> None:
+    def __init__(
+        self, backup: Backup, open_store: Callable[[], Store], every_s: float, print_line: Say
+    ) -> None:
         self.backup = backup
         self.open_store = open_store
         self.every_s = every_s
-        self.say = say
+        self.print_line = print_line
         self.primaries = Primaries(backup.target, backup.system, backup.connect)
         self.receivers: list[Receiver] = []
         self.threads: list[threading.Thread] = []
@@ -212,13 +214,13 @@ class Archiver:
             self.receivers.append(receiver)
             self.start(receiver.run)
             manifest.shards.append(receiver.record)
-            self.say(shard_line(index, len(self.backup.shards), receiver.record))
+            self.print_line(shard_line(index, len(self.backup.shards), receiver.record))
         manifest.follows = manifest.has_checkpoints = True
         try:
             self.backup.source.layout.check_unchanged()
         except SlotsMoved:  # starting over would leave no archive for as long as the resharding lasts
             manifest.method = "replay"
-            self.say("slots moved meanwhile; a restore of this backup will replay its archive")
+            self.print_line("slots moved meanwhile; a restore of this backup will replay its archive")
         self.backup.finish()
         self.matched_s = time.monotonic()
         self.timeline.confirmed_ms = max(shard.taken_ms for shard in manifest.shards)
@@ -295,7 +297,7 @@ class Archiver:
                 and self.warned_ms != timeline.confirmed_ms
             ):
                 self.warned_ms = timeline.confirmed_ms
-                self.say(
+                self.print_line(
                     f"warning: the archive has not advanced since {moment_text(timeline.confirmed_ms)}: {error}"
                 )
             self.delay = str(error)
@@ -357,7 +359,7 @@ class Archiver:
             raise error
         for stream, receiver in followed.items():
             if stream in positions.counting and not receiver.is_counted:
-                self.say(
+                self.print_line(
                     f"warning: the primary of shard {receiver.index + 1} counts this archiver for "
                     "min-replicas-to-write; writes are stored every second, and it stops counting if that fails"
                 )
@@ -380,11 +382,11 @@ class Archiver:
                 self.is_live.set()
         except StoreError as error:
             if not self.store_error and not self.stopping.is_set():
-                self.say(f"{error}; retrying")
+                self.print_line(f"{error}; retrying")
             self.store_error = str(error)
             return
         if self.store_error:
-            self.say("the store works again")
+            self.print_line("the store works again")
         self.store_error, self.stored_s = "", time.monotonic()
 
     def in_parallel(self, step: Callable[[Receiver], None]) -> None:

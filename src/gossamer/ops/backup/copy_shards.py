@@ -42,8 +42,8 @@ RESTARTS_MAX: Final = 10
 class Reporter:
     """Ends the copy at the first loss, or with `allows_loss` prints each kind of loss once."""
 
-    def __init__(self, say: Say, progress: Progress, allows_loss: bool) -> None:
-        self.say = say
+    def __init__(self, print_line: Say, progress: Progress, allows_loss: bool) -> None:
+        self.print_line = print_line
         self.progress = progress
         self.allows_loss = allows_loss
         self.reported: set[str] = set()
@@ -54,7 +54,7 @@ class Reporter:
         for title, losses in (("note", ledger.notes), ("lost", ledger.losses)):
             if not self.reported.issuperset(losses.counts):
                 self.reported.update(losses.counts)
-                self.say(f"{title}: {'; '.join(loss_lines(losses))}")
+                self.print_line(f"{title}: {'; '.join(loss_lines(losses))}")
 
 
 def slots_of(shard: Shard) -> set[int] | None:
@@ -214,7 +214,7 @@ class SourceShards:
                 raise DataError("stopped before everything was copied")
         if copy.problem is None:
             self.reporter.report(copy.ledger)
-            self.reporter.say(f"{copy.name}: {copy.ledger.written:,} keys copied")
+            self.reporter.print_line(f"{copy.name}: {copy.ledger.written:,} keys copied")
             # A new shard's keys came from other shards, whose deletions may be applied after this snapshot.
             self.applier.needs_repair |= self.is_following and copy.ledger.read > 0
 
@@ -227,7 +227,7 @@ class SourceShards:
         if problem is not None:
             if not isinstance(problem, Gap | Unreachable | SnapshotRefused) or is_forbidden(problem):
                 raise problem
-            self.reporter.say(f"{problem}; copying this shard again")
+            self.reporter.print_line(f"{problem}; copying this shard again")
             time.sleep(SURVEY_S)
 
     def close(self) -> None:

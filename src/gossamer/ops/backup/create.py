@@ -118,16 +118,16 @@ def store_snapshot(
     shard.sha256 = writer.sha256()
 
 
-def check_omitted(snapshot: Snapshot, options: Options, say: Say) -> None:
+def check_omitted(snapshot: Snapshot, options: Options, print_line: Say) -> None:
     if isinstance(snapshot, ScanSnapshot) and snapshot.may_have_dictionaries:
-        say(
+        print_line(
             f"warning: if {snapshot.node.address} has search dictionaries (FT.DICTADD), SCAN cannot read them"
         )
     if isinstance(snapshot, ScanSnapshot) and snapshot.omitted:
         text = f"SCAN cannot read {', '.join(map(key_text, snapshot.omitted))} of {snapshot.node.address}"
         if not options.allows_loss:
             raise BackupError(f"no backup: {text}; --allow-loss saves the keys alone")
-        say(f"warning: {text}")
+        print_line(f"warning: {text}")
 
 
 def shards_to_save(system: System) -> list[Shard]:
@@ -153,14 +153,16 @@ def server_name(connection: Connection) -> str:
 class Backup:
     """One backup that is being made."""
 
-    def __init__(self, target: Target, store: Store, options: Options, say: Say, connect: Connect) -> None:
+    def __init__(
+        self, target: Target, store: Store, options: Options, print_line: Say, connect: Connect
+    ) -> None:
         self.target = target
         self.store = store
         self.options = options
-        self.say = say
+        self.print_line = print_line
         self.connect = connect
         try:
-            self.source = LiveSource(target, connect, say, options.scans)
+            self.source = LiveSource(target, connect, print_line, options.scans)
         except DataError as error:
             raise BackupError(f"no backup: {error}") from None
         self.system, self.shards = self.source.layout.system, self.source.layout.shards
@@ -191,7 +193,7 @@ class Backup:
                     self.source.layout.check_unchanged()  # the better explanation
                 raise BackupError(f"no backup: {error}") from error
             self.manifest.shards.append(record)
-            self.say(shard_line(index, len(self.shards), record))
+            self.print_line(shard_line(index, len(self.shards), record))
         self.source.layout.check_unchanged()
 
     def save(self, index: int, node: Node, snapshot: Readable) -> ShardRecord:
@@ -203,7 +205,7 @@ class Backup:
             self.manifest.method = "scan"
         with closing(snapshot):
             store_snapshot(snapshot, self.store, self.manifest.name, self.options.key, record)
-        check_omitted(snapshot, self.options, self.say)
+        check_omitted(snapshot, self.options, self.print_line)
         self.check_record(record, node, self.source.info)
         return record
 
@@ -225,7 +227,7 @@ class Backup:
         manifest.ended_ms = int(time.time() * 1000)
         catalog = read_catalog(self.store)
         for error in catalog.unreadable.values():
-            self.say(f"warning: {error}")
+            self.print_line(f"warning: {error}")
         identify(manifest, catalog.backups, self.target, self.system, self.connect)
         is_usual = not catalog.unreadable and is_baseline(manifest, catalog.backups)
         manifest.is_baseline = is_usual or self.options.allows_shrink
@@ -234,11 +236,11 @@ class Backup:
 
 
 def take_backup(
-    target: Target, store: Store, options: Options, say: Say, connect: Connect = Connection
+    target: Target, store: Store, options: Options, print_line: Say, connect: Connect = Connection
 ) -> Manifest:
     """Make a backup and apply retention. If slots move meanwhile, it starts over."""
     for attempt in range(1, ATTEMPTS + 1):
-        backup = Backup(target, store, options, say, connect)
+        backup = Backup(target, store, options, print_line, connect)
         try:
             backup.save_all()
             break
@@ -246,11 +248,11 @@ def take_backup(
             remove_backup(store, backup.manifest.name)
             if attempt == ATTEMPTS:
                 raise BackupError(f"no backup: {error}") from None
-            say("slots moved meanwhile; starting over")
+            print_line("slots moved meanwhile; starting over")
             time.sleep(RETRY_S * attempt)
     manifest = backup.finish()
-    say(summary_line(manifest))
-    apply_retention(store, manifest, options.keep, options.key, say)
+    print_line(summary_line(manifest))
+    apply_retention(store, manifest, options.keep, options.key, print_line)
     return manifest
 
 

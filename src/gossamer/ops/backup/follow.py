@@ -47,7 +47,7 @@ def follow(
     open_store: Callable[[], Store],
     options: FollowOptions,
     stop: threading.Event,
-    say: Say,
+    print_line: Say,
     connect: Connect = Connection,
 ) -> None:
     """Archive until told to stop. Raises one of FAILURES if the first backup fails or the last writes are lost."""
@@ -60,22 +60,26 @@ def follow(
         while not stop.is_set():
             try:
                 backup = Backup(
-                    archiver.primaries.target() if archiver else target, open_store(), settings, say, connect
+                    archiver.primaries.target() if archiver else target,
+                    open_store(),
+                    settings,
+                    print_line,
+                    connect,
                 )
-                following = begin(Archiver(backup, open_store, options.segment_s, say), stop)
+                following = begin(Archiver(backup, open_store, options.segment_s, print_line), stop)
             except FAILURES as error:
                 if archiver is None and not isinstance(error, ReadTooSlowly):
                     raise
-                say(str(error) if stop.is_set() else f"{error}; retrying")
+                print_line(str(error) if stop.is_set() else f"{error}; retrying")
                 stop.wait(retry_s := min(retry_s * 4, RETRY_S))
                 continue
             previous, archiver, retry_s = archiver, following, ITERATION_S
             if archiver.is_live.is_set():
-                say(summary_line(backup.manifest) + "; every write is archived from now on")
+                print_line(summary_line(backup.manifest) + "; every write is archived from now on")
             if previous is not None:
                 previous.stop()  # only now, so that no write falls between the two archives
             settings = replace(settings, system=backup.manifest.system, allows_shrink=False)
-            watch(archiver, options, stop, say)
+            watch(archiver, options, stop, print_line)
     finally:
         if archiver is not None:
             missing = archiver.stop()
@@ -100,15 +104,17 @@ def begin(archiver: Archiver, stop: threading.Event) -> Archiver:
     return archiver
 
 
-def watch(archiver: Archiver, options: FollowOptions, stop: threading.Event, say: Say) -> None:
+def watch(archiver: Archiver, options: FollowOptions, stop: threading.Event, print_line: Say) -> None:
     """Apply retention, then wait until a new backup is due."""
     backup = archiver.backup
     if archiver.is_live.is_set():
         try:
-            apply_retention(backup.store, backup.manifest, options.backup.keep, options.backup.key, say)
+            apply_retention(
+                backup.store, backup.manifest, options.backup.keep, options.backup.key, print_line
+            )
         except StoreError as error:
-            say(f"warning: {error}")  # archiving matters more
+            print_line(f"warning: {error}")  # archiving matters more
     while not stop.wait(ITERATION_S) and time.monotonic() - archiver.begun_s < options.base_s:
         if archiver.problem is not None:
-            say(f"{archiver.problem}; a new backup begins")
+            print_line(f"{archiver.problem}; a new backup begins")
             return

@@ -26,7 +26,7 @@ from gossamer.ops.backup.records import Manifest, ShardRecord, backups_in, read_
 from gossamer.ops.backup.retention import Collapsed, apply_retention, read_back, removable
 from gossamer.ops.backup.systems import identify
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, key_count, text_of
-from gossamer.ops.common.console import complain, say
+from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.discovery import SeveralPrimaries, discover
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.targets import Target, TargetError
@@ -50,9 +50,9 @@ def take(source: Target, store: str, options: Options) -> int:
     try:
         if is_dry_run():
             return show_plan(source, open_place(store), options)
-        take_backup(source, open_place(store), options, say)
+        take_backup(source, open_place(store), options, print_line)
     except Collapsed as error:
-        complain(str(error))
+        print_error(str(error))
         return UNHEALTHY
     return 0
 
@@ -70,7 +70,7 @@ def show_plan(source: Target, store: Store, options: Options, follows: bool = Fa
         manifest.shards.append(ShardRecord("", str(node.address), node.role, slots, 0, keys))
     manifest.system, manifest.is_baseline = options.system, options.allows_shrink
     identify(manifest, read_catalog(store).backups, source, system, Connection)
-    say(f"Dry run: would back up {manifest.key_count():,} keys of {manifest.system}")
+    print_line(f"Dry run: would back up {manifest.key_count():,} keys of {manifest.system}")
     show_retention(store, manifest, options.keep)
     return 0
 
@@ -79,14 +79,14 @@ def check(source: Target, store: str, key: bytes | None) -> int:
     """Try every step, and print a line for each."""
     status = 0
     for works, line in check_path(source, open_place(store), Options(key)):
-        say(f"{'ok' if works else 'NO'}  {line}")
+        print_line(f"{'ok' if works else 'NO'}  {line}")
         status = status if works else UNHEALTHY
     return status
 
 
-def tell(line: str) -> None:
+def report(line: str) -> None:
     """Print a line with the time: `backup follow` runs for days."""
-    say(f"{time.strftime('%Y-%m-%d %H:%M:%S')} {line}")
+    print_line(f"{time.strftime('%Y-%m-%d %H:%M:%S')} {line}")
     sys.stdout.flush()
 
 
@@ -103,7 +103,7 @@ def follow_until(
     if every_s is None:
         every_s = OBJECTS_EVERY_S if is_object_url(store) else 1.0
     follow_options = FollowOptions(options, every_s, backup_every_s)
-    follow(source, lambda: open_place(store), follow_options, stop, tell)
+    follow(source, lambda: open_place(store), follow_options, stop, report)
     return 0
 
 
@@ -125,9 +125,9 @@ def prune(place: str, options: Options) -> int:
         read_back(store, newest, options.key)
         if newest != backups[-1]:
             write_manifest(store, newest, options.key)
-        apply_retention(store, newest, options.keep, options.key, say, is_checked=True)
+        apply_retention(store, newest, options.keep, options.key, print_line, is_checked=True)
     except Collapsed as error:
-        complain(str(error))
+        print_error(str(error))
         return UNHEALTHY
     return 0
 
@@ -135,4 +135,4 @@ def prune(place: str, options: Options) -> int:
 def show_retention(store: Store, newest: Manifest, rules: dict[str, int]) -> None:
     expired, unfinished = removable(store, newest, rules, datetime.now(UTC))
     for line in [f"would remove {name}" for name in [*expired, *unfinished]] or ["nothing would be removed"]:
-        say(line)
+        print_line(line)

@@ -13,7 +13,7 @@ from typing import Final
 from gossamer.ops.backup.archive import Window, archive_of, backup_damage, window_text
 from gossamer.ops.backup.records import Manifest, authenticated, read_catalog
 from gossamer.ops.backup.retention import before_collapse, collapse
-from gossamer.ops.common.console import complain, say
+from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.progress import duration_text, size_text
 from gossamer.ops.common.targets import without_passwords
 from gossamer.ops.stores.stores import Store
@@ -73,23 +73,25 @@ def list_backups(store: Store, key: bytes | None, system: str, max_age_s: float 
     for each in entries:
         systems.setdefault(each.backup.system, []).append(each)
         if each.backup.begun_ms / 1000 > time.time() + CLOCKS_DIFFER_S:
-            complain(f"{each.backup.name} was begun in the future: a clock was wrong; its age does not count")
+            print_error(
+                f"{each.backup.name} was begun in the future: a clock was wrong; its age does not count"
+            )
     for name in systems:
         own = catalog.of_system(name)
         if (reference := before_collapse(own)) is not None:
-            complain(f"warning: {name}: {collapse(reference, own[-1])} since backup {reference.name}")
+            print_error(f"warning: {name}: {collapse(reference, own[-1])} since backup {reference.name}")
     if form == "json":
         print(json.dumps([each.document() for each in entries], indent=1))
     elif form == "metrics":
         print_metrics(place, systems or {system: []}, len(catalog.unreadable))
     else:
         for line in [each.line() for each in entries] or [f"{place}: no backup{system and ' of ' + system}"]:
-            say(line)
+            print_line(line)
     damage = [str(error) for error in catalog.unreadable.values()]
     damage += [f"{place}/{each.backup.name}: {text}" for each in entries for text in each.damage]
     stale = [] if max_age_s is None else too_old(place, systems or {system: []}, max_age_s)
     for line in [*damage, *stale]:
-        complain(line)
+        print_error(line)
     is_reported = form == "metrics" and max_age_s is None  # failing would keep a collector's file outdated
     return not stale and (is_reported or not damage)
 
@@ -126,10 +128,10 @@ def print_metrics(place: str, systems: dict[str, list[Listed]], unreadable: int)
             len(entries) - len(intact) + unreadable,
         )
     for index, (name, text) in enumerate(metrics.items()):
-        say(f"# HELP gossamer_backup_{name} {text}")
-        say(f"# TYPE gossamer_backup_{name} gauge")
+        print_line(f"# HELP gossamer_backup_{name} {text}")
+        print_line(f"# TYPE gossamer_backup_{name} gauge")
         for labels, values in rows.items():
-            say(f"gossamer_backup_{name}{{{labels}}} {values[index]:.3f}")
+            print_line(f"gossamer_backup_{name}{{{labels}}} {values[index]:.3f}")
 
 
 def label(name: str, value: str) -> str:

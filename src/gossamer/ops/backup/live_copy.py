@@ -48,14 +48,14 @@ class LiveCopy:
         source: Target,
         target: Target,
         progress: Progress,
-        say: Say,
+        print_line: Say,
         connect: Connect = Connection,
         options: Options | None = None,
     ) -> None:
         self.source = source
         self.target = target
         self.progress = progress
-        self.say = say
+        self.print_line = print_line
         self.connect = connect
         self.options = options or Options()
         self.scope = self.options.scope()
@@ -76,12 +76,12 @@ class LiveCopy:
                 return
             self.applier = Applier(router(self.source), router(self.target), self.scope)
             self.applier.needs_repair = is_restart
-            reporter = Reporter(self.say, self.progress, self.options.allows_loss)
+            reporter = Reporter(self.print_line, self.progress, self.options.allows_loss)
             shards = SourceShards(self.reading, self.writing, self.applier, reporter, stop)
             self.mirror = Mirror(shards)
             with marker.held(is_restart), closing(shards):
                 conclusion = self.follow(switch)
-            self.say(conclusion)
+            self.print_line(conclusion)
 
     # -- before the first write -----------------------------------------------------------------------------
 
@@ -99,20 +99,22 @@ class LiveCopy:
         if not is_restart and (count := self.occupied()):
             if not self.options.if_empty:
                 raise DataError(f"{self.target} holds {count:,} keys; a live copy needs an empty target")
-            self.say(f"{self.target} holds {count:,} keys: nothing to do")
+            self.print_line(f"{self.target} holds {count:,} keys: nothing to do")
             return False
         if not self.scope.patterns:
             check_databases(self.writing, self.scope, source.databases())
         for router in (self.reading, self.writing):
             router.call(0, MARKER, "DUMP", MARKER)
         if self.source.read_only:
-            self.say(f"warning: {self.source} is read-only, so its writes cannot be paused for a switch")
+            self.print_line(
+                f"warning: {self.source} is read-only, so its writes cannot be paused for a switch"
+            )
         if self.options.dry_run:
             count = sum(
                 keys for db_index, keys in source.databases().items() if self.scope.covers_db(db_index)
             )
             which = "the matching ones of " if self.scope.patterns else ""
-            self.say(
+            self.print_line(
                 f"would copy {which}{count:,} keys of {self.source} into {self.target}, and follow its writes"
             )
         return not self.options.dry_run
@@ -123,7 +125,7 @@ class LiveCopy:
         count = sum(keys for db_index, keys in self.census.databases().items() if scope.covers_db(db_index))
         if not count or not scope.patterns:
             return count
-        with live_side(self.target, scope, self.connect, self.say) as side:
+        with live_side(self.target, scope, self.connect, self.print_line) as side:
             return sum(1 for _ in DataReader(side.parts, scope, Ledger(), self.progress).entries())
 
     # -- following ------------------------------------------------------------------------------------------
@@ -131,7 +133,7 @@ class LiveCopy:
     def follow(self, switch: threading.Event) -> str:
         """Returns the last line of the output."""
         self.mirror.synchronize()
-        self.say(f"{self.target} follows {self.source}")
+        self.print_line(f"{self.target} follows {self.source}")
         due_s = 0.0
         while not switch.is_set() and not self.stop.wait(ITERATION_S):
             if self.applier.stale or time.monotonic() > due_s:
@@ -146,7 +148,7 @@ class LiveCopy:
 
     def switch(self) -> str:
         """Compare, pause the source's writes, and compare what changed. A failure lifts the pause."""
-        self.say(f"comparing {self.source} with {self.target}")
+        self.print_line(f"comparing {self.source} with {self.target}")
         self.applier.pop_touched()
         self.applier.has_new_libraries = True
         with closing(self.mirror.compare()) as comparison, ExitStack() as on_failure:
@@ -176,7 +178,7 @@ class LiveCopy:
             if differences and not self.options.allows_loss:
                 raise DataError(f"not safe to switch: {differences}")
             on_failure.pop_all()
-        self.say(f"compared {comparison.source_keys:,} keys: {differences or 'equal'}")
+        self.print_line(f"compared {comparison.source_keys:,} keys: {differences or 'equal'}")
         return (
             f"{self.target} has every write of {self.source}{' but those listed' if differences else ''}, which is "
             f"paused for {PAUSE_MS // 1000} s: it is safe to switch the clients now"
@@ -194,4 +196,4 @@ class LiveCopy:
             try:
                 self.reading.link(address).call("CLIENT", "UNPAUSE")
             except (Unreachable, Refused) as error:
-                self.say(f"warning: a pause may last for up to {PAUSE_MS // 1000} s: {error}")
+                self.print_line(f"warning: a pause may last for up to {PAUSE_MS // 1000} s: {error}")

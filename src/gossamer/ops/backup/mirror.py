@@ -39,7 +39,7 @@ class Mirror:
         self.shards = shards
         self.reading, self.writing = shards.reading, shards.writing
         self.applier, self.scope = shards.applier, shards.applier.scope
-        self.say, self.report = shards.reporter.say, shards.reporter.report
+        self.print_line, self.report = shards.reporter.print_line, shards.reporter.report
         self.census = Census(self.writing)
         self.libraries: set[bytes] = set()  # the names of those that were copied
 
@@ -49,7 +49,7 @@ class Mirror:
         self.check_target()
         while self.applier.needs_repair:
             self.applier.needs_repair = False
-            self.say("comparing all keys to repair the copy")
+            self.print_line("comparing all keys to repair the copy")
             with closing(self.compare()) as comparison:
                 self.applier.mark_stale(self.in_source(name) for name, _ in comparison.differing_keys())
         if self.applier.has_new_libraries:
@@ -140,13 +140,18 @@ class Mirror:
             try:
                 with (
                     live_side(
-                        places[0], self.scope, self.reading.connect, self.say, pins_replica=False, scans=scans
+                        places[0],
+                        self.scope,
+                        self.reading.connect,
+                        self.print_line,
+                        pins_replica=False,
+                        scans=scans,
                     ) as source,
                     live_side(
                         places[1],
                         self.scope.in_target(),
                         self.reading.connect,
-                        self.say,
+                        self.print_line,
                         pins_replica=False,
                         scans=scans,
                     ) as target,
@@ -164,5 +169,5 @@ class Mirror:
                 waits_for_slots = isinstance(error, SlotsMoved) and not self.shards.stop.is_set()
                 if is_forbidden(error) or (time.monotonic() > deadline_s and not waits_for_slots):
                     raise
-                self.say(f"the comparison starts over: {error}")
+                self.print_line(f"the comparison starts over: {error}")
                 time.sleep(SURVEY_S)

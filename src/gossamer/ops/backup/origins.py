@@ -58,7 +58,7 @@ def parts_of(
     word: str,
     access: Access,
     choice: Choice,
-    say: Say,
+    print_line: Say,
     connect: Connect = Connection,
     scope: Scope | None = None,
 ) -> list[Part]:
@@ -71,11 +71,11 @@ def parts_of(
         if may_be_store(word):
             store, backups = backups_at(word, choice.key, choice.system)
             if backups:
-                return parts_of_backups(store, backups, choice, say)
+                return parts_of_backups(store, backups, choice, print_line)
             if word.startswith("sftp://"):
                 raise NothingThere(without_passwords(word))
         if is_server(word):
-            live = LiveSource(parse_target(word, access), connect, say, choice.scans)
+            live = LiveSource(parse_target(word, access), connect, print_line, choice.scans)
             live.scope = scope
             parts = live.parts()
         else:
@@ -96,11 +96,13 @@ def parts_of(
     if choice.to_ms != NEWEST_SNAPSHOT or choice.system:
         raise DataError(f"{without_passwords(word)} is not a backup store, which --to and --system need")
     if choice.key is not None:
-        say(f"warning: {without_passwords(word)} is not a backup store, so --key-file has no effect")
+        print_line(f"warning: {without_passwords(word)} is not a backup store, so --key-file has no effect")
     return parts
 
 
-def parts_of_backups(store: Store, backups: Sequence[Manifest], choice: Choice, say: Say) -> list[Part]:
+def parts_of_backups(
+    store: Store, backups: Sequence[Manifest], choice: Choice, print_line: Say
+) -> list[Part]:
     manifest, window = backups[-1], None
     if choice.to_ms == LATEST:
         manifest, window = latest_archive(store, backups) or (manifest, None)
@@ -113,14 +115,18 @@ def parts_of_backups(store: Store, backups: Sequence[Manifest], choice: Choice, 
     if window is None and manifest.needs_replay() and (window := window_of(store, manifest)):
         if choice.to_ms == NEWEST_SNAPSHOT:
             choice = replace(choice, to_ms=window.periods()[0][0])
-            say("note: slots moved between the snapshots. Use --to latest to include all archived writes")
+            print_line(
+                "note: slots moved between the snapshots. Use --to latest to include all archived writes"
+            )
     if window is not None:
         parts = replayed_parts(store, manifest, window, choice)
-        say(f"backup {manifest.name} of {manifest.source}, replayed to {moment_text(parts[0].taken_ms)}")
+        print_line(
+            f"backup {manifest.name} of {manifest.source}, replayed to {moment_text(parts[0].taken_ms)}"
+        )
         return parts
-    say(f"backup {manifest.name} of {manifest.source}: {manifest.key_count():,} keys")
+    print_line(f"backup {manifest.name} of {manifest.source}: {manifest.key_count():,} keys")
     if choice.to_ms == NEWEST_SNAPSHOT and (later := latest_archive(store, backups)):
-        say(
+        print_line(
             f"note: this is the snapshot of {moment_text(manifest.begun_ms)}; the writes archived after it, up to "
             f"{moment_text(end_of(*later))}, are left out. Use --to latest to include them"
         )

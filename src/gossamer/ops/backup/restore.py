@@ -121,14 +121,19 @@ class ServerRestore:
     """One restore into a live system."""
 
     def __init__(
-        self, parts: Sequence[Part], router: SystemRouter, options: Options, progress: Progress, say: Say
+        self,
+        parts: Sequence[Part],
+        router: SystemRouter,
+        options: Options,
+        progress: Progress,
+        print_line: Say,
     ) -> None:
         self.parts = parts
         self.router = router
         self.target = router.target
         self.options = options
         self.progress = progress
-        self.say = say
+        self.print_line = print_line
         self.scope = options.scope()
         self.replaces = options.replaces
         self.done = 0  # parts that an earlier run has written
@@ -147,7 +152,7 @@ class ServerRestore:
         except Refused as error:
             if not is_forbidden(error):
                 raise
-            self.say(f"warning: this restore cannot be resumed if it is interrupted: {error}")
+            self.print_line(f"warning: this restore cannot be resumed if it is interrupted: {error}")
             self.marks = False
             return None
 
@@ -172,7 +177,7 @@ class ServerRestore:
                 self.is_resumed = True
                 self.replaces = self.replaces or not options.is_selective()
                 self.done = begun["done"] if all(part.taken_ms for part in self.parts) else 0
-                self.say(
+                self.print_line(
                     f"{self.target}: resuming; {self.done} of {len(self.parts)} parts are already written"
                 )
                 return True
@@ -185,7 +190,7 @@ class ServerRestore:
             if options.is_selective() and not begun.get("scope"):
                 self.marks = False  # the other job still needs its marker
         if count and options.if_empty and not is_unfinished:
-            self.say(f"{self.target} holds {count:,} keys: nothing to do")
+            self.print_line(f"{self.target} holds {count:,} keys: nothing to do")
             return False
         if count and not options.replaces and not options.is_selective():
             raise DataError(
@@ -228,7 +233,7 @@ class ServerRestore:
             self.mark(0)
             if attempt == PASSES or not all(part.is_repeatable for part in self.parts):
                 raise DataError(f"{self.target}: a failover may have dropped writes; run the restore again")
-            self.say(f"{self.target}: a failover or restart may have dropped writes; restoring again")
+            self.print_line(f"{self.target}: a failover or restart may have dropped writes; restoring again")
         ledger.check_balance()
         self.unmark()
         ledger.held -= self.marks
@@ -300,26 +305,26 @@ def restore(
     access: Access,
     options: Options,
     progress: Progress,
-    say: Say,
+    print_line: Say,
     connect: Connect = Connection,
 ) -> Ledger | None:
     """Run the restore; a string as the destination is a path. Returns None if there was nothing to do."""
     try:
-        parts = parts_of(word, access, options, say, connect, options.scope())
+        parts = parts_of(word, access, options, print_line, connect, options.scope())
     except NoBackup as error:
         if not options.if_backup_exists:
             raise
-        say(f"{error}: nothing to do")
+        print_line(f"{error}: nothing to do")
         return None
     if isinstance(destination, str):
         if options.if_empty and os.path.isfile(destination):
-            say(f"{destination} exists: nothing to do")
+            print_line(f"{destination} exists: nothing to do")
             return None
         return restore_to_file(parts, destination, options, progress)
     with SystemRouter(destination, connect) as router:
         if router.system.kind == "replication" and router.owners[0] not in destination.seeds:
-            say(f"{destination} is a replica: the keys go to its primary, {router.owners[0]}")
-        job = ServerRestore(parts, router, options, progress, say)
+            print_line(f"{destination} is a replica: the keys go to its primary, {router.owners[0]}")
+        job = ServerRestore(parts, router, options, progress, print_line)
         if parts[0].is_live:  # its nodes may be others in the next run
             job.plan.update(parts=[without_passwords(word)], taken_ms=[0])
         return job.run() if job.admit() else None

@@ -14,7 +14,7 @@ from gossamer.ops.backup.records import backups_at
 from gossamer.ops.backup.restore import Options, restore
 from gossamer.ops.backup.verify import verify
 from gossamer.ops.common.client import Connection
-from gossamer.ops.common.console import complain, say
+from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.progress import Progress, duration_text
 from gossamer.ops.common.targets import Access, Target, parse_target
 from gossamer.ops.data.compare import Comparison
@@ -32,7 +32,7 @@ def run_verify(word: str, choice: Choice, show_progress: bool | None) -> int:
         raise StoreError(f"{store.place}: no backup")
     manifest = backups[-1]
     begun_s = time.monotonic()
-    say(f"backup   {manifest.name}")
+    print_line(f"backup   {manifest.name}")
     try:
         verdict = verify(
             store, manifest, choice.key, Progress(sys.stderr, show_progress), choice.replay_server
@@ -40,26 +40,28 @@ def run_verify(word: str, choice: Choice, show_progress: bool | None) -> int:
     except (DataError, StoreError) as error:
         if manifest.encrypted != (choice.key is not None):  # the command is wrong, not the backup
             raise
-        complain(f"FAILED: {error}")
+        print_error(f"FAILED: {error}")
         return UNHEALTHY
     for line in [*verdict.lines, *verdict.problems]:
-        say(line)
-    say(f"{'equal' if verdict.is_equal else 'NOT EQUAL'}, after {duration_text(time.monotonic() - begun_s)}")
+        print_line(line)
+    print_line(
+        f"{'equal' if verdict.is_equal else 'NOT EQUAL'}, after {duration_text(time.monotonic() - begun_s)}"
+    )
     return 0 if verdict.is_equal else UNHEALTHY
 
 
 def run_restore(
     word: str, destination: Target | str, access: Access, options: Options, progress: Progress
 ) -> int:
-    ledger = restore(word, destination, access, options, progress, say)
+    ledger = restore(word, destination, access, options, progress, print_line)
     if ledger is None:
         return 0
-    say(f"{ledger.written:,} keys {'would be written' if options.dry_run else 'written'}")
-    say(f"{'dry run' if options.dry_run else 'checked'}: {ledger}")
+    print_line(f"{ledger.written:,} keys {'would be written' if options.dry_run else 'written'}")
+    print_line(f"{'dry run' if options.dry_run else 'checked'}: {ledger}")
     for line in loss_lines(ledger.notes):
-        say(f"note: {line}")
+        print_line(f"note: {line}")
     for line in loss_lines(ledger.losses):
-        complain(f"lost: {line}")
+        print_error(f"lost: {line}")
     return 1 if ledger.losses.counts and not options.allows_loss else 0
 
 
@@ -78,16 +80,16 @@ def run_compare(
         def side(word: str, keys: Scope, choice: Choice) -> Side:
             if is_server(word):
                 return resources.enter_context(
-                    live_side(parse_target(word, access), keys, Connection, complain, shard=shard)
+                    live_side(parse_target(word, access), keys, Connection, print_error, shard=shard)
                 )
-            return Side(parts_of(word, access, choice if word in stores else Choice(), complain))
+            return Side(parts_of(word, access, choice if word in stores else Choice(), print_error))
 
         source = side(words[0], scope, options)
         choice = replace(options, to_ms=NEWEST_SNAPSHOT) if words[0] in stores else options
         target = side(words[1], scope.in_target(), choice)
         if source.router and target.router and scope.db == scope.in_target().db:
             if Census(source.router).processes() & Census(target.router).processes():
-                complain("warning: both sides are the same system, so it is compared with itself")
+                print_error("warning: both sides are the same system, so it is compared with itself")
         if source.router:
             scope = scope.for_one_database({index for part in source.parts for index in part.databases or ()})
         comparison = resources.enter_context(
@@ -101,16 +103,16 @@ def run_compare(
 
 
 def print_comparison(comparison: Comparison, differences: Losses) -> None:
-    say(f"source {comparison.source_keys:,} keys, target {comparison.target_keys:,} keys")
+    print_line(f"source {comparison.source_keys:,} keys, target {comparison.target_keys:,} keys")
     if comparison.expired:
-        say(f"{comparison.expired:,} keys are on one side only because they have expired")
+        print_line(f"{comparison.expired:,} keys are on one side only because they have expired")
     if comparison.settled:
-        say(f"{comparison.settled:,} keys changed meanwhile and were equal when rechecked")
+        print_line(f"{comparison.settled:,} keys changed meanwhile and were equal when rechecked")
     if (shift_ms := max(comparison.shifts_ms.values(), default=0)) > CLOCK_TOLERANCE_MS:
-        say(f"keys expire {duration_text(shift_ms / 1000)} later in the target, as after a restore")
+        print_line(f"keys expire {duration_text(shift_ms / 1000)} later in the target, as after a restore")
     for line in loss_lines(differences):
-        say(line)
-    say("NOT EQUAL" if differences.counts else "equal")
+        print_line(line)
+    print_line("NOT EQUAL" if differences.counts else "equal")
 
 
 def print_document(comparison: Comparison, differences: Losses) -> None:

@@ -194,7 +194,7 @@ def apply_retention(
     newest: Manifest,
     rules: Rules,
     key: bytes | None,
-    say: Callable[[str], None],
+    print_line: Callable[[str], None],
     is_checked: bool = False,
 ) -> None:
     """Check the newest backup of a system, then remove what has expired. Raises StoreError and Collapsed."""
@@ -205,4 +205,4 @@ def apply_retention(
         read_back(store, newest, key)
     for name in [*names, *unfinished]:
         remove_backup(store, name)
-        say(f"removed {name}")
+        print_line(f"removed {name}")

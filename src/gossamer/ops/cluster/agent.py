@@ -51,13 +51,13 @@ STEP_S: Final = 30.0
 ROUND_S: Final = 0.3  # between rounds while there is something to do
 NEW_ANSWER_S: Final = 0.3
 THREADS: Final = 32  # most of them wait for addresses where no node is any more
-REASONS_TOLD: Final = 3
+REASONS_SHOWN: Final = 3
 NAME: Final = "gossamer-join"
 T = TypeVar("T")
 TRANSLATED_S: Final = 20.0  # if nodes need longer to meet, they use addresses that we cannot check
 CALM_S: Final = 90.0  # longer than a pod takes from stepping down to its end
 ASTRAY_S: Final = 1.0
-COMPLAIN_S: Final = 30.0  # nodes that are not connected after this time cannot reach each other
+WARN_AFTER_S: Final = 30.0  # nodes that are not connected after this time cannot reach each other
 
 
 @dataclass(frozen=True)
@@ -85,7 +85,7 @@ class Agent:
         self.state = State([])
         self.since: dict[tuple[str, object], float] = {}  # since when a condition has been true
         self.told = ""
-        self.has_complained = False  # about nodes that cannot reach each other
+        self.has_warned = False  # about nodes that cannot reach each other
         self.problems: dict[Address, str] = {}  # why an address from DNS did not answer
 
     # -- looking --------------------------------------------------------------------------------------------
@@ -176,10 +176,12 @@ class Agent:
         self.state.silent = [place for place, for_s in silent.items() if for_s < grace_s]
         self.state.absent_s = self.lasting("absent", absent_nodes(self.state.members))
         for node_id in self.state.absent_s:  # the nodes have known it for longer than a new agent
-            heard_ms = max(n.heard_ms for m in self.state.members for n in m.known if n.node_id == node_id)
-            if heard_ms:  # a node that restarts counts from its start, so the agent may know better
+            last_received_ms = max(
+                n.last_received_ms for m in self.state.members for n in m.known if n.node_id == node_id
+            )
+            if last_received_ms:  # a node that restarts counts from its start, so the agent may know better
                 self.state.absent_s[node_id] = max(
-                    self.state.absent_s[node_id], time.time() - heard_ms / 1000
+                    self.state.absent_s[node_id], time.time() - last_received_ms / 1000
                 )
         open_slots = {slot for m in self.state.members for slot in [*m.me.migrating, *m.me.importing]}
         self.state.open_s = self.lasting("open", open_slots)
@@ -260,7 +262,7 @@ class Agent:
             place for place in self.listed if place not in self.members and place in self.problems
         )
         return self.silence + "".join(
-            f"; {place}: {self.problems[place]}" for place in missing[:REASONS_TOLD]
+            f"; {place}: {self.problems[place]}" for place in missing[:REASONS_SHOWN]
         )
 
     def removable(self) -> str:
@@ -274,11 +276,11 @@ class Agent:
         names = sorted(m.me.hostname.partition(".")[0] for m in members if m not in kept)
         return f" Safe to remove: {', '.join(names)}."
 
-    def tell(self, text: str) -> None:
+    def report(self, text: str) -> None:
         """Print a line, unless it repeats the last one."""
         if text != self.told:
             self.told = text
-            self.session.say(text)
+            self.session.print_line(text)
             self.session.put("")
 
     def round(self) -> bool:
@@ -297,26 +299,26 @@ class Agent:
             if not ClusterView(
                 self.state.members, self.session.options.access, self.session.connect
             ).serves():
-                self.tell(">>> All nodes have their roles; the cluster is about to serve.")
+                self.report(">>> All nodes have their roles; the cluster is about to serve.")
                 return False
             shards = sum(bool(member.me.slots) for member in self.state.members)
-            self.tell(
+            self.report(
                 f"[OK] {len(self.state.members)} nodes in {shards} shards{self.reasons()}.{self.removable()}"
             )
             return True
         if isinstance(step, Wait):
-            self.tell(f"*** Waiting: {step.why}{self.reasons()}")
-            if linking_s > COMPLAIN_S and not self.has_complained:
-                self.has_complained = True
+            self.report(f"*** Waiting: {step.why}{self.reasons()}")
+            if linking_s > WARN_AFTER_S and not self.has_warned:
+                self.has_warned = True
                 for line in strangers(self.state.members):
-                    self.session.say(f"[ERR] {line}")
+                    self.session.print_line(f"[ERR] {line}")
             return False
         if self.may_act():
             try:
                 self.look()  # another agent may have done all or half of it meanwhile
                 step = next_step(self.state, self.joining.wanted)
                 if step is not None and not isinstance(step, Wait):
-                    self.tell(f">>> {type(step).__name__}: {step.why}")
+                    self.report(f">>> {type(step).__name__}: {step.why}")
                     self.act(step)
             finally:
                 self.let_others()
@@ -349,7 +351,7 @@ def run_join(session: Session, joining: Joining) -> int:
         try:
             is_well = agent.round()
         except (Unreachable, Refused, Stop) as error:
-            agent.tell(f"*** {str(error).strip()}")
+            agent.report(f"*** {str(error).strip()}")
         if joining.once and is_well:
             return 0
         if joining.once and time.monotonic() > end_s:

@@ -26,7 +26,9 @@ def uses_atomic(session: Session, view: ClusterView, source: Member, target: Mem
         return False
     down = [node for node in target.known if node.primary == target.node_id and node.is_failing()]
     if down and wanted is None:  # the target would refuse
-        session.complain(f"*** {down[0].address}, a replica of {target}, is down and does not get the keys.")
+        session.print_error(
+            f"*** {down[0].address}, a replica of {target}, is down and does not get the keys."
+        )
         return False
     replicas = [*view.replicas_of(source.node_id), *view.replicas_of(target.node_id)]
     if all(fences_slots(member) for member in [source, target, *replicas]):
@@ -34,13 +36,13 @@ def uses_atomic(session: Session, view: ClusterView, source: Member, target: Mem
     if not wanted:
         return False
     if not (has_migrateslots(source) and has_migrateslots(target)):
-        session.complain(f"*** {source} or {target} lacks CLUSTER MIGRATESLOTS: moving key by key.")
+        session.print_error(f"*** {source} or {target} lacks CLUSTER MIGRATESLOTS: moving key by key.")
         return False
     if any([*source.databases(), *target.databases()]) and "gossamer_version" not in target.info("server"):
         # After such an import, the replicas of Valkey 9.1 apply its next writes to the wrong database.
-        session.complain(f"*** {target} cannot import several databases safely: moving key by key.")
+        session.print_error(f"*** {target} cannot import several databases safely: moving key by key.")
         return False
-    session.complain(
+    session.print_error(
         f"*** Atomic migration from {source} to {target} can lose writes if the cluster bus stalls."
     )
     return True
@@ -70,7 +72,7 @@ def move_atomically(session: Session, slots: Sequence[int], source: Member, targ
         reason = "; ".join(dict.fromkeys(filter(None, reasons))) or "the migration was cancelled"
         if attempt == ATTEMPTS or not any(part in reason for part in TRANSIENT):
             raise Stop(f"[ERR] {source} did not move its slots: {reason}")
-        session.complain(f"*** Retrying: {reason}")
+        session.print_error(f"*** Retrying: {reason}")
 
 
 def jobs_of(member: Member) -> list[dict[str, object]]:
@@ -99,5 +101,5 @@ def wait_until_idle(session: Session, *members: Member) -> None:
                 )
             if now_s - reported_s > REPORT_S:
                 reported_s = now_s
-                session.complain(f"*** Waiting for {member}: {doing}")
+                session.print_error(f"*** Waiting for {member}: {doing}")
             time.sleep(POLL_S)

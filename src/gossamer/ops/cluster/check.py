@@ -31,10 +31,10 @@ class Findings:
 
 def run_check(session: Session) -> int:
     with session.view() as view:
-        tell_keys(session, view)
+        report_keys(session, view)
         findings = check(session, view)
         if session.options.search_multiple_owners:
-            tell_multiple_owners(session, view, findings)
+            report_multiple_owners(session, view, findings)
         session.document.update(
             healthy=findings.is_healthy(),
             errors=findings.errors,
@@ -47,26 +47,28 @@ def run_check(session: Session) -> int:
 
 def run_info(session: Session) -> int:
     with session.view() as view:
-        session.document["keys"] = tell_keys(session, view)
+        session.document["keys"] = report_keys(session, view)
         session.document["nodes"] = [node_json(view, member) for member in view.members]
         return 0
 
 
-def tell_keys(session: Session, view: ClusterView) -> int:
+def report_keys(session: Session, view: ClusterView) -> int:
     """Print a line for each primary, and the sum. Returns the number of keys."""
     for member in view.members:
         if not member.is_primary and all(member.me.primary != other.node_id for other in view.members):
-            session.say(f"*** WARNING: {member} claims to be slave of unknown node ID {member.me.primary}.")
+            session.print_line(
+                f"*** WARNING: {member} claims to be slave of unknown node ID {member.me.primary}."
+            )
     total = 0
     for member in view.primaries():
         keys = sum(member.databases().values())
         total += keys
-        session.say(
+        session.print_line(
             f"{member} ({member.node_id[:8]}...) -> {keys} keys | {member.me.slot_count()} slots | "
             f"{len(view.replicas_of(member.node_id))} {session.replicas}."
         )
-    session.say(f"[OK] {total} keys in {len(view.primaries())} {session.primaries}.")
-    session.say(f"{total / SLOTS:.2f} keys per slot on average.")
+    session.print_line(f"[OK] {total} keys in {len(view.primaries())} {session.primaries}.")
+    session.print_line(f"{total / SLOTS:.2f} keys per slot on average.")
     return total
 
 
@@ -103,62 +105,62 @@ def node_json(view: ClusterView, member: Member) -> dict[str, object]:
 def check(session: Session, view: ClusterView, quiet: bool = False) -> Findings:
     """Run the whole check. `quiet` omits the list of nodes."""
     findings = Findings()
-    session.say(f">>> Performing Cluster Check (using node {view.members[0]})")
+    session.print_line(f">>> Performing Cluster Check (using node {view.members[0]})")
     if not quiet:
         for member in view.members:
             for line in describe(view, member):
-                session.say(line)
+                session.print_line(line)
     if view.agrees():
-        session.say("[OK] All nodes agree about slots configuration.")
+        session.print_line("[OK] All nodes agree about slots configuration.")
     else:
         error(session, findings, "Nodes don't agree about configuration!")
     findings.differences = [*slot_differences(view), *member_differences(view), *clock_differences(view)]
     for line in findings.differences:
-        session.say(f"    {line}")
-    session.say(">>> Check for open slots...")
-    tell_open_slots(session, view, findings)
-    session.say(">>> Check slots coverage...")
+        session.print_line(f"    {line}")
+    session.print_line(">>> Check for open slots...")
+    report_open_slots(session, view, findings)
+    session.print_line(">>> Check slots coverage...")
     if view.uncovered():
         error(session, findings, f"Not all {SLOTS} slots are covered by nodes.")
-        session.say()
+        session.print_line()
     else:
-        session.say(f"[OK] All {SLOTS} slots covered.")
+        session.print_line(f"[OK] All {SLOTS} slots covered.")
     return findings
 
 
 def error(session: Session, findings: Findings, text: str) -> None:
     findings.errors.append(text)
-    session.say(f"[ERR] {text}")
+    session.print_line(f"[ERR] {text}")
 
 
-def tell_open_slots(session: Session, view: ClusterView, findings: Findings) -> None:
+def report_open_slots(session: Session, view: ClusterView, findings: Findings) -> None:
     for member in view.members:
         for state, slots in (("migrating", member.me.migrating), ("importing", member.me.importing)):
             if slots:
                 listed = ",".join(str(slot) for slot in sorted(slots))
-                session.say(f"[WARNING] Node {member} has slots in {state} state {listed}.")
+                session.print_line(f"[WARNING] Node {member} has slots in {state} state {listed}.")
     for member in view.primaries():
         if fenced := member.fenced_slots():
             findings.errors.append(f"Node {member} has {fenced} slots in an unfinished handover.")
-            session.say(f"[WARNING] {findings.errors[-1]}")
+            session.print_line(f"[WARNING] {findings.errors[-1]}")
     open_slots = view.open_slots()
     if open_slots:
         text = f"The following slots are open: {','.join(map(str, open_slots))}."
         findings.errors.append(text)
-        session.say(f"[WARNING] {text}")
+        session.print_line(f"[WARNING] {text}")
 
 
-def tell_multiple_owners(session: Session, view: ClusterView, findings: Findings) -> None:
-    session.say(">>> Check for multiple slot owners...")
+def report_multiple_owners(session: Session, view: ClusterView, findings: Findings) -> None:
+    session.print_line(">>> Check for multiple slot owners...")
     several = {slot: owners for slot, owners in view.owners().items() if len(owners) > 1}
     for slot, owners in several.items():
         text = f"Slot {slot} has {len(owners)} owners:"
         findings.errors.append(f"{text} {', '.join(map(str, owners))}")
-        session.say(f"[WARNING] {text}")
+        session.print_line(f"[WARNING] {text}")
         for owner in owners:
-            session.say(f"    {owner}")
+            session.print_line(f"    {owner}")
     if not several:
-        session.say("[OK] No multiple owners found.")
+        session.print_line("[OK] No multiple owners found.")
 
 
 # -- disagreements ------------------------------------------------------------------------------------------

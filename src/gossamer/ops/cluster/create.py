@@ -50,10 +50,10 @@ def run_create(session: Session) -> int:
                 raise Stop(f"[ERR] Node {member} {NOT_EMPTY}")
         design = design_of(begun, view)
         if design is not None:
-            session.say(f">>> Resuming the run of {begun.get('begun')}")
+            session.print_line(f">>> Resuming the run of {begun.get('begun')}")
         else:
             design = design_cluster(session, view)
-            tell_design(session, view, design)
+            report_design(session, view, design)
             if options.dry_run or not session.agreed(
                 "Can I set the above configuration? (type 'yes' to accept): "
             ):
@@ -66,7 +66,7 @@ def run_create(session: Session) -> int:
                 }
             )
             if problem:
-                session.complain(problem)
+                session.print_error(problem)
         build(session, view, design)
         journal.end()
         return 0 if check(session, view).is_healthy() else 1
@@ -78,7 +78,7 @@ def connect_node(session: Session, view: ClusterView, place_of: str, index: int)
     try:
         member = join_member(address, session.options.access, session.connect)
     except Unreachable as error:
-        session.complain_of(error)
+        session.print_error_for(error)
         raise Stop() from None
     except NoCluster:
         raise Stop(f"[ERR] Node {place(address)} is not configured as a cluster node.") from None
@@ -119,7 +119,7 @@ def design_cluster(session: Session, view: ClusterView) -> Design:
             f"*** This is not possible with {len(view.members)} nodes and {replicas} replicas per node.\n"
             f"*** At least {PRIMARIES_MIN * (replicas + 1)} nodes are required."
         )
-    session.say(f">>> Performing hash slots allocation on {len(view.members)} nodes...")
+    session.print_line(f">>> Performing hash slots allocation on {len(view.members)} nodes...")
     ordered = over_hosts(view.members)
     primaries, others = ordered[:count], ordered[count:]
     design = Design()
@@ -127,14 +127,14 @@ def design_cluster(session: Session, view: ClusterView) -> Design:
     for index, member in enumerate(primaries):
         last = SLOTS - 1 if index == count - 1 else round(SLOTS / count * (index + 1) - 1)
         design.slots[member.node_id] = (first, last)
-        session.say(f"{session.primary.capitalize()}[{index}] -> Slots {first} - {last}")
+        session.print_line(f"{session.primary.capitalize()}[{index}] -> Slots {first} - {last}")
         first = last + 1
     zones = {member.node_id: zone_of(session, member) for member in view.members}
     attached = spread(primaries, others, zones)
     for replica, primary in attached:
-        session.say(f"Adding replica {replica} to {primary}")
+        session.print_line(f"Adding replica {replica} to {primary}")
         design.primary_of[replica.node_id] = primary.node_id
-    tell_spread(session, attached)
+    report_spread(session, attached)
     return design
 
 
@@ -188,32 +188,36 @@ def spread(
     return places
 
 
-def tell_spread(session: Session, attached: Sequence[tuple[Member, Member]]) -> None:
+def report_spread(session: Session, attached: Sequence[tuple[Member, Member]]) -> None:
     if not attached:
         return
     beside = sum(replica.machine == primary.machine for replica, primary in attached)
     sisters = len(attached) - len({(replica.machine, primary.node_id) for replica, primary in attached})
     if not beside and not sisters:
         return
-    session.say(f">>> Trying to optimize {session.replicas} allocation for anti-affinity")
+    session.print_line(f">>> Trying to optimize {session.replicas} allocation for anti-affinity")
     if beside:
-        session.say(f"[WARNING] Some {session.replicas} are in the same host as their {session.primary}")
+        session.print_line(
+            f"[WARNING] Some {session.replicas} are in the same host as their {session.primary}"
+        )
     else:
-        session.say(f"[WARNING] Some {session.replicas} of the same {session.primary} are in the same host")
+        session.print_line(
+            f"[WARNING] Some {session.replicas} of the same {session.primary} are in the same host"
+        )
 
 
-def tell_design(session: Session, view: ClusterView, design: Design) -> None:
+def report_design(session: Session, view: ClusterView, design: Design) -> None:
     plan = []
     for member in view.members:
         node_id = member.node_id
         if node_id in design.slots:
             first, last = design.slots[node_id]
-            session.say(f"M: {node_id} {member}")
-            session.say(f"   slots:[{first}-{last}] ({last - first + 1} slots) master")
+            session.print_line(f"M: {node_id} {member}")
+            session.print_line(f"   slots:[{first}-{last}] ({last - first + 1} slots) master")
             plan.append({"address": str(member), "id": node_id, "slots": f"{first}-{last}"})
         else:
-            session.say(f"S: {node_id} {member}")
-            session.say(f"   replicates {design.primary_of[node_id]}")
+            session.print_line(f"S: {node_id} {member}")
+            session.print_line(f"   replicates {design.primary_of[node_id]}")
             plan.append({"address": str(member), "id": node_id, "primary": design.primary_of[node_id]})
     session.document["plan"] = plan
 
@@ -230,8 +234,8 @@ def build(session: Session, view: ClusterView, design: Design) -> None:
             lacking = sorted(set(range(first, last + 1)) - member.slots())
             if lacking and len(member.known) == 1:
                 member.cluster("ADDSLOTS", *lacking)
-        session.say(">>> Nodes configuration updated")
-        session.say(">>> Assign a different config epoch to each node")
+        session.print_line(">>> Nodes configuration updated")
+        session.print_line(">>> Assign a different config epoch to each node")
         for epoch, member in enumerate(view.members, 1):
             try:
                 member.cluster("SET-CONFIG-EPOCH", epoch)
@@ -261,12 +265,12 @@ def introduce(
     session: Session, first: Member, others: Sequence[Member], all_members: Sequence[Member]
 ) -> None:
     """Introduce the other nodes to the first one, and wait. Raises Stop with the pairs that cannot meet."""
-    session.say(">>> Sending CLUSTER MEET messages to join the cluster")
+    session.print_line(">>> Sending CLUSTER MEET messages to join the cluster")
     for member in others:
         member.cluster("MEET", *first.bus())
-    session.say("Waiting for the cluster to join")
+    session.print_line("Waiting for the cluster to join")
     wait_to_join(session, others, all_members, session.put)
-    session.say()
+    session.print_line()
 
 
 def wait_to_join(

@@ -30,8 +30,8 @@ READ_BYTES = 1 << 18
 def run_call(session: Session, words: Sequence[str]) -> int:
     """Run a command on all nodes. An error counts as an answer too."""
     with session.view() as view:
-        session.say(f">>> Calling {' '.join(words)}")
-        tell_skipped(session, view)
+        session.print_line(f">>> Calling {' '.join(words)}")
+        report_skipped(session, view)
         answers: dict[str, object] = {}
         for member in view.members:
             if session.options.only and session.options.only != (
@@ -39,15 +39,15 @@ def run_call(session: Session, words: Sequence[str]) -> int:
             ):
                 continue
             reply = member.connection.call_each([list(words)])[0]
-            session.say(f"{member}: {raw_text(reply)}")
+            session.print_line(f"{member}: {raw_text(reply)}")
             answers[str(member)] = plain(reply)
         session.document["answers"] = answers
         return 0
 
 
-def tell_skipped(session: Session, view: ClusterView) -> None:
+def report_skipped(session: Session, view: ClusterView) -> None:
     for node in view.absent:
-        session.complain(f"warning: {place(node.address)} is unreachable and was skipped")
+        session.print_error(f"warning: {place(node.address)} is unreachable and was skipped")
 
 
 def raw_text(reply: Reply) -> str:
@@ -80,8 +80,8 @@ def run_set_timeout(session: Session, timeout_ms: int) -> int:
             to_stderr=True,
         )
     with session.view() as view:
-        session.say(">>> Reconfiguring node timeout in every cluster node...")
-        tell_skipped(session, view)
+        session.print_line(">>> Reconfiguring node timeout in every cluster node...")
+        report_skipped(session, view)
         done = 0
         for member in view.members:
             try:
@@ -89,11 +89,11 @@ def run_set_timeout(session: Session, timeout_ms: int) -> int:
                     member.call("CONFIG", "SET", "cluster-node-timeout", timeout_ms)
                     member.call("CONFIG", "REWRITE")
             except Refused as error:
-                session.say(f"ERR setting node-timeout for {member}: {refusal(error)}")
+                session.print_line(f"ERR setting node-timeout for {member}: {refusal(error)}")
                 continue
             done += 1
-            session.say(f"*** New timeout set for {member}")
-        session.say(f">>> New node timeout set. {done} OK, {len(view.members) - done} ERR.")
+            session.print_line(f"*** New timeout set for {member}")
+        session.print_line(f">>> New node timeout set. {done} OK, {len(view.members) - done} ERR.")
         session.document.update(ok=done, errors=len(view.members) - done)
         return 0
 
@@ -110,11 +110,11 @@ def run_backup(session: Session, directory: Path) -> int:
         saved = {member.node_id: member.slots() for member in view.primaries()}
         missing = view.uncovered()
         for member in view.primaries():
-            session.say(f">>> Node {member} -> Saving RDB...")
+            session.print_line(f">>> Node {member} -> Saving RDB...")
             name = f"{session.product.lower()}-node-{member.address.host}-{member.address.port}-{member.node_id}.rdb"
             save_snapshot(session, member, directory / name)
         path = directory / "nodes.json"
-        session.say(f"Saving cluster configuration to: {path}")
+        session.print_line(f"Saving cluster configuration to: {path}")
         try:
             with WholeFile(path) as file:
                 file.write(nodes_document(view).encode())
@@ -131,8 +131,8 @@ def run_backup(session: Session, directory: Path) -> int:
         if any(member.slots() != saved.get(member.node_id) for member in view.primaries()):
             raise Stop(f"[ERR] Slots changed owner meanwhile: the backup in {directory} may lack keys.")
         if not findings.is_healthy():
-            session.say("[WARNING] The cluster has errors: the backup may lack keys.")
-        session.say(f"[OK] Backup created into: {directory}")
+            session.print_line("[WARNING] The cluster has errors: the backup may lack keys.")
+        session.print_line(f"[OK] Backup created into: {directory}")
         return 0
 
 
@@ -141,7 +141,7 @@ def save_snapshot(session: Session, member: Member, path: Path) -> None:
     try:
         snapshot = ReplicaSnapshot(session.connect(member.address, session.options.access))
         size = f"{snapshot.size_bytes} bytes" if snapshot.size_bytes >= 0 else "its data set"
-        session.say(f"SYNC sent to {session.primary}, writing {size} to '{path}'")
+        session.print_line(f"SYNC sent to {session.primary}, writing {size} to '{path}'")
         with WholeFile(path) as file:
             while data := snapshot.read(READ_BYTES):
                 file.write(data)
@@ -149,7 +149,7 @@ def save_snapshot(session: Session, member: Member, path: Path) -> None:
         raise Stop(f"Error opening '{path}': {error.strerror}", to_stderr=True) from None
     except (SnapshotRefused, Unreachable, Refused) as error:
         raise Stop(f"[ERR] {error}") from None
-    session.say("Transfer finished with success.")
+    session.print_line("Transfer finished with success.")
 
 
 def nodes_document(view: ClusterView) -> str:
@@ -190,6 +190,6 @@ def run_where(session: Session, keys: Sequence[str]) -> int:
                 {"key": key, "slot": slot, "primary": str(owner) if owner else None, "replicas": replicas}
             )
             where = f"{owner} ({owner.node_id})" if owner else "nobody's"
-            session.say(f"{key}: slot {slot}, {where}, replicas: {', '.join(replicas) or 'none'}")
+            session.print_line(f"{key}: slot {slot}, {where}, replicas: {', '.join(replicas) or 'none'}")
         session.document["keys"] = found
         return 0 if all(entry["primary"] for entry in found) else 1

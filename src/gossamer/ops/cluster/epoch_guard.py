@@ -49,7 +49,7 @@ def require_contact(view: ClusterView, primary: Member) -> None:
         )
 
 
-def require_heard(view: ClusterView, primary: Member) -> None:
+def require_epoch_known(view: ClusterView, primary: Member) -> None:
     """Raise Stop unless the other primaries learn its new epoch: only then does every election outrank it."""
     epoch = primary.figure("cluster_my_epoch")
     if not wait_for(lambda: is_seen(view, primary, epoch), CONTACT_TIMEOUT_S):

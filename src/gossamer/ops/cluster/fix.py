@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gossamer.ops.cluster.check import check, tell_keys
+from gossamer.ops.cluster.check import check, report_keys
 from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_checks import product_of
@@ -28,7 +28,7 @@ HEAL_TIMEOUT_S = 15.0
 
 def run_fix(session: Session) -> int:
     with session.settled_view() as view:
-        tell_keys(session, view)
+        report_keys(session, view)
         check(session, view)
         fixer = Fixer(session, view)
         try:
@@ -67,8 +67,8 @@ class Fixer:
 
     def act(self, text: str, reason: str) -> bool:
         """Print a decision. Returns whether to carry it out: not in a dry run."""
-        self.session.say(f">>> {text}")
-        self.session.say(f"    because {reason}")
+        self.session.print_line(f">>> {text}")
+        self.session.print_line(f"    because {reason}")
         self.actions.append(f"{text}: {reason}")
         return not self.session.options.dry_run
 
@@ -113,7 +113,9 @@ class Fixer:
             strays.difference_update(self.view.open_slots())
         self.check_roles()
         if strays:
-            self.session.say(f"*** Slots {ranges_text(strays)} have keys on nodes that do not own them.")
+            self.session.print_line(
+                f"*** Slots {ranges_text(strays)} have keys on nodes that do not own them."
+            )
             question = "Move these keys to the owners? (type 'yes' to accept): "
             if not self.session.options.dry_run and not self.session.agreed(question):
                 return False
@@ -130,19 +132,19 @@ class Fixer:
     def close_slot(self, slot: int) -> None:
         """Finish the interrupted move or undo it, depending on the state of the nodes."""
         session, primaries = self.session, self.view.primaries()
-        session.say(f">>> Fixing open slot {slot}")
+        session.print_line(f">>> Fixing open slot {slot}")
         keys = {member.node_id: self.count(member, [slot]).get(slot, 0) for member in primaries}
         self.check_roles()
         migrating = [member for member in primaries if slot in member.me.migrating]
         importing = [member for member in primaries if slot in member.me.importing]
         for state, members in (("migrating", migrating), ("importing", importing)):
             if members:
-                session.say(f"Set as {state} in: {','.join(map(str, members))}")
+                session.print_line(f"Set as {state} in: {','.join(map(str, members))}")
         owner = self.owner_of(slot, keys, migrating, importing)
         strays = [member for member in primaries if member is not owner and keys[member.node_id]]
         for member in strays:
             if member not in importing:
-                session.say(f"*** Found keys about slot {slot} in non-owner node {member}!")
+                session.print_line(f"*** Found keys about slot {slot} in non-owner node {member}!")
         if migrating == [owner] and len(importing) == 1 and all(stray is importing[0] for stray in strays):
             target = importing[0]
             if owner.me.migrating[slot] == target.node_id and target.me.importing[slot] == owner.node_id:
@@ -171,13 +173,13 @@ class Fixer:
         if len(owners) == 1:
             return owners[0]
         if not owners:
-            self.session.say(">>> Nobody claims ownership, selecting an owner...")
+            self.session.print_line(">>> Nobody claims ownership, selecting an owner...")
         candidates = owners or [*migrating, *importing] or self.view.primaries()
         holders = [member for member in self.view.primaries() if keys[member.node_id]]
         owner = max(
             holders or candidates, key=lambda m: (keys[m.node_id], m in candidates, -m.me.slot_count())
         )
-        self.session.say(f"*** Configuring {owner} as the slot owner")
+        self.session.print_line(f"*** Configuring {owner} as the slot owner")
         reason = f"it has {keys[owner.node_id]} keys of the slot, and no other node has more"
         if self.act(f"Making {owner} the owner of slot {slot}", reason):
             self.claim_slot(slot, owner)
@@ -209,7 +211,7 @@ class Fixer:
 
     def cover(self) -> None:
         session, view = self.session, self.view
-        session.say(">>> Fixing slots coverage...")
+        session.print_line(">>> Fixing slots coverage...")
         for node in lost_primaries(view):
             self.replace_lost(node)
         uncovered = view.uncovered()
@@ -237,8 +239,8 @@ class Fixer:
         for slots, (state, remedy) in zip(groups, texts, strict=True):
             if not slots:
                 continue
-            session.say(f"The following uncovered slots {state}:")
-            session.say(",".join(f"[{a}]" if a == b else f"[{a}-{b}]" for a, b in ranges_of(slots)))
+            session.print_line(f"The following uncovered slots {state}:")
+            session.print_line(",".join(f"[{a}]" if a == b else f"[{a}-{b}]" for a, b in ranges_of(slots)))
             if session.options.dry_run or session.agreed(
                 f"Fix these slots by {remedy}? (type 'yes' to accept): "
             ):
@@ -259,7 +261,7 @@ class Fixer:
             owner = min(self.view.primaries(), key=lambda member: len(member.slots()) or 1 << 20)
         strays = [member for _, member in found if member is not owner]
         how = "moving keys to" if strays else "with"
-        self.session.say(f">>> Covering slot {slot} {how} {owner}")
+        self.session.print_line(f">>> Covering slot {slot} {how} {owner}")
         self.actions.append(f"Covering slot {slot} {how} {owner}")
         if not self.session.options.dry_run:
             self.claim_slot(slot, owner)
@@ -274,7 +276,7 @@ class Fixer:
             return
         refuse_diverged(best)
         reason = f"{node.address} is marked as failed, and this replica has its keys"
-        self.session.say(
+        self.session.print_line(
             f"*** {best} replicates {node.address}, which is dead and owns {node.slot_count()} slots."
         )
         if not self.session.options.dry_run and not self.session.agreed(
@@ -293,12 +295,12 @@ class Fixer:
     # -- slots with several owners --------------------------------------------------------------------------
 
     def settle_owners(self) -> None:
-        self.session.say(">>> Check for multiple slot owners...")
+        self.session.print_line(">>> Check for multiple slot owners...")
         several = {slot: owners for slot, owners in self.view.owners().items() if len(owners) > 1}
         if not several:
-            self.session.say("[OK] No multiple owners found.")
+            self.session.print_line("[OK] No multiple owners found.")
         for slot, owners in several.items():
-            self.session.say(f">>> Fixing multiple owners for slot {slot}...")
+            self.session.print_line(f">>> Fixing multiple owners for slot {slot}...")
             keys = {member.node_id: counts(member, [slot]).get(slot, 0) for member in owners}
             owner = self.owner_of(
                 slot, keys | {m.node_id: 0 for m in self.view.primaries() if m not in owners}, [], []

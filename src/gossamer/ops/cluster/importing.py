@@ -39,7 +39,7 @@ ATTEMPTS: Final = 20
 def run_import(session: Session, source: Target) -> int:
     """Keys from an earlier run are no conflict."""
     options, address = session.options, source.seeds[0]
-    session.say(f">>> Importing data from {place(address)} to cluster {place(options.seeds[0])}")
+    session.print_line(f">>> Importing data from {place(address)} to cluster {place(options.seeds[0])}")
     with session.view() as view:
         if not check(session, view).is_healthy():
             return 1
@@ -55,7 +55,7 @@ def run_import(session: Session, source: Target) -> int:
             scope = Scope((), source.database, 0) if source.names_database else Scope()
             Import(session, reading, writing, scope, copied).run()
     except Unreachable as error:
-        session.complain_of(error)
+        session.print_error_for(error)
         return 1
     except (DataError, Refused) as error:
         raise Stop(f"[ERR] {error}") from None
@@ -99,14 +99,16 @@ class Import:
                 for _, names in groupby(batch, lambda name: name[0]) if not options.copy else ():
                     self.remove(list(names))
                 for _, key in batch:
-                    session.say(f"Migrating {text_of(key)} to {place(self.writing.owner_of(key))}: OK")
+                    session.print_line(f"Migrating {text_of(key)} to {place(self.writing.owner_of(key))}: OK")
         for line in loss_lines(self.ledger.notes):
-            session.say(f"*** {line}")
+            session.print_line(f"*** {line}")
         if self.left_out:
             raise DataError(self.left_out)
-        session.say(f"[OK] {'Dry run: ' * options.dry_run}{self.ledger}")
+        session.print_line(f"[OK] {'Dry run: ' * options.dry_run}{self.ledger}")
         if not options.copy and not options.dry_run and (left := sum(self.databases().values())):
-            session.say(f"[WARNING] The source has {left:,} keys that were created or expired meanwhile.")
+            session.print_line(
+                f"[WARNING] The source has {left:,} keys that were created or expired meanwhile."
+            )
 
     def databases(self) -> dict[int, int]:
         return {
@@ -128,7 +130,7 @@ class Import:
             )
             self.scope, databases = Scope((), 0), {0: databases.get(0, 0)}
         for db_index, count in databases.items():
-            self.session.say(f"*** Importing {count} keys from DB {db_index}")
+            self.session.print_line(f"*** Importing {count} keys from DB {db_index}")
         self.session.document["keys"] = sum(databases.values())
 
     def copy(self, destination: Destination) -> None:

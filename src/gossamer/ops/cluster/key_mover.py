@@ -278,4 +278,4 @@ def keep(session: Session, slot: int, member: Member, key: bytes, payload: bytes
         raise Stop(
             f"[ERR] A second copy of {text_of(key)} cannot be kept in {path}: {error.strerror}"
         ) from None
-    session.say(f"*** {text_of(key)} had another value at {member}; that one is kept in {path}")
+    session.print_line(f"*** {text_of(key)} had another value at {member}; that one is kept in {path}")

@@ -39,7 +39,7 @@ def run_up(session: Session, directory: Path, shards: int, first_port: int, serv
     if ports[-1] > PORT_MAX:
         raise Stop(f"[ERR] There are no {len(ports)} ports from {first_port} on.")
     program = [server] if server else [sys.executable, "-m", "gossamer", "serve"]
-    session.say(f">>> {'Starting' if is_new else 'Starting again'} {len(ports)} nodes in {directory}")
+    session.print_line(f">>> {'Starting' if is_new else 'Starting again'} {len(ports)} nodes in {directory}")
     for port in ports:
         start_node(program, directory / str(port), port)
     addresses = [Address(HOST, port) for port in ports]
@@ -51,7 +51,7 @@ def run_up(session: Session, directory: Path, shards: int, first_port: int, serv
     options.seeds, options.yes = addresses, True
     status = run_create(session) if is_lone(session, addresses[0]) else wait_until_ok(session)
     nodes = " ".join(map(str, addresses[:shards]))
-    session.say(
+    session.print_line(
         f"[OK] Up: {nodes}\nconnect:  gossamer cli -c -p {ports[0]}\nstop:     gossamer cluster down --dir {directory}"
     )
     return status
@@ -134,5 +134,5 @@ def run_down(session: Session, directory: Path) -> int:
         if not wait_for(lambda a=address: process_at(a) == "", STOP_TIMEOUT_S):  # type: ignore[misc]
             raise Stop(f"[ERR] Port {port} still answers; see {directory / str(port) / 'log'}")
         stopped += 1
-    session.say(f"[OK] {stopped} of {len(ports)} nodes stopped; their data stays in {directory}")
+    session.print_line(f"[OK] {stopped} of {len(ports)} nodes stopped; their data stays in {directory}")
     return 0

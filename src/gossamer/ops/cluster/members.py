@@ -33,7 +33,7 @@ def run_add_node(session: Session) -> int:
     options = session.options
     new, existing = options.seeds
     journal = Journal("add-node", [str(new), str(existing), options.primary_id], options.journal)
-    session.say(f">>> Adding node {place(new)} to cluster {place(existing)}")
+    session.print_line(f">>> Adding node {place(new)} to cluster {place(existing)}")
     options.seeds = [existing]
     with session.settled_view() as view:
         begun = journal.read()
@@ -50,14 +50,14 @@ def run_add_node(session: Session) -> int:
                 return 0
             problem = journal.write({"id": member.node_id, "primary": primary.node_id if primary else ""})
             if problem:
-                session.complain(problem)
+                session.print_error(problem)
             admit_node(session, others, member, primary)
         except (Refused, Unreachable) as error:
             raise Stop(f"[ERR] {error}") from None
         finally:
             member.connection.close()
         journal.end()
-        session.say("[OK] New node added correctly.")
+        session.print_line("[OK] New node added correctly.")
         return 0
 
 
@@ -73,7 +73,7 @@ def chosen_primary(session: Session, view: ClusterView, others: list[Member], be
         return None
     primaries = [member for member in others if member.is_primary]
     chosen = min(primaries, key=lambda member: len(view.replicas_of(member.node_id)))
-    session.say(f"Automatically selected {session.primary} {chosen}")
+    session.print_line(f"Automatically selected {session.primary} {chosen}")
     return chosen
 
 
@@ -81,7 +81,7 @@ def connect_new(session: Session, view: ClusterView, new: Address) -> Member:
     try:
         return join_member(new, view.access, view.connect)
     except Unreachable as error:
-        session.complain_of(error)
+        session.print_error_for(error)
         raise Stop(f"[ERR] Sorry, can't connect to node {place(new)}") from None
     except NoCluster:
         raise Stop(f"[ERR] Node {place(new)} is not configured as a cluster node.") from None
@@ -91,16 +91,16 @@ def admit_node(session: Session, others: list[Member], new: Member, primary: Mem
     """Introduce a node to the cluster. If a primary is given, the node becomes its replica."""
     if primary is None:
         give_functions(session, others[0], new)
-    session.say(f">>> Send CLUSTER MEET to node {new} to make it join the cluster.")
+    session.print_line(f">>> Send CLUSTER MEET to node {new} to make it join the cluster.")
     if not knows_all(new, others):
         new.cluster("MEET", *others[0].bus())
     if primary is None:
         wait_to_join(session, [new], [*others, new])
         return
-    session.say("Waiting for the cluster to join")
+    session.print_line("Waiting for the cluster to join")
     wait_to_join(session, [new], [*others, new], session.put)
-    session.say()
-    session.say(f">>> Configure node as replica of {primary}.")
+    session.print_line()
+    session.print_line(f">>> Configure node as replica of {primary}.")
     replicate(session, new, primary.node_id)
 
 
@@ -108,11 +108,11 @@ def give_functions(session: Session, member: Member, new: Member) -> None:
     """Copy the functions to a new primary: all primaries need the same ones. Older servers have none."""
     if "number_of_libraries" not in member.info("memory"):
         return
-    session.say(">>> Getting functions from cluster")
-    session.say(f">>> Send FUNCTION LIST to {new} to verify there is no functions in it")
+    session.print_line(">>> Getting functions from cluster")
+    session.print_line(f">>> Send FUNCTION LIST to {new} to verify there is no functions in it")
     if not set(libraries_of(new)) <= set(libraries_of(member)):
         raise Stop(f"[ERR] Node {new} has other function libraries; FUNCTION FLUSH removes them.")
-    session.say(f">>> Send FUNCTION RESTORE to {new}")
+    session.print_line(f">>> Send FUNCTION RESTORE to {new}")
     copy_functions(session, member, new)
 
 
@@ -121,7 +121,7 @@ def give_functions(session: Session, member: Member, new: Member) -> None:
 
 def run_del_node(session: Session, node_id: str) -> int:
     options = session.options
-    session.say(f">>> Removing node {node_id} from cluster {place(options.seeds[0])}")
+    session.print_line(f">>> Removing node {node_id} from cluster {place(options.seeds[0])}")
     journal = Journal("del-node", [node_id], options.journal)
     with session.settled_view() as view:
         begun = journal.read()
@@ -143,8 +143,8 @@ def run_del_node(session: Session, node_id: str) -> int:
         address = place(member.address) if member is not None else str(begun.get("address") or "")
         problem = journal.write({"id": full_id, "address": address})
         if problem:
-            session.complain(problem)
-        session.say(">>> Sending CLUSTER FORGET messages to the cluster...")
+            session.print_error(problem)
+        session.print_line(">>> Sending CLUSTER FORGET messages to the cluster...")
         try:
             move_replicas(session, view, full_id)
             forget_everywhere(view, full_id)
@@ -161,7 +161,7 @@ def move_replicas(session: Session, view: ClusterView, node_id: str) -> None:
     for replica in view.replicas_of(node_id):
         others = [member for member in view.primaries() if member.node_id != node_id]
         chosen = min(others, key=lambda member: len(view.replicas_of(member.node_id)))
-        session.say(f">>> {replica} as replica of {chosen}")
+        session.print_line(f">>> {replica} as replica of {chosen}")
         replica.cluster("REPLICATE", chosen.node_id)
         replica.me.primary = chosen.node_id
 
@@ -193,7 +193,7 @@ def reset_removed(
         except (Unreachable, NoCluster):
             return
     if member is not None and member.node_id == node_id:
-        session.say(f">>> Sending CLUSTER RESET {how} to the deleted node.")
+        session.print_line(f">>> Sending CLUSTER RESET {how} to the deleted node.")
         member.cluster("RESET", how)
         view.members = [other for other in view.members if other is not member]
     if opened is not None:
@@ -210,10 +210,10 @@ def run_forget(session: Session, node_ids: list[str]) -> int:
         doomed = dead_nodes(view) if options.dead else [known_node(view, node_id) for node_id in node_ids]
         for node in doomed:
             refuse_needed(session, view, node)
-            session.say(f">>> Forgetting {node.node_id} {place(node.address)}")
+            session.print_line(f">>> Forgetting {node.node_id} {place(node.address)}")
         session.document["forgotten"] = [node.node_id for node in doomed]
         if not doomed:
-            session.say("[OK] There is no dead node.")
+            session.print_line("[OK] There is no dead node.")
             return 0
         if options.dry_run:
             return 0
@@ -228,7 +228,7 @@ def run_forget(session: Session, node_ids: list[str]) -> int:
             is_gone = stay_away(session, view, [node.node_id for node in doomed])
         except (Refused, Unreachable) as error:
             raise Stop(f"[ERR] {error}") from None
-        session.say("[OK] Forgotten by all nodes." if is_gone else "[ERR] Gossip brings a node back.")
+        session.print_line("[OK] Forgotten by all nodes." if is_gone else "[ERR] Gossip brings a node back.")
         return 0 if is_gone else 1
 
 
@@ -273,7 +273,9 @@ def stay_away(session: Session, view: ClusterView, node_ids: list[str]) -> bool:
         watch_s = BANISHED_S + QUIET_S if untold else QUIET_S
     if untold and watch_s > QUIET_S:
         names = ", ".join(place(node.address) for node in untold)
-        session.say(f"*** {names} is unreachable and may bring the node back: watching for {watch_s:.0f} s")
+        session.print_line(
+            f"*** {names} is unreachable and may bring the node back: watching for {watch_s:.0f} s"
+        )
     end_s = time.monotonic() + watch_s
     is_gone = False
     while time.monotonic() < end_s or not is_gone:
@@ -283,7 +285,7 @@ def stay_away(session: Session, view: ClusterView, node_ids: list[str]) -> bool:
             for node in member.known:
                 if node.node_id in gone:
                     is_gone = False
-                    session.say(
+                    session.print_line(
                         f"*** {member} heard of {node.node_id} again by gossip; repeating CLUSTER FORGET"
                     )
                     forget_everywhere(view, node.node_id)

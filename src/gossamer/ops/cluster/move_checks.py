@@ -46,7 +46,7 @@ def copy_functions(session: Session, source: Member, target: Member) -> None:
         if name not in there:
             target.call("FUNCTION", "LOAD", code)
         elif there[name] != code:
-            session.complain(
+            session.print_error(
                 f"*** {source} and {target} have different versions of the library {text_of(name)}."
             )
 

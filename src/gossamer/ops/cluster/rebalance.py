@@ -12,7 +12,7 @@ from typing import Final
 
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal, Move, cost_of, key_sizes, moves_json, moves_to_journal
-from gossamer.ops.cluster.reshard import carry_out, moves_left, tell_cost
+from gossamer.ops.cluster.reshard import carry_out, moves_left, report_cost
 from gossamer.ops.cluster.session import Session, Stop
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member, counts_by_database
@@ -45,21 +45,21 @@ def run_rebalance(session: Session) -> int:
         left = moves_left(session, view, journal)
         if left is not None:
             status = carry_out(session, view, left, journal, "marks")
-            session.say()
+            session.print_line()
             return status
         weighed = weights_of(session, view)
         if not check(session, view, quiet=True).is_healthy():
-            session.say("*** Please fix your cluster problems before rebalancing")
+            session.print_line("*** Please fix your cluster problems before rebalancing")
             return 1
         loads = {} if options.by == "slots" else measure(session, view)
         shares = shares_of(view, weighed, loads)
         if not any(is_off(share, options.threshold, options.by == "slots") for share in shares):
-            session.say(
+            session.print_line(
                 f"*** No rebalancing needed! All nodes are within the {options.threshold:.2f}% threshold."
             )
             return 0
         total = sum(share.weight for share in shares)
-        session.say(f">>> Rebalancing across {len(shares)} nodes. Total weight = {total:.2f}")
+        session.print_line(f">>> Rebalancing across {len(shares)} nodes. Total weight = {total:.2f}")
         batches = by_load(shares, loads) if loads else by_slots(shares)
         return move_batches(session, view, batches, journal)
 
@@ -67,21 +67,21 @@ def run_rebalance(session: Session) -> int:
 def move_batches(session: Session, view: ClusterView, batches: list[list[Move]], journal: Journal) -> int:
     """Print the plan and carry it out, one pair of nodes after the other."""
     moves = [move for batch in batches for move in batch]
-    tell_cost(session, cost_of(view, moves))
+    report_cost(session, cost_of(view, moves))
     session.document["plan"] = moves_json(moves)
     if not session.options.dry_run:
         problem = journal.write({"moves": moves_to_journal(moves)})
         if problem:
-            session.complain(problem)
+            session.print_error(problem)
     mover = Mover(session, view, "marks")
     for batch in batches:
         source, target = mover.ends(batch[0])
-        session.say(f"Moving {len(batch)} slots from {source} to {target}")
+        session.print_line(f"Moving {len(batch)} slots from {source} to {target}")
         if session.options.dry_run:
             session.put("#" * len(batch))
         else:
             mover.carry_out(batch)
-        session.say()
+        session.print_line()
     if not session.options.dry_run:
         journal.end()
     return 0

@@ -58,7 +58,7 @@ def run_move(session: Session, addresses: Sequence[Address]) -> int:
         options.seeds = [living_seed(session, [*options.seeds, *addresses])]
     with session.settled_view() as view:
         if not begun and not check(session, view, quiet=True).is_healthy():
-            session.say("*** Please fix your cluster problems before moving it")
+            session.print_line("*** Please fix your cluster problems before moving it")
             return 1
         if not begun:  # on a later run, nodes that are still joining look absent
             refuse_absent(view)
@@ -73,10 +73,10 @@ def run_move(session: Session, addresses: Sequence[Address]) -> int:
                 ids = {member.node_id: place(member.address) for member in view.members}
                 problem = journal.write({"shards": [asdict(shard) for shard in shards], "old": ids})
                 if problem:
-                    session.complain(problem)
+                    session.print_error(problem)
                 begun = {"old": ids}
             else:
-                session.say(">>> Resuming the interrupted move")
+                session.print_line(">>> Resuming the interrupted move")
             carry_out(session, view, new, shards, begun)
         except (Refused, Unreachable) as error:
             raise Stop(f"[ERR] {error}; run the same command again to resume") from None
@@ -85,7 +85,7 @@ def run_move(session: Session, addresses: Sequence[Address]) -> int:
                 member.connection.close()
         journal.end()
         names = ", ".join(map(str, new))
-        session.say(f"[OK] The cluster is at {names}. The old nodes are empty and can be stopped.")
+        session.print_line(f"[OK] The cluster is at {names}. The old nodes are empty and can be stopped.")
         return 0
 
 
@@ -137,7 +137,7 @@ def plan(session: Session, view: ClusterView, new: Sequence[Member]) -> list[Sha
         shards.append(Shard(old.node_id, heir.node_id, [replica.node_id for replica in replicas]))
         used = size_text(int(old.info("memory").get("used_memory", 0)))
         followers = f", replicas {', '.join(map(str, replicas))}" if replicas else ", WITHOUT a replica"
-        session.say(f"  {old} ({used}, {old.me.slot_count()} slots) -> {heir}{followers}")
+        session.print_line(f"  {old} ({used}, {old.me.slot_count()} slots) -> {heir}{followers}")
     session.document["plan"] = [asdict(shard) for shard in shards]
     return shards
 
@@ -180,7 +180,7 @@ def carry_out(
         if member.node_id not in joined:
             member.cluster("MEET", *view.members[0].bus())
             view.members.append(member)
-    session.say(">>> The new nodes join")
+    session.print_line(">>> The new nodes join")
     wait_to_join(session, new, view.members)
     for shard in shards:  # all at once: a primary sends one snapshot to several replicas
         if not by_id[shard.heir].me.slots:
@@ -210,7 +210,7 @@ def replace_primary(session: Session, view: ClusterView, old: Member, heir: Memb
         heir.cluster("MEET", *voter.bus())  # Redis may let a minute pass before two nodes exchange a PING
     begun_s = time.monotonic()
     hand_over(session, view, old, heir)
-    session.say(f">>> {heir} has taken over from {old}, in {time.monotonic() - begun_s:.1f} s")
+    session.print_line(f">>> {heir} has taken over from {old}, in {time.monotonic() - begun_s:.1f} s")
 
 
 def wait_for_data(session: Session, replica: Member, primary: Member) -> None:
@@ -237,7 +237,7 @@ def wait_for_data(session: Session, replica: Member, primary: Member) -> None:
             )
         if now_s - reported_s > REPORT_S:
             reported_s = now_s
-            session.say(f"*** Waiting for {replica} to synchronize: {size_text(max(progress))} so far")
+            session.print_line(f"*** Waiting for {replica} to synchronize: {size_text(max(progress))} so far")
         time.sleep(POLL_S)
     refuse_diverged(replica)
 
@@ -251,7 +251,7 @@ def retire(session: Session, view: ClusterView, begun: dict[str, object], new_id
     assert isinstance(old, dict)
     gone = [member for member in view.members if member.node_id not in new_ids]
     view.members = [member for member in view.members if member.node_id in new_ids]
-    session.say(">>> The old nodes leave")
+    session.print_line(">>> The old nodes leave")
     for node_id in old:
         forget_everywhere(view, node_id)
     for node_id, address in old.items():

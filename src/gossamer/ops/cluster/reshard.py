@@ -38,13 +38,13 @@ def run_reshard(session: Session) -> int:
         if left is not None:
             return carry_out(session, view, left, journal, "lines")
         if not check(session, view).is_healthy():
-            session.complain("*** Please fix your cluster problems before resharding")
+            session.print_error("*** Please fix your cluster problems before resharding")
             return 1
         count = ask_count(session)
         target = ask_target(session, view)
         sources = ask_sources(session, view, target)
         moves = choose_slots(sources, target, count)
-        tell_plan(session, view, sources, target, moves, count)
+        report_plan(session, view, sources, target, moves, count)
         if options.dry_run:
             return 0
         if not session.agreed("Do you want to proceed with the proposed reshard plan (yes/no)? "):
@@ -63,7 +63,7 @@ def moves_left(session: Session, view: ClusterView, journal: Journal) -> list[Mo
         return None
     known = {node.node_id for node in view.members[0].known}
     if not all(move.source in known and move.target in known for move in moves):
-        session.say("*** An earlier run left a journal about nodes that are gone; starting over.")
+        session.print_line("*** An earlier run left a journal about nodes that are gone; starting over.")
         return None
     wait_until_idle(session, *filter(has_migrateslots, view.primaries()))  # a handover can still roll back
     for member in view.primaries():
@@ -73,7 +73,7 @@ def moves_left(session: Session, view: ClusterView, journal: Journal) -> list[Mo
     left = [m for m in moves if [o.node_id for o in owners.get(m.slot, [])] != [m.target]]
     open_slots = set(view.open_slots())
     left += [m for m in moves if m.slot in open_slots and m not in left]
-    session.say(
+    session.print_line(
         f">>> Resuming the run of {content.get('begun')}: {len(left)} of {len(moves)} slots are left."
     )
     return left
@@ -93,7 +93,7 @@ def carry_out(
     """Make the moves, and keep them in the journal meanwhile."""
     problem = "" if journal.read() else journal.write({"moves": moves_to_journal(moves)})
     if problem:
-        session.complain(problem)
+        session.print_error(problem)
     Mover(session, view, style).carry_out(moves)
     journal.end()
     session.document["moved"] = len(moves)
@@ -119,7 +119,9 @@ def primary_named(session: Session, view: ClusterView, name: str) -> Member | No
     """The primary with that id. If there is none, prints a line and returns None."""
     member = view.find(name)
     if member is None or not member.is_primary:
-        session.say(f"*** The specified node ({name}) is not known or not a {session.primary}, please retry.")
+        session.print_line(
+            f"*** The specified node ({name}) is not known or not a {session.primary}, please retry."
+        )
         return None
     return member
 
@@ -145,9 +147,9 @@ def ask_sources(session: Session, view: ClusterView, target: Member) -> list[Mem
     names = session.options.sources
     sources: list[Member] = []
     if not names:
-        session.say("Please enter all the source node IDs.")
-        session.say("  Type 'all' to use all the nodes as source nodes for the hash slots.")
-        session.say("  Type 'done' once you entered all the source nodes IDs.")
+        session.print_line("Please enter all the source node IDs.")
+        session.print_line("  Type 'all' to use all the nodes as source nodes for the hash slots.")
+        session.print_line("  Type 'done' once you entered all the source nodes IDs.")
     given = list(names)
     while True:
         answer = (
@@ -161,7 +163,7 @@ def ask_sources(session: Session, view: ClusterView, target: Member) -> list[Mem
             return [member for member in view.primaries() if member is not target and member.me.slots]
         member = primary_named(session, view, answer)
         if member is target:
-            session.say("*** It is not possible to use the target node as source node.")
+            session.print_line("*** It is not possible to use the target node as source node.")
         elif member is not None and member not in sources:
             sources.append(member)
         elif member is None and names:
@@ -185,7 +187,7 @@ def choose_slots(sources: Sequence[Member], target: Member, count: int) -> list[
     return moves
 
 
-def tell_plan(
+def report_plan(
     session: Session,
     view: ClusterView,
     sources: Sequence[Member],
@@ -193,24 +195,24 @@ def tell_plan(
     moves: Sequence[Move],
     count: int,
 ) -> None:
-    session.say(f"\nReady to move {count} slots.")
+    session.print_line(f"\nReady to move {count} slots.")
     for title, members in (("Source nodes", sources), ("Destination node", [target])):
-        session.say(f"  {title}:")
+        session.print_line(f"  {title}:")
         for member in members:
             for line in describe(view, member):
-                session.say(f"    {line}")
-    session.say("  Resharding plan:")
+                session.print_line(f"    {line}")
+    session.print_line("  Resharding plan:")
     for move in moves:
-        session.say(f"    Moving slot {move.slot} from {move.source}")
-    tell_cost(session, cost_of(view, moves))
+        session.print_line(f"    Moving slot {move.slot} from {move.source}")
+    report_cost(session, cost_of(view, moves))
     session.document["plan"] = moves_json(moves)
 
 
-def tell_cost(session: Session, cost: Cost) -> None:
+def report_cost(session: Session, cost: Cost) -> None:
     """Print how much data has to be moved, and which keys will block their server."""
-    session.say(f"  Cost: {cost.text()}")
+    session.print_line(f"  Cost: {cost.text()}")
     for name, size_bytes in cost.huge[:10]:
-        session.say(f"  Huge key: {name} ({size_text(size_bytes)}): its server blocks while it moves")
+        session.print_line(f"  Huge key: {name} ({size_text(size_bytes)}): its server blocks while it moves")
     session.document["cost"] = {
         "keys": cost.keys,
         "bytes": cost.size_bytes,

@@ -33,7 +33,7 @@ def run_rolling(session: Session) -> int:
             return 1
         order = [m for m in view.members if not m.is_primary] + view.primaries()
         order = [member for member in order if member.node_id not in done]
-        tell_order(session, view, order, len(done))
+        report_order(session, view, order, len(done))
         if options.dry_run or not session.agreed("Restart these nodes? (type 'yes' to accept): "):
             return 0 if options.dry_run else 1
         for member in order:
@@ -45,13 +45,13 @@ def run_rolling(session: Session) -> int:
             done.append(member.node_id)
             journal.write({"done": done})
         journal.end()
-        session.say(f"[OK] {len(order)} nodes restarted.")
+        session.print_line(f"[OK] {len(order)} nodes restarted.")
         return 0
 
 
-def tell_order(session: Session, view: ClusterView, order: list[Member], done: int) -> None:
+def report_order(session: Session, view: ClusterView, order: list[Member], done: int) -> None:
     if done:
-        session.say(f">>> Resuming: {done} nodes are restarted already.")
+        session.print_line(f">>> Resuming: {done} nodes are restarted already.")
     for number, member in enumerate(order, 1):
         how = "replica"
         if member.is_primary:
@@ -61,7 +61,7 @@ def tell_order(session: Session, view: ClusterView, order: list[Member], done: i
                 if has_replica
                 else "primary WITHOUT a replica: its slots pause"
             )
-        session.say(f"  {number}. {member} ({how})")
+        session.print_line(f"  {number}. {member} ({how})")
     session.document["order"] = [str(member) for member in order]
 
 
@@ -82,7 +82,7 @@ def step_down(session: Session, view: ClusterView, member: Member) -> None:
     if not member.is_primary or heir is None:
         return
     refuse_rejecting(heir)
-    session.say(f">>> {heir} takes over from {member}")
+    session.print_line(f">>> {heir} takes over from {member}")
     hand_over(session, view, member, heir)
 
 
@@ -93,7 +93,7 @@ def restart(session: Session, view: ClusterView, member: Member) -> None:
     command = session.options.restart_command
     for name, value in words.items():
         command = command.replace("{" + name + "}", shlex.quote(value))
-    session.say(f">>> Restarting {member}: {command}")
+    session.print_line(f">>> Restarting {member}: {command}")
     check_change(f"run {command}")
     status = subprocess.run(command, shell=True, stdin=subprocess.DEVNULL, check=False).returncode
     if status != 0:

@@ -95,7 +95,7 @@ class Session:
 
     # -- speaking -------------------------------------------------------------------------------------------
 
-    def say(self, text: str = "") -> None:
+    def print_line(self, text: str = "") -> None:
         """Print a line."""
         colour = (
             next((code for mark, code in COLOURS if text.startswith(mark)), "") if self.is_coloured else ""
@@ -111,13 +111,13 @@ class Session:
     def safe(self, text: str) -> str:
         return "\n".join(printable(line, self.output.encoding or "ascii") for line in text.split("\n"))
 
-    def complain(self, text: str) -> None:
+    def print_error(self, text: str) -> None:
         self.output.flush()
         sys.stderr.write(self.safe(text) + "\n")
         sys.stderr.flush()
 
-    def complain_of(self, error: Unreachable) -> None:
-        self.complain(f"Could not connect to {self.product} at {place(error.address)}: {error.reason}")
+    def print_error_for(self, error: Unreachable) -> None:
+        self.print_error(f"Could not connect to {self.product} at {place(error.address)}: {error.reason}")
 
     def finish(self) -> None:
         """Print the JSON document, if it was requested."""
@@ -152,12 +152,12 @@ class Session:
         try:
             view = view_cluster(self.options.seeds, self.options.access, self.connect)
         except Unreachable as error:
-            self.complain_of(error)
+            self.print_error_for(error)
             raise Stop() from None
         except NoCluster as error:
             raise Stop(f"[ERR] Node {error} is not configured as a cluster node.") from None
         except Refused as error:
             raise Stop(f"[ERR] {error}") from None
         for problem in view.problems:
-            self.complain_of(problem)
+            self.print_error_for(problem)
         return view

@@ -17,7 +17,7 @@ from itertools import groupby
 from typing import Final
 
 from gossamer.ops.cluster.atomic_mover import has_migrateslots, move_atomically, uses_atomic, wait_until_idle
-from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact, require_heard
+from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contact, require_epoch_known
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_checks import Balance, check_memory, check_target, copy_functions
 from gossamer.ops.cluster.plan import Move
@@ -30,7 +30,7 @@ from gossamer.resp.reply_reader import ErrorReply
 
 SLOTS_AT_ONCE: Final = 32
 SLOTS_AT_ONCE_GENTLY: Final = 512  # every change of slots makes a node wait for its disk
-TELL_EACH_S: Final = 5.0
+REPORT_EVERY_S: Final = 5.0
 AGREE_TIMEOUT_S: Final = 15.0
 
 
@@ -41,13 +41,13 @@ class Mover:
         self.session = session
         self.view = view
         self.style = style
-        self.begun_s = self.told_s = time.monotonic()
+        self.begun_s = self.reported_s = time.monotonic()
         self.done = self.total = 0  # slots
         self.keys = 0
 
     def carry_out(self, moves: Sequence[Move]) -> None:
         """Make all moves, and finish those that an earlier run began. Raises Stop if one fails."""
-        self.begun_s = self.told_s = time.monotonic()
+        self.begun_s = self.reported_s = time.monotonic()
         self.done, self.total = 0, len(moves)
         try:
             for _, group in groupby(moves, key=lambda move: (move.source, move.target)):
@@ -87,7 +87,7 @@ class Mover:
             batch = slots[begin : begin + size]
             self.finish_begun([slot for slot in batch if slot not in owned], keys)
             self.move_batch([slot for slot in batch if slot in owned], keys)
-            self.tell_progress(len(batch))
+            self.report_progress(len(batch))
 
     def move_whole(self, slots: Sequence[int], source: Member, target: Member) -> None:
         balance = Balance(slots, source, target, merges=False)
@@ -95,9 +95,9 @@ class Mover:
         balance.check(self.session, 0)
         self.keys += balance.keys
         for slot in slots:
-            self.tell(slot, source, target)
-            self.end_tell()
-        self.tell_progress(len(slots))
+            self.report(slot, source, target)
+            self.report_end()
+        self.report_progress(len(slots))
 
     def finish_begun(self, slots: Sequence[int], keys: KeyMover) -> None:
         """Close slots that the source no longer owns. Raises Stop for one that a third node has."""
@@ -128,18 +128,18 @@ class Mover:
         refused: dict[int, DataError] = {}
         left = counts_by_database(source, slots)
         for slot in slots:
-            self.tell(slot, source, target)
+            self.report(slot, source, target)
             # If both nodes had the slot open before, the target's copies come from that move.
             was_open = slot in source.me.migrating and slot in target.me.importing
             keys.source_wins = self.session.options.replace or was_open
             try:
                 for database, found in left.items():
                     if slot in found:
-                        keys.drain(slot, database, self.tell_batch)
+                        keys.drain(slot, database, self.report_batch)
             except DataError as error:
                 refused[slot] = error
                 KeyMover(self.session, target, source).return_to_owner(slot)
-            self.end_tell()
+            self.report_end()
         moved = [slot for slot in slots if slot not in refused]
         while left := counts_by_database(source, moved):  # a client may have moved a key to another database
             for database, found in left.items():
@@ -166,32 +166,32 @@ class Mover:
         for member in [source, *others]:
             demand(member, told, but="only with")  # a node that loses its last slot becomes a replica at once
         if is_guarded:
-            require_heard(self.view, target)
+            require_epoch_known(self.view, target)
 
     # -- telling --------------------------------------------------------------------------------------------
 
-    def tell(self, slot: int, source: Member, target: Member) -> None:
+    def report(self, slot: int, source: Member, target: Member) -> None:
         if self.style == "lines":
             self.session.put(f"Moving slot {slot} from {source} to {target}: ")
 
-    def tell_batch(self) -> None:
+    def report_batch(self) -> None:
         if self.style == "lines":
             self.session.put(".")
 
-    def end_tell(self) -> None:
+    def report_end(self) -> None:
         if self.style == "lines":
-            self.session.say()
+            self.session.print_line()
         elif self.style == "marks":
             self.session.put("#")
 
-    def tell_progress(self, slots: int) -> None:
+    def report_progress(self, slots: int) -> None:
         """Print the progress now and then, if a person is watching the terminal."""
         self.done += slots
         done, total, now_s = self.done, self.total, time.monotonic()
-        if now_s - self.told_s >= TELL_EACH_S and sys.stderr.isatty():
-            self.told_s = now_s
+        if now_s - self.reported_s >= REPORT_EVERY_S and sys.stderr.isatty():
+            self.reported_s = now_s
             left_s = (now_s - self.begun_s) / done * (total - done)
-            self.session.complain(f"{done} of {total} slots, {duration_text(left_s)} left")
+            self.session.print_error(f"{done} of {total} slots, {duration_text(left_s)} left")
 
 
 def demand(member: Member, requests: Sequence[Sequence[Word]], but: str = "") -> None:

@@ -181,7 +181,7 @@ class Takeover:
         if delay_s > self.spare_s:
             raise self.failure(f"{reason}. Try again then, or raise --wait.")
         self.spare_s -= delay_s
-        self.session.say(f"*** Waiting for {self.heir}: {reason}.")
+        self.session.print_line(f"*** Waiting for {self.heir}: {reason}.")
         return wait_for(self.is_done, delay_s)
 
     def ask(self) -> bool:

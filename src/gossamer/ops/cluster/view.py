@@ -286,13 +286,13 @@ def view_cluster(seeds: Sequence[Address], access: Access, connect: Connect = Co
 
 def wait_for(condition: Callable[[], bool], timeout_s: float, each: Callable[[], None] | None = None) -> bool:
     """Wait until the condition holds; returns False after the timeout. Calls `each` about once a second."""
-    begun_s = told_s = time.monotonic()
+    begun_s = reported_s = time.monotonic()
     while not condition():
         now_s = time.monotonic()
         if now_s - begun_s > timeout_s:
             return False
-        if each is not None and now_s - told_s >= 1:
-            told_s = now_s
+        if each is not None and now_s - reported_s >= 1:
+            reported_s = now_s
             each()
         time.sleep(POLL_S)
     return True

@@ -30,12 +30,12 @@ def write_line(stream: TextIO, text: str) -> None:
     stream.write(printable(text, stream.encoding or "ascii") + "\n")
 
 
-def say(text: str) -> None:
+def print_line(text: str) -> None:
     """Print a line on standard output."""
     write_line(sys.stdout, text)
 
 
-def complain(text: str) -> None:
+def print_error(text: str) -> None:
     """Print a line on standard error."""
     sys.stdout.flush()
     write_line(sys.stderr, text)
@@ -51,5 +51,5 @@ def ask(question: str) -> str:
     try:
         return input(question)
     except (EOFError, UnicodeDecodeError):
-        say("")
+        print_line("")
         return ""

@@ -46,7 +46,8 @@ class Node:
     is_connected: bool = True  # from the view of the node that was asked
     hostname: str = ""
     bus_port: int = 0
-    heard_ms: int = 0  # its last answer to the node that was asked, by the clock of that node; 0: never
+    # its last answer to the node that was asked, by the clock of that node; 0: never
+    last_received_ms: int = 0
 
     def slot_count(self) -> int:
         return sum(last - first + 1 for first, last in self.slots)
@@ -178,7 +179,7 @@ def parse_node(line: str, asked: Address) -> Node:
         is_connected=link == "connected",
         hostname=names.partition(",")[0],
         bus_port=int(bus or 0),
-        heard_ms=int(pong),
+        last_received_ms=int(pong),
     )
     for part in slots:
         read_slots(node, part)

@@ -22,7 +22,7 @@ from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
 from gossamer.base.text_files import plain_text
-from gossamer.ops.common.console import complain
+from gossamer.ops.common.console import print_error
 from gossamer.ops.common.passwords import RenewablePassword
 
 DEFAULT_PORT: Final = 6379
@@ -290,7 +290,7 @@ def with_parameter(target: Target, name: str, value: Any) -> Target:
     elif name in TLS_PARAMETERS:
         access = replace(access, tls=replace(access.tls or Tls(), **{TLS_PARAMETERS[name]: value}))
     else:
-        complain(f"warning: {target}: the URL parameter {name} has no effect")
+        print_error(f"warning: {target}: the URL parameter {name} has no effect")
     return replace(target, access=access)
 
 
@@ -370,7 +370,7 @@ def check_entry(entry: dict[str, Any], where: str) -> None:
             problem = f"{where}: {key} must be {TYPE_NAMES[ENTRY_TYPES[key]]}"
             if key != "tls" or value not in ("true", "yes", 1, 0):  # these have always meant what they say
                 raise TargetError(problem)
-            complain(f"warning: {problem}")
+            print_error(f"warning: {problem}")
     seeds = entry.get("seeds")
     if not seeds or not all(seed and isinstance(seed, str) and "://" not in seed for seed in seeds):
         raise TargetError(f'{where} needs seeds, a list such as ["10.0.0.1:6379"]')
@@ -380,7 +380,7 @@ def tls_of(entry: dict[str, Any], given: Tls | None, where: str) -> Tls | None:
     keys = [key for key in (*TLS_KEYS, "verify-hostname") if entry.get(key)]
     if given is None and not entry.get("tls"):
         if keys:
-            complain(f"warning: {where}: {keys[0]} has no effect without tls = true")
+            print_error(f"warning: {where}: {keys[0]} has no effect without tls = true")
         return None
     tls = given or Tls()
     values: dict[str, Any] = {
@@ -393,7 +393,7 @@ def secret_of(entry: dict[str, str], key: str, where: str) -> str:
     """The password from KEY, KEY-file or KEY-command."""
     sources = [name for name in (key, f"{key}-file", f"{key}-command") if entry.get(name)]
     if len(sources) > 1:
-        complain(f"warning: {where}: {sources[1]} has no effect with {sources[0]}")
+        print_error(f"warning: {where}: {sources[1]} has no effect with {sources[0]}")
     if not sources or sources[0] == key:
         return entry.get(key, "")
     value = entry[sources[0]]
@@ -424,7 +424,7 @@ def password_in(content: bytes, where: str) -> str:
     """The text without blank lines and line endings. Spaces are kept: they may be part of the password."""
     password = b"\n".join(line for line in plain_text(content).splitlines() if line.strip())
     if password != password.strip():
-        complain(f"warning: {where}: the password begins or ends with a space")
+        print_error(f"warning: {where}: the password begins or ends with a space")
     return password.decode("utf-8", "surrogateescape")
 
 

@@ -48,10 +48,10 @@ def is_forbidden(error: Exception) -> bool:
 class LiveSource:
     """A live system as a data set. Replication is used if it is allowed, else SCAN."""
 
-    def __init__(self, target: Target, connect: Connect, say: Say, scans: bool = False) -> None:
+    def __init__(self, target: Target, connect: Connect, print_line: Say, scans: bool = False) -> None:
         self.access = target.access
         self.connect = connect
-        self.say = say
+        self.print_line = print_line
         self.scans = scans
         self.scope: Scope | None = None  # a hint: other keys need not be read
         self.layout = Layout(target, connect)
@@ -70,7 +70,7 @@ class LiveSource:
                 problems.append(error)
         for problem in problems:
             if isinstance(problem, SnapshotRefused) and is_forbidden(problem):
-                self.say(f"{problem}; reading by SCAN and DUMP, which is not a point-in-time snapshot")
+                self.print_line(f"{problem}; reading by SCAN and DUMP, which is not a point-in-time snapshot")
                 self.scans = True
                 return self.read_shard(shard, take)
         raise problems[-1]
@@ -81,7 +81,7 @@ class LiveSource:
             try:
                 return self.read_node(node, take)
             except ReadTooSlowly as error:
-                self.say(f"{error}; reading it again")
+                self.print_line(f"{error}; reading it again")
         return self.read_node(node, take)
 
     def request_snapshot(self, connection: Connection) -> ReplicaSnapshot:

@@ -22,7 +22,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable, info_fields, text_of
-from gossamer.ops.common.console import complain
+from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect, Node, divergence_in
 from gossamer.ops.common.targets import Access
 from gossamer.ops.data.replica_snapshot import KNOWN_VERSION, LINE_MAX_BYTES, ReplicaSnapshot, SnapshotRefused
@@ -65,7 +65,7 @@ class ReplicaFeed:
         self.replication_id = ""
         self.offset = 0
         self.rest = b""
-        self.heard_s = 0.0
+        self.last_received_s = 0.0
         self.acknowledged_s = 0.0
         self.snapshot: ReplicaSnapshot | None = None
         self.is_begun = False  # the server has started the stream
@@ -115,7 +115,7 @@ class ReplicaFeed:
         if self.snapshot is not None:
             assert self.snapshot.is_complete
             self.rest, self.snapshot = self.snapshot.rest, None
-            self.heard_s = time.monotonic()
+            self.last_received_s = time.monotonic()
             self.is_begun = False
             self.goal = -1
         if self.is_silent and self.connection is None:
@@ -136,8 +136,8 @@ class ReplicaFeed:
             self.drop()
         if data:
             self.offset += len(data)
-            self.heard_s = time.monotonic()
-        elif time.monotonic() - self.heard_s > SILENCE_S:
+            self.last_received_s = time.monotonic()
+        elif time.monotonic() - self.last_received_s > SILENCE_S:
             self.drop()
         if self.connection is None and not data:
             time.sleep(min(timeout_s, PAUSE_S))
@@ -195,7 +195,7 @@ class ReplicaFeed:
             except (Unreachable, Refused) as error:
                 if isinstance(error, LoginRefused) and not self.is_login_refused:
                     self.is_login_refused = True
-                    complain(f"warning: {error}; retrying")
+                    print_error(f"warning: {error}; retrying")
                 continue
             self.is_login_refused = False
             try:
@@ -208,7 +208,7 @@ class ReplicaFeed:
             if words[:1] == ["+CONTINUE"]:
                 self.node, self.connection, self.rest = node, connection, rest
                 self.replication_id = words[1] if len(words) > 1 else self.replication_id
-                self.heard_s = time.monotonic()
+                self.last_received_s = time.monotonic()
                 self.acknowledged_s = 0.0
                 self.is_begun = True
                 return

@@ -62,7 +62,7 @@ def live_side(
     target: Target,
     scope: Scope,
     connect: Connect,
-    say: Say,
+    print_line: Say,
     pins_replica: bool = True,
     scans: bool = True,
     shard: Shard | None = None,
@@ -72,7 +72,7 @@ def live_side(
     A replica that is named directly is read itself, or comparing it with its primary would prove nothing. In a
     cluster any node stands for all, unless its `shard` is given.
     """
-    source = LiveSource(target, connect, say)
+    source = LiveSource(target, connect, print_line)
     source.scope = scope
     layout = source.layout
     layout.shards = [Shard(each.primary) for each in layout.shards]
@@ -98,5 +98,5 @@ def live_side(
             if not is_forbidden(error):
                 raise
         if not can_dump:
-            say(f"warning: {target} denies DUMP, so keys that change meanwhile cannot be rechecked")
+            print_line(f"warning: {target} denies DUMP, so keys that change meanwhile cannot be rechecked")
         yield Side(source.parts(), router if can_dump else None)

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from gossamer.datatypes.back_lengths import LONG
-from gossamer.ops.common.console import complain
+from gossamer.ops.common.console import print_error
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.data.dataset import DataError, Ledger
@@ -115,7 +115,7 @@ class SnapshotFile:
         """Complete the file, and give it its name durably."""
         self.writer.end()
         if self.writer.output.is_ambiguous:
-            complain(f"warning: {self.path}: {form_notice(self.writer.output.back_lengths)}")
+            print_error(f"warning: {self.path}: {form_notice(self.writer.output.back_lengths)}")
         if self.file is None:
             sys.stdout.buffer.flush()
         else:

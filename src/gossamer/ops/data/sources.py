@@ -30,7 +30,7 @@ from functools import partial
 from typing import Final
 
 from gossamer.ops.common.client import Connection, Refused, Unreachable
-from gossamer.ops.common.console import complain
+from gossamer.ops.common.console import print_error
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.targets import (
     Access,
@@ -316,7 +316,7 @@ def servers(word: str, access: Access | None, connect: Connect) -> Iterator[Sour
     except TargetError as error:
         raise SourceError(str(error)) from None
     with Failures(word):
-        parts = LiveSource(target, connect, complain).parts()
+        parts = LiveSource(target, connect, print_error).parts()
     for part in parts:
         source = Source(part.name, -1, part.opener, True)
         source.database = target.database if target.names_database else -1

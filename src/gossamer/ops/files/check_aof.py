@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from gossamer.ops.common.console import ask, complain, say
+from gossamer.ops.common.console import ask, print_error, print_line
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.files.aof_findings import DAMAGED, SNAPSHOT_DAMAGED, SNAPSHOT_NEWER, AofFindings, AofScan
 from gossamer.ops.files.aof_repair import PART_SUFFIX, CutRequest, cut_file, servers_excluded
@@ -147,7 +147,7 @@ def check(
     path: str,
     options: Options,
     progress: Progress,
-    say: Callable[[str], None],
+    print_line: Callable[[str], None],
     ask: Callable[[str], str],
     now_ms: int = -1,
 ) -> bool:
@@ -157,23 +157,23 @@ def check(
     """
     data_set = find_data_set(path)
     if data_set.manifest_path:
-        say(f"{data_set.manifest_path}: manifest, {number_of(len(data_set.members), 'file')}")
+        print_line(f"{data_set.manifest_path}: manifest, {number_of(len(data_set.members), 'file')}")
     now_ms = int(time.time() * 1000) if now_ms < 0 else now_ms
     for member in data_set.members:
         examine(member, now_ms, options.until_s, progress)
         for line in member_lines(member):
-            say(line)
+            print_line(line)
     for line in directory_lines(data_set):
-        say(line)
+        print_line(line)
     if options.until_s >= 0:
-        return truncate_to_timestamp(data_set, options, say, ask)
+        return truncate_to_timestamp(data_set, options, print_line, ask)
     faulty = [member for member in data_set.members if is_faulty(member)]
     if not faulty:
-        say("sound: everything can be loaded")
+        print_line("sound: everything can be loaded")
         return True
     if options.fix:
-        return fix(data_set, faulty, options, say, ask)
-    say(advice(data_set, faulty))
+        return fix(data_set, faulty, options, print_line, ask)
+    print_line(advice(data_set, faulty))
     return False
 
 
@@ -338,7 +338,7 @@ def fix(
     data_set: DataSet,
     faulty: list[Member],
     options: Options,
-    say: Callable[[str], None],
+    print_line: Callable[[str], None],
     ask: Callable[[str], str],
 ) -> bool:
     reason = reason_not_to_fix(data_set, faulty)
@@ -351,11 +351,11 @@ def fix(
     careful = fault.kind == DAMAGED or fault.found_commands > 0
     keep_bytes = fault.readable_bytes if options.keep_unverified else fault.keep_bytes
     request = CutRequest(faulty[0].path, findings.size_bytes, keep_bytes, options.backup, careful)
-    return agree_and_cut(data_set, faulty[0], request, options, say, ask)
+    return agree_and_cut(data_set, faulty[0], request, options, print_line, ask)
 
 
 def truncate_to_timestamp(
-    data_set: DataSet, options: Options, say: Callable[[str], None], ask: Callable[[str], str]
+    data_set: DataSet, options: Options, print_line: Callable[[str], None], ask: Callable[[str], str]
 ) -> bool:
     """Cut off what was written after a time: only in the last file, and only if there is no damage before."""
     for member in data_set.members:
@@ -377,16 +377,16 @@ def truncate_to_timestamp(
             )
         if cut.keep_bytes == 0:
             raise CheckError(f"{name} has nothing before timestamp {options.until_s}")
-        say(
+        print_line(
             f"{name}: {number_of(cut.keep_commands, 'command')} up to {options.until_s} "
             f"({time_text(options.until_s)}) stay, up to offset {cut.keep_bytes:,}; "
             f"{number_of(findings.size_bytes - cut.keep_bytes, 'byte')} with "
             f"{number_of(cut.lost_commands, 'complete command')} go"
         )
         request = CutRequest(member.path, findings.size_bytes, cut.keep_bytes, options.backup, False)
-        return agree_and_cut(data_set, member, request, options, say, ask)
+        return agree_and_cut(data_set, member, request, options, print_line, ask)
     stamped = any(m.findings is not None and m.findings.first_timestamp_s >= 0 for m in data_set.members)
-    say(
+    print_line(
         f"nothing to cut: nothing is younger than {options.until_s}"
         if stamped
         else "nothing to cut: there are no time stamps (aof-timestamp-enabled was off)"
@@ -399,12 +399,12 @@ def agree_and_cut(
     member: Member,
     request: CutRequest,
     options: Options,
-    say: Callable[[str], None],
+    print_line: Callable[[str], None],
     ask: Callable[[str], str],
 ) -> bool:
     """Ask the user, cut, and check the file again. Returns whether the data set is sound then."""
     lost_bytes = request.size_bytes - request.keep_bytes
-    say(
+    print_line(
         f"This will shrink {request.path} from {request.size_bytes} bytes, with {lost_bytes} bytes, to "
         f"{request.keep_bytes} bytes. No server may be running on it."
     )
@@ -414,13 +414,13 @@ def agree_and_cut(
                 ask("Type yes to give that up: " if request.careful else "Continue? [y/N]: ").strip().lower()
             )
             if answer != "yes" and (request.careful or answer != "y"):
-                say("Aborted, nothing was changed")
+                print_line("Aborted, nothing was changed")
                 return False
         kept = cut_file(request)
-    say(f"Cut to {request.keep_bytes} bytes" + (f"; the file as it was is {kept}" if kept else ""))
+    print_line(f"Cut to {request.keep_bytes} bytes" + (f"; the file as it was is {kept}" if kept else ""))
     examine(member, 0, -1, Progress(sys.stderr, False))
     faulty = [other for other in data_set.members if is_faulty(other)]
-    say("sound now" if not faulty else f"still not sound: {os.path.basename(faulty[0].path)}")
+    print_line("sound now" if not faulty else f"still not sound: {os.path.basename(faulty[0].path)}")
     return not faulty
 
 
@@ -430,14 +430,14 @@ def agree_and_cut(
 def run(path: str, options: Options, show_progress: bool | None = None) -> int:
     """Returns 0 if the data set is sound or was repaired, 1 otherwise."""
     try:
-        return 0 if check(path, options, Progress(sys.stderr, show_progress), say, ask) else 1
+        return 0 if check(path, options, Progress(sys.stderr, show_progress), print_line, ask) else 1
     except ManifestError as fault:
         place = f", line {fault.line_number}" if fault.line_number else ""
-        say(f"{path}: manifest DAMAGED{place}: {fault.reason}")
+        print_line(f"{path}: manifest DAMAGED{place}: {fault.reason}")
         if fault.line:
-            say(f"{INDENT}{fault.line.decode('utf-8', 'backslashreplace')}")
+            print_line(f"{INDENT}{fault.line.decode('utf-8', 'backslashreplace')}")
     except CheckError as error:
-        complain(f"gossamer check-aof: {error}")
+        print_error(f"gossamer check-aof: {error}")
     except OSError as failure:
-        complain(f"gossamer check-aof: {failure.filename or path}: {failure.strerror}")
+        print_error(f"gossamer check-aof: {failure.filename or path}: {failure.strerror}")
     return 1

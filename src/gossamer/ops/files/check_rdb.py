@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 from typing import BinaryIO, Final
 
-from gossamer.ops.common.console import complain, say
+from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.progress import Progress, size_text
 from gossamer.ops.common.whole_file import sync_directory
@@ -148,7 +148,7 @@ def not_rdb_hint(head: bytes) -> list[str]:
 
 
 def check_rdb(
-    path: str, progress: Progress, say: Callable[[str], None], salvage: str = "", now_ms: int = -1
+    path: str, progress: Progress, print_line: Callable[[str], None], salvage: str = "", now_ms: int = -1
 ) -> bool:
     """Check a file and print the result. Returns whether it is sound. Raises CheckError and OSError."""
     file, size_bytes = open_file(path)
@@ -165,11 +165,11 @@ def check_rdb(
         trailing = size_bytes - scan.end_offset if scan.findings.complete else 0
         sound = scan.findings.damage is None and not trailing
         for line in report_lines(scan, head, trailing):
-            say(line)
+            print_line(line)
         if salvage and sound:
-            say(f"{INDENT}nothing to salvage: the file is sound")
+            print_line(f"{INDENT}nothing to salvage: the file is sound")
         elif salvage:
-            save_rest(file, scan.findings, salvage, say)
+            save_rest(file, scan.findings, salvage, print_line)
         return sound
 
 
@@ -201,7 +201,7 @@ def report_lines(scan: RdbScan, head: bytes, trailing: int) -> Iterable[str]:
 # -- salvage ------------------------------------------------------------------------------------------------
 
 
-def save_rest(file: BinaryIO, findings: RdbFindings, target: str, say: Callable[[str], None]) -> None:
+def save_rest(file: BinaryIO, findings: RdbFindings, target: str, print_line: Callable[[str], None]) -> None:
     """Write the part before the damage as a new, complete file. Raises CheckError and OSError."""
     if findings.version == 0:
         raise CheckError("nothing can be salvaged: the header is damaged, or of a newer version")
@@ -227,7 +227,7 @@ def save_rest(file: BinaryIO, findings: RdbFindings, target: str, say: Callable[
             write_whole(output, crc64(end, checksum).to_bytes(8, "little"))
         os.fsync(output.fileno())
     sync_directory(target)
-    say(f"{INDENT}{number_of(findings.keys, 'key')} salvaged to {target}")
+    print_line(f"{INDENT}{number_of(findings.keys, 'key')} salvaged to {target}")
 
 
 def write_whole(output: BinaryIO, data: bytes) -> None:
@@ -242,13 +242,13 @@ def run(paths: list[str], salvage: str = "", show_progress: bool | None = None) 
     status = 0
     for path in paths:
         try:
-            if not check_rdb(path, progress, say, salvage):
+            if not check_rdb(path, progress, print_line, salvage):
                 status = 1
         except CheckError as error:
-            complain(f"gossamer check-rdb: {error}")
+            print_error(f"gossamer check-rdb: {error}")
             status = 1
         except OSError as failure:
             name = failure.filename or path
-            complain(f"gossamer check-rdb: {name}: {failure.strerror}")
+            print_error(f"gossamer check-rdb: {name}: {failure.strerror}")
             status = 1
     return status

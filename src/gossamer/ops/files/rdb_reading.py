@@ -14,7 +14,7 @@ from typing import Final, Protocol
 
 from gossamer.base.errors import CorruptError, UnsupportedError
 from gossamer.base.limits import Limits
-from gossamer.ops.common.console import complain
+from gossamer.ops.common.console import print_error
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.dataset import AUX_OMITTED
 from gossamer.ops.data.extras import Extras, sequel_of
@@ -132,7 +132,7 @@ def read_source(source: Source, passer: Passer, head: Head, progress: Progress) 
             try:
                 reader.read_all()
                 if not source.is_live and (sequel := source.sequel or sequel_of(reader.source)):
-                    complain(f"warning: {source.name}: {sequel}")
+                    print_error(f"warning: {source.name}: {sequel}")
                     head.extras.continued.add(os.fsencode(source.name))
                 read(1)  # live and compressed sources make their own checks at the end
             except UnsupportedError as error:

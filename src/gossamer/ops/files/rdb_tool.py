@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from gossamer.ops.common.console import complain, printable, say
+from gossamer.ops.common.console import print_error, print_line, printable
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.data.dataset import loss_lines
@@ -169,7 +169,7 @@ def write_extras(text: ProtocolText, extras: Extras, wish: TextWish) -> None:
     for line in loss_lines(losses):
         if is_whole and not wish.allows_loss:
             raise ToolError(f"commands cannot carry {line} (--allow-loss accepts it)")
-        complain(f"left out: {line}")
+        print_error(f"left out: {line}")
 
 
 def report(
@@ -195,10 +195,10 @@ def report(
         print(json.dumps(report_object(found), indent=1))
     else:
         for line in report_lines(found, sections, wish.largest):
-            say(line)
+            print_line(line)
         if page:
-            say("")
-            say(f"the page is {page}")
+            print_line("")
+            print_line(f"the page is {page}")
 
 
 def diff(
@@ -223,4 +223,4 @@ def diff(
         print(json.dumps(difference_object(found), indent=1))
     elif form == "text":
         for line in difference_lines(found, largest):
-            say(line)
+            print_line(line)

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, TextIO
 
-from gossamer.ops.common.console import complain, drop_output, printable
+from gossamer.ops.common.console import drop_output, print_error, printable
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.monitor.alerts import Alert
@@ -93,7 +93,7 @@ def guarded(tool: Callable[[], int]) -> int:
     try:
         return tool()
     except ValueError as reason:
-        complain(f"gossamer stat: not a time: {reason}")
+        print_error(f"gossamer stat: not a time: {reason}")
     except BrokenPipeError:  # `gossamer stat | head`
         drop_output()
         return 0
@@ -149,7 +149,7 @@ class LinePrinter:
         self.members: list[tuple[str, str]] = []
         self.alerts: set[tuple[str, str]] = set()
 
-    def say(self, text: str, colour: str = "") -> None:
+    def print_line(self, text: str, colour: str = "") -> None:
         text = printable(text, self.stream.encoding or "ascii")
         self.stream.write(f"\033[{colour}m{text}\033[0m\n" if self.colours and colour else text + "\n")
 
@@ -167,7 +167,7 @@ class LinePrinter:
             == 0
         ):
             names = " ".join(f"{name:>{width_of(name)}}" for name in self.names)
-            self.say(names, "4")
+            self.print_line(names, "4")
         self.lines += 1
         cells = []
         for name in self.names:
@@ -180,7 +180,7 @@ class LinePrinter:
         """Print the servers that the following totals include."""
         for system in reading.systems:
             rows = [row for row in reading.rows if row.system == system.name]
-            self.say(
+            self.print_line(
                 f"{system.name}: {system.kind or 'not reached yet'}, {len(rows)} server{'s' if len(rows) != 1 else ''}",
                 "1",
             )
@@ -194,8 +194,8 @@ class LinePrinter:
                     row.version or row.problem,
                     row.slots,
                 ]
-                self.say(" ".join(words).rstrip())
-        self.say(self.rule * (sum(width_of(name) + 1 for name in self.names) - 1))
+                self.print_line(" ".join(words).rstrip())
+        self.print_line(self.rule * (sum(width_of(name) + 1 for name in self.names) - 1))
 
     def show_keys(self, reading: Reading) -> None:
         """Print the biggest and the hottest key whenever another one leads."""
@@ -208,14 +208,16 @@ class LinePrinter:
         ):
             if rows and self.top_keys.get(what) != rows[0].name:
                 self.top_keys[what] = rows[0].name
-                self.say(f"{what} so far: {rows[0].name} ({rows[0].kind}, {short(rows[0].number)} {unit})")
+                self.print_line(
+                    f"{what} so far: {rows[0].name} ({rows[0].kind}, {short(rows[0].number)} {unit})"
+                )
 
     def show_alerts(self, alerts: list[Alert]) -> None:
         now = {(alert.kind, alert.where) for alert in alerts}
         for alert in alerts:
             if (alert.kind, alert.where) not in self.alerts:
                 clock = time.strftime("%H:%M:%S", time.localtime(alert.since))
-                self.say(
+                self.print_line(
                     f"{clock} {alert.severity}: {alert.where}: {alert.text}. {alert.why}",
                     SEVERITY_COLOURS[alert.severity],
                 )

@@ -27,7 +27,7 @@ SIZES: Final = {
 }
 ALWAYS_LISTED: Final = ("string", "list", "hash", "stream", "set", "zset")  # in the order of redis-cli
 PAUSE_EVERY: Final = 100  # SCAN requests
-TOLD_EVERY: Final = 1_000_000  # keys
+REPORT_EVERY: Final = 1_000_000  # keys
 HOT_KEYS: Final = 16
 
 Say = Callable[[str], None]
@@ -86,10 +86,10 @@ def sizes_of(
 
 
 def biggest_keys(
-    connection: Connection, say: Say, pattern: bytes = b"", interval_s: float = 0.0, samples: int = -1
+    connection: Connection, print_line: Say, pattern: bytes = b"", interval_s: float = 0.0, samples: int = -1
 ) -> None:
     """Print each key that is the biggest of its type so far, and totals at the end."""
-    say(INTRODUCTION.format(what="biggest"))
+    print_line(INTRODUCTION.format(what="biggest"))
     whole = max(1, connection.call_integer("DBSIZE"))
     seen = {kind: Sums() for kind in ALWAYS_LISTED}
     sampled = key_bytes = 0
@@ -110,34 +110,38 @@ def biggest_keys(
             if amount > sums.biggest:
                 sums.biggest, sums.biggest_key = amount, key_text(key)
                 found = f"Biggest {kind:<6} found so far '{sums.biggest_key}'"
-                say(f"[{part:05.2f}%] {found} with {amount} {unit_of(kind, samples)}")
-            if sampled % TOLD_EVERY == 0:
-                say(f"[{part:05.2f}%] Sampled {sampled} keys so far")
-    tell_sums(say, seen, sampled, key_bytes, samples)
+                print_line(f"[{part:05.2f}%] {found} with {amount} {unit_of(kind, samples)}")
+            if sampled % REPORT_EVERY == 0:
+                print_line(f"[{part:05.2f}%] Sampled {sampled} keys so far")
+    report_sums(print_line, seen, sampled, key_bytes, samples)
 
 
 def unit_of(kind: str, samples: int) -> str:
     return "bytes" if samples >= 0 else SIZES[kind][1] if kind in SIZES else "?"
 
 
-def tell_sums(say: Say, seen: dict[str, Sums], sampled: int, key_bytes: int, samples: int) -> None:
-    say(f"\n-------- summary -------\n\nSampled {sampled} keys in the keyspace!")
-    say(f"Total key length in bytes is {key_bytes} (avg len {key_bytes / max(1, sampled):.2f})\n")
+def report_sums(print_line: Say, seen: dict[str, Sums], sampled: int, key_bytes: int, samples: int) -> None:
+    print_line(f"\n-------- summary -------\n\nSampled {sampled} keys in the keyspace!")
+    print_line(f"Total key length in bytes is {key_bytes} (avg len {key_bytes / max(1, sampled):.2f})\n")
     for kind, sums in seen.items():
         if sums.biggest_key:
             unit = unit_of(kind, samples)
-            say(f"Biggest {kind:>6} found '{sums.biggest_key}' has {sums.biggest} {unit}")
-    say("")
+            print_line(f"Biggest {kind:>6} found '{sums.biggest_key}' has {sums.biggest} {unit}")
+    print_line("")
     for kind, sums in seen.items():
         part = 100 * sums.count / max(1, sampled)
         average = sums.total / max(1, sums.count)
         unit = unit_of(kind, samples)
-        say(f"{sums.count} {kind}s with {sums.total} {unit} ({part:05.2f}% of keys, avg size {average:.2f})")
+        print_line(
+            f"{sums.count} {kind}s with {sums.total} {unit} ({part:05.2f}% of keys, avg size {average:.2f})"
+        )
 
 
-def hottest_keys(connection: Connection, say: Say, pattern: bytes = b"", interval_s: float = 0.0) -> int:
+def hottest_keys(
+    connection: Connection, print_line: Say, pattern: bytes = b"", interval_s: float = 0.0
+) -> int:
     """Print the most frequently used keys. Needs an LFU policy. Returns the exit status."""
-    say(INTRODUCTION.format(what="hot"))
+    print_line(INTRODUCTION.format(what="hot"))
     whole = max(1, connection.call_integer("DBSIZE"))
     hot: list[tuple[int, str]] = []
     sampled = 0
@@ -152,8 +156,8 @@ def hottest_keys(connection: Connection, say: Say, pattern: bytes = b"", interva
             if not isinstance(counter, int) or counter <= (hot[-1][0] if len(hot) == HOT_KEYS else 0):
                 continue
             hot = sorted([*hot, (counter, key_text(key))], key=lambda entry: -entry[0])[:HOT_KEYS]
-            say(f"[{part:05.2f}%] Hot key '{key_text(key)}' found so far with counter {counter}")
-    say(f"\n-------- summary -------\n\nSampled {sampled} keys in the keyspace!")
+            print_line(f"[{part:05.2f}%] Hot key '{key_text(key)}' found so far with counter {counter}")
+    print_line(f"\n-------- summary -------\n\nSampled {sampled} keys in the keyspace!")
     for counter, name in hot:
-        say(f"hot key found with counter: {counter}\tkeyname: {name}")
+        print_line(f"hot key found with counter: {counter}\tkeyname: {name}")
     return 0

@@ -19,7 +19,7 @@ from gossamer.ops.common.whole_file import WholeFile
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
 from gossamer.ops.shell.key_sampling import scan
 from gossamer.ops.shell.reply_text import CSV, STANDARD
-from gossamer.ops.shell.shell import Shell, complain, leading_number
+from gossamer.ops.shell.shell import Shell, leading_number, print_error
 
 SAMPLE_EVERY_S: Final = 0.01
 HISTORY_S: Final = 15.0
@@ -46,7 +46,7 @@ def evaluate(shell: Shell, path: str, words: Sequence[bytes]) -> int:
     try:
         script = plain_text(Path(path).read_bytes())
     except OSError as error:
-        complain(f"Can't open file '{path}': {error.strerror}")
+        print_error(f"Can't open file '{path}': {error.strerror}")
         return 1
     keys = list(words[: words.index(b",")]) if b"," in words else list(words)
     arguments = words[len(keys) + 1 :]
@@ -136,10 +136,10 @@ def fetch_snapshot(connection: Connection, path: str, only_functions: bool) -> i
                 file.write(data)
                 size += len(data)
     except SnapshotRefused as error:
-        complain(f"The snapshot was not taken: {error}")
+        print_error(f"The snapshot was not taken: {error}")
         return 1
     except OSError as error:
-        complain(f"The snapshot was not taken: {path}: {error.strerror}")
+        print_error(f"The snapshot was not taken: {path}: {error.strerror}")
         return 1
     print(f"Transfer finished with success after {size} bytes", file=sys.stderr)
     return 0

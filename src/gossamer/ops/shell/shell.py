@@ -65,7 +65,7 @@ class Failed(Exception):
     """The request got no reply; the text is for standard error."""
 
 
-def complain(text: str) -> None:
+def print_error(text: str) -> None:
     sys.stdout.flush()
     if sys.stderr.isatty():
         text = "\n".join(map(printable, text.split("\n")))
@@ -142,7 +142,7 @@ class Shell:
         except Unreachable as error:
             raise self.lost(error) from None
         if reply.kind == ERROR and complaint:
-            complain(f"{complaint}: {reply.text.decode('utf-8', 'surrogateescape')}")
+            print_error(f"{complaint}: {reply.text.decode('utf-8', 'surrogateescape')}")
         return reply.kind != ERROR
 
     def lost(self, error: Unreachable) -> Failed:
@@ -184,10 +184,10 @@ class Shell:
             try:
                 status = self.run_once(words)
             except DryRunStop as stop:
-                complain(f"Dry run: would {stop}")
+                print_error(f"Dry run: would {stop}")
                 return 0
             except (Failed, ReadOnlyError) as failure:
-                complain(str(failure))
+                print_error(str(failure))
                 return 1
             if status:
                 return status
@@ -219,7 +219,7 @@ class Shell:
             if not self.redirected(reply):
                 break
         if self.options.fails and not self.interactive and reply.kind == ERROR:
-            complain(reply.text.decode("utf-8", "surrogateescape"))
+            print_error(reply.text.decode("utf-8", "surrogateescape"))
             return 1
         self.show(reply, words)
         self.remember(name, words, reply)
@@ -373,7 +373,7 @@ class Shell:
         try:
             self.connect()
         except Failed as failure:
-            complain(str(failure))
+            print_error(str(failure))
 
 
 def help_for(topics: Sequence[bytes]) -> bytes:

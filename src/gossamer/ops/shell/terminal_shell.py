@@ -16,7 +16,7 @@ from typing import Final
 from gossamer.ops.common.client import Connection, Refused, Unreachable, Word
 from gossamer.ops.common.console import printable
 from gossamer.ops.shell.reply_text import INTEGER, STANDARD, STRING
-from gossamer.ops.shell.shell import Failed, Shell, ShellOptions, complain
+from gossamer.ops.shell.shell import Failed, Shell, ShellOptions, print_error
 from gossamer.resp.reply_reader import NOTHING, KindReply
 
 LOOK_TIMEOUT_S: Final = 0.5
@@ -161,7 +161,7 @@ def run_terminal(options: ShellOptions) -> int:
             editor = Editor(shell.look, shell.help_line)
             shell.write(b"\r" if os.environ.get("TERM") == "dumb" else b"\r\x1b[K")
             return read_lines(shell, editor.read_line, editor.read_answer)
-    complain("\nCompletion and help need prompt_toolkit: pip install '.[ops]' in a clone")
+    print_error("\nCompletion and help need prompt_toolkit: pip install '.[ops]' in a clone")
     return read_lines(shell, input, input)
 
 

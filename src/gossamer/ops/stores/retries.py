@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, TypeVar
 
-from gossamer.ops.common.console import complain
+from gossamer.ops.common.console import print_error
 from gossamer.ops.common.progress import duration_text
 from gossamer.ops.common.targets import without_passwords
 
@@ -57,7 +57,7 @@ class Retries:
         self.period_s = RETRY_S if given_s is None else given_s
         self.first_contact_s = FIRST_CONTACT_S if given_s is None else given_s
         self.stop = threading.Event()
-        self.report: Callable[[str], None] = complain
+        self.report: Callable[[str], None] = print_error
         self.reported_s: float | None = None
 
     def run(self, step: Callable[[], T]) -> T:

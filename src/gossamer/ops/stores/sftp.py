@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import IO, Final, TypeVar
 
-from gossamer.ops.common.console import complain
+from gossamer.ops.common.console import print_error
 from gossamer.ops.common.progress import size_text
 from gossamer.ops.stores.retries import Retries, TemporaryFailure
 
@@ -148,10 +148,10 @@ class Channel:
             if not PERMANENT.search(printed):
                 raise ConnectionLost(reason, bool(DROPPED.search(printed))) from None
             for line in lines[:-1]:
-                complain(line)
+                print_error(line)
             raise SftpFailure(reason) from None
         for line in self.messages():
-            complain(line)
+            print_error(line)
         if kind != VERSION:
             raise SftpFailure(f"{self.host} does not speak SFTP")
 

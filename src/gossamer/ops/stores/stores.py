@@ -20,7 +20,7 @@ from types import TracebackType
 from typing import Any, Final, Protocol
 from urllib.parse import unquote, urlsplit
 
-from gossamer.ops.common.console import complain
+from gossamer.ops.common.console import print_error
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.targets import PlaceError, without_passwords
 from gossamer.ops.common.whole_file import INCOMPLETE, WholeFile, sync_directory
@@ -455,6 +455,6 @@ def open_place(text: str) -> Store:
                 raise ValueError(
                     "not a store: write s3://..., sftp://..., a full path, or ./ before a local name"
                 )
-            complain(f"warning: {without_passwords(text)} is a directory below the current one")
+            print_error(f"warning: {without_passwords(text)} is a directory below the current one")
         return Store(text.rstrip("/") or "/", Folder(text.removeprefix("file://")))
     raise AssertionError

@@ -526,9 +526,9 @@ class FlushWatch(WriteFeed):
 
     def feed(self, db_index: i64, argv: list[bytes]) -> None:
         if argv[0].lower() in FLUSHING:
-            self.node.loop.add_timer(0, self.tell)
+            self.node.loop.add_timer(0, self.report)
 
-    def tell(self) -> int:
+    def report(self) -> int:
         self.node.router.slot_jobs.on_flushed()
         return -1
 

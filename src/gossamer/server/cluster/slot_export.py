@@ -31,7 +31,7 @@ from gossamer.datatypes.module_values import ModuleValue
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
 from gossamer.engine.engine import Engine
-from gossamer.engine.interfaces import HEARS_AOF, HEARS_REPLICAS, WriteFeed
+from gossamer.engine.interfaces import TARGET_AOF, TARGET_REPLICAS, WriteFeed
 from gossamer.persistence.aof_content import write_value_commands
 from gossamer.rdb.payload import dump
 from gossamer.rdb.streams import is_ambiguous_stream
@@ -91,7 +91,7 @@ class SystemExportLink(ExportLink):
     def send_keys(self) -> None:
         self.export.send_keys()
 
-    def say(self, word: bytes) -> None:
+    def send_syncslots(self, word: bytes) -> None:
         self.export.settle()
         write_request(self.export.out, [b"CLUSTER", b"SYNCSLOTS", *word.split()])
         self.export.flush()
@@ -110,8 +110,8 @@ class ExportFeed(WriteFeed):
     def __init__(self, export: SlotExport) -> None:
         self.export: SlotExport = export
 
-    def hears(self) -> i64:
-        return HEARS_AOF | HEARS_REPLICAS
+    def target_mask(self) -> i64:
+        return TARGET_AOF | TARGET_REPLICAS
 
     def feed(self, db_index: i64, argv: list[bytes]) -> None:
         self.export.on_write(int(db_index), argv)

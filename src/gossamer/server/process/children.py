@@ -72,11 +72,11 @@ class SystemProcesses(Processes):
             return 255
         if not ended:
             return None
-        self.hear_copied()
+        self.read_copied_bytes()
         code = os.waitstatus_to_exitcode(status)
         return CALLED_OFF if code == -signal.SIGUSR1 else code
 
-    def hear_copied(self) -> None:
+    def read_copied_bytes(self) -> None:
         """Read how much memory the child that has ended had copied."""
         self.copied = 0
         try:

@@ -123,7 +123,7 @@ def supervisor_of(mode: bytes) -> str:
     return ""
 
 
-def tell_supervisor(supervisor: str, message: str) -> bool:
+def notify_supervisor(supervisor: str, message: str) -> bool:
     """Tell systemd (`READY=1`, `STATUS=...`), or stop until upstart goes on; False where nobody listens."""
     if supervisor == "upstart":
         if "READY=1" in message:

@@ -18,7 +18,7 @@ from gossamer.server.log import Log
 from gossamer.server.main import announce, become_process, read_configuration, refuse_start
 from gossamer.server.network.listener import ListenError
 from gossamer.server.process.life import Life
-from gossamer.server.process.process import release_parent, tell_supervisor
+from gossamer.server.process.process import notify_supervisor, release_parent
 from gossamer.server.process.system import resident_bytes
 from gossamer.server.process.title import ProcessTitle
 from gossamer.server.sentinel.server import SentinelServer
@@ -108,7 +108,7 @@ def watch(config: Config, lines: SentinelConfig, log: Log, supervisor: str) -> i
         server.start()
         if config.settings.daemonize and not supervisor:
             release_parent()
-        tell_supervisor(supervisor, "STATUS=Ready to accept connections\nREADY=1\n")
+        notify_supervisor(supervisor, "STATUS=Ready to accept connections\nREADY=1\n")
         server.run()
 
     return life.run(watch_servers, why_state_is_lost)
