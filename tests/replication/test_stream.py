@@ -41,9 +41,9 @@ def test_a_promoted_history_vouches_for_its_past_and_no_more() -> None:
     stream.open(1000)
     stream.feed_ping()
     stream.promote(b"b" * 40)
-    assert stream.vouches_for(b"a" * 40, 15)
-    assert not stream.vouches_for(b"a" * 40, 16)
-    assert stream.vouches_for(b"b" * 40, 16)
+    assert stream.shares_history(b"a" * 40, 15)
+    assert not stream.shares_history(b"a" * 40, 16)
+    assert stream.shares_history(b"b" * 40, 16)
     stream.change_id(b"c" * 40)
     assert stream.second_id == NO_ID
-    assert not stream.vouches_for(b"a" * 40, 1)
+    assert not stream.shares_history(b"a" * 40, 1)

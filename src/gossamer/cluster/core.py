@@ -112,7 +112,7 @@ class Core:
         self.received_bytes: list[int] = [0] * TYPE_COUNT
         self.links_over_limit: i64 = 0
 
-    def go_on(self, now_ms: i64) -> bool:
+    def begin_event(self, now_ms: i64) -> bool:
         """Take the time of a new event. False if all links were closed.
 
         A node that stood still for longer than node-timeout (its machine was stopped, a command took long)

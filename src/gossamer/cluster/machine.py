@@ -84,7 +84,7 @@ class Cluster:
     def tick(self, now_ms: i64) -> None:
         """Move everything forward."""
         core = self.core
-        core.go_on(now_ms)
+        core.begin_event(now_ms)
         self.ticks += 1
         left_keys.forget_emptied(core, self.ticks)
         stepping_down.look_at_data(core)
@@ -261,7 +261,7 @@ class Cluster:
 
     def on_connected(self, link: Link, now_ms: i64) -> None:
         """A link that this node opened is ready: introduce this node."""
-        if not self.core.go_on(now_ms):
+        if not self.core.begin_event(now_ms):
             return
         link.is_open = True
         node = link.node
@@ -271,7 +271,7 @@ class Cluster:
 
     def on_lost(self, link: Link, now_ms: i64) -> None:
         """A link is gone, or could not be made."""
-        self.core.go_on(now_ms)
+        self.core.begin_event(now_ms)
         node = link.node
         if node is not None and node.link is link and node.ping_sent_ms == 0:
             node.ping_sent_ms = now_ms  # its silence begins
@@ -282,7 +282,7 @@ class Cluster:
     def on_message(self, link: Link, message: Message, now_ms: i64) -> None:
         """A packet arrived."""
         core = self.core
-        if not core.go_on(now_ms):
+        if not core.begin_event(now_ms):
             return
         sender = self.sender_of(link, message)
         if sender is not None:

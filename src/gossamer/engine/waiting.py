@@ -153,7 +153,7 @@ class Waiting:
         if client.propagated is not None or (effects.feeds and (wrote or effects.waiting)):
             calls.collect_effects(client, argv, wrote)
         client.send_kept_pushes()
-        self.let_go(client)
+        self.unblock(client)
 
     def run_function(self, client: Client, command: Command, argv: list[bytes], mark: i64) -> None:
         """The command's function, if its client may still run it; `mark`: where its reply begins."""
@@ -223,9 +223,9 @@ class Waiting:
         if client.limits.compat.since_72:
             self.calls.logs.record_served(client, command, 0)
         client.drop_unwanted_reply(mark)
-        self.let_go(client)
+        self.unblock(client)
 
-    def let_go(self, client: Client) -> None:
+    def unblock(self, client: Client) -> None:
         """The client has its reply and may go on."""
         client.commands_processed += 1
         client.mark_pending()

@@ -130,7 +130,7 @@ class WaitingRooms:
         client.blocked_command = None
         self.clients.pop(client.client_id, None)
 
-    def keys_awaited_to_go(self) -> int:
+    def keys_blocked_on_deletion(self) -> int:
         """The number of keys whose waiting clients are woken as well when the key is gone."""
         return sum([1 for room in self.waiting for line in room.values() if line.group_readers > 0])
 

@@ -344,7 +344,7 @@ class PrimaryLink:
             self.snapshot_bytes = -1
             self.enter(TRANSFER)
         elif kind == b"+CONTINUE" and self.knows_history and self.is_sound_continuation(words):
-            self.go_on(words[1] if len(words) > 1 and len(words[1]) == ID_BYTES else b"")
+            self.continue_stream(words[1] if len(words) > 1 and len(words[1]) == ID_BYTES else b"")
         elif line.startswith((b"-NOMASTERLINK", b"-LOADING")):
             self.guard.record_postponed(line)
             self.log.notice(f"Master is currently unable to PSYNC but should be in the future: {text}")
@@ -357,7 +357,7 @@ class PrimaryLink:
         """Whether the id in the reply, if there is one, is valid. Redis ignores a word of another length."""
         return len(words) < 2 or len(words[1]) != ID_BYTES or is_replication_id(words[1])
 
-    def go_on(self, replication_id: bytes) -> None:
+    def continue_stream(self, replication_id: bytes) -> None:
         """+CONTINUE: the next byte of the stream is the one that we asked for."""
         stream = self.replicas.stream
         self.log.notice("Successful partial resynchronization with master.")

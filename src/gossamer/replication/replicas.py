@@ -145,7 +145,7 @@ class Replicas(ReplicationBackend):
         for replica in self.attached():
             replica.client.transport.close()
 
-    def go_on_from(self, replication_id: bytes, offset: i64) -> None:
+    def restore_history(self, replication_id: bytes, offset: i64) -> None:
         """A primary's start: its file says where in which history it stood; replicas may go on from there."""
         stream = self.stream
         stream.restart(replication_id, offset)
@@ -182,7 +182,7 @@ class Replicas(ReplicationBackend):
         client.is_replica = True
         client.set_flag(CLIENT_REPLY_SUPPRESSED, True)
         self.log.notice(f"Replica {replica.label()} asks for synchronization")
-        if by_psync and self.go_on(replica, replication_id, offset):
+        if by_psync and self.try_partial_resync(replica, replication_id, offset):
             return
         if by_psync and replication_id != b"?":
             self.engine.statistics.sync_partial_refused += 1
@@ -214,11 +214,11 @@ class Replicas(ReplicationBackend):
     def refusal(self, command: Command, argv: list[bytes]) -> bytes | None:
         return None if self.engine.is_replica else self.capabilities.refusal(self.attached(), command, argv)
 
-    def go_on(self, replica: Replica, replication_id: bytes, offset: i64) -> bool:
+    def try_partial_resync(self, replica: Replica, replication_id: bytes, offset: i64) -> bool:
         """A partial synchronisation, where the backlog has what it takes."""
         stream = self.stream
         backlog = stream.backlog
-        if backlog is None or not stream.vouches_for(replication_id, offset):
+        if backlog is None or not stream.shares_history(replication_id, offset):
             return False
         stream.seal()
         if not backlog.holds(offset):

@@ -77,7 +77,7 @@ class Replication:
         else:
             self.link.health.recover()
             if stood.replication_id:
-                self.replicas.go_on_from(stood.replication_id, stood.offset)
+                self.replicas.restore_history(stood.replication_id, stood.offset)
         self.follow_guard()
         if self.engine.config.settings.safe_start_guard:
             self.replicas.safe_start.begin(self.persistence.loaded_aux)

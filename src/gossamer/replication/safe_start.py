@@ -219,7 +219,7 @@ class SafeStart:
         if replication_id == b"?" or offset <= 1:
             return False  # it has followed nobody
         stream = self.stream
-        if stream.vouches_for(replication_id, offset) and offset <= stream.offset() + 1:
+        if stream.shares_history(replication_id, offset) and offset <= stream.offset() + 1:
             self.decide()
             return False
         self.give_way(endpoint, offset)

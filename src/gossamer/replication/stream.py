@@ -96,7 +96,7 @@ class Stream(WriteFeed):
         past.add_ancestor(self.replication_id.decode(), self.offset(), False)
         return past
 
-    def vouches_for(self, replication_id: bytes, offset: i64) -> bool:
+    def shares_history(self, replication_id: bytes, offset: i64) -> bool:
         """Whether a replica that has the named history up to this offset has the beginning of ours."""
         if replication_id == self.replication_id:
             return True

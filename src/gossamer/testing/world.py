@@ -312,7 +312,7 @@ class World:
     def iterate_due(self) -> None:
         """loop_state(), and also run the servers that have a timer due."""
         if self.clock.lags:
-            self.go_on_until(int(self.clock.goal_us()))
+            self.advance_until(int(self.clock.goal_us()))
         self.act()
 
     def act(self) -> None:
@@ -321,7 +321,7 @@ class World:
                 member.iterate()
         self.iterate()
 
-    def go_on_until(self, goal_us: int) -> None:
+    def advance_until(self, goal_us: int) -> None:
         """Move a standing clock to `goal_us`, from one due timer to the next; run the servers each time."""
         clock = self.clock
         while (left_us := goal_us - int(clock.now_us())) > 0:
@@ -357,7 +357,7 @@ class World:
             if clock.lags:
                 clock.shifted_us += by_us
             elif len(self.members) > 1:
-                self.go_on_until(int(clock.now_us()) + by_us)
+                self.advance_until(int(clock.now_us()) + by_us)
             else:
                 clock.leap(by_us)
             self.iterate_due()

@@ -39,7 +39,7 @@ def holds_too_much(self: Backlog, offset: int) -> bool:
     return self.first - 40 <= offset <= self.end + 1
 
 
-def vouches_for_any_offset(self: Stream, replication_id: bytes, offset: int) -> bool:
+def any_offset(self: Stream, replication_id: bytes, offset: int) -> bool:
     return replication_id in (self.replication_id, self.second_id)
 
 
@@ -182,10 +182,10 @@ def asks_for_the_last_byte_again(original: Any) -> Any:
 def keeps_the_old_id(original: Any) -> Any:
     """A new id in +CONTINUE is not taken."""
 
-    def go_on(self: PrimaryLink, replication_id: bytes) -> None:
+    def try_partial_resync(self: PrimaryLink, replication_id: bytes) -> None:
         original(self, b"")
 
-    return go_on
+    return try_partial_resync
 
 
 def keeps_its_replicas(self: Replicas) -> None:
@@ -207,7 +207,7 @@ def gives_a_stream_without_one(original: Any) -> Any:
 VARIANTS: Final[dict[str, list[Patch]]] = {
     "the backlog loses a byte where it begins": [(Backlog, "read", skips_a_byte)],
     "+CONTINUE for bytes that are gone": [(Backlog, "holds", instead(holds_too_much))],
-    "vouches for any offset of the second id": [(Stream, "vouches_for", instead(vouches_for_any_offset))],
+    "vouches for any offset of the second id": [(Stream, "shares_history", instead(any_offset))],
     "keeps its primary's id when promoted": [(Stream, "promote", instead(keeps_its_id))],
     "the second id has no end": [(Stream, "promote", promotes_one_byte_late)],
     "no SELECT after a promotion": [(Stream, "promote", forgets_to_select_after_promotion)],
@@ -229,7 +229,7 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "the offset moves within a transaction": [(IncomingStream, "end", counts_within_transactions)],
     "forgets the selected database over a cut": [(IncomingStream, "begin", forgets_the_database)],
     "asks for bytes that it has": [(PrimaryLink, "send_request", asks_for_the_last_byte_again)],
-    "does not take a new id": [(PrimaryLink, "go_on", keeps_the_old_id)],
+    "does not take a new id": [(PrimaryLink, "try_partial_resync", keeps_the_old_id)],
     "keeps its replicas over a change of history": [(Replicas, "disconnect_replicas", instead(keeps_its_replicas))],
     "leaves old keys beside a new data set": [(IncomingSnapshot, "empty", instead(keeps_the_rest_of_the_old_data))],
     "serves its replicas without a link of its own": [(Replicas, "synchronize", gives_a_stream_without_one)],

@@ -187,7 +187,7 @@ class EngineInfo:
         info_fields[b"watching_clients"] = sum([1 for client in engine.clients.values() if client.watches])
         info_fields[b"total_watched_keys"] = sum([len(room) for room in engine.watches.rooms])
         info_fields[b"total_blocking_keys"] = engine.waiting.rooms.waiting_keys
-        info_fields[b"total_blocking_keys_on_nokey"] = engine.waiting.rooms.keys_awaited_to_go()
+        info_fields[b"total_blocking_keys_on_nokey"] = engine.waiting.rooms.keys_blocked_on_deletion()
 
     def add_counters(self, info_fields: InfoFields) -> None:
         engine = self.engine

@@ -115,7 +115,7 @@ class LuaHost:
         """Whether a signal handler may be installed to watch scripts: not in another program's process."""
         return True
 
-    def let_go(self) -> None:
+    def release_runtime(self) -> None:
         """Forget the runtime. It refers to this host, and such a cycle is never found to be garbage."""
 
     def check_acl(self, *arguments: object) -> bytes:
@@ -384,7 +384,7 @@ class LuaWorld:
 
     def close(self) -> None:
         """Let the runtime end as soon as nothing refers to a function of it."""
-        self.host.let_go()
+        self.host.release_runtime()
 
     def collect(self) -> None:
         """Free what scripts have left behind. A long string leaves a buffer too, which each collection halves."""

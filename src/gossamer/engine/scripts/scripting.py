@@ -178,7 +178,7 @@ class EngineLuaHost(LuaHost):
     def may_use_signals(self) -> bool:
         return self.scripts.may_use_signals
 
-    def let_go(self) -> None:
+    def release_runtime(self) -> None:
         self.world = None
 
     def check_acl(self, *arguments: object) -> bytes:

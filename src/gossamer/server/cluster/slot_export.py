@@ -226,9 +226,9 @@ class SlotExport(OutgoingHandler):
         self.feed = ExportFeed(self)
         self.links.engine.state.unnamed_writes.append(self.unnamed)
         self.links.engine.effects.switch_feed(self.feed, True)
-        self.links.loop.add_timer(0, self.go_on)
+        self.links.loop.add_timer(0, self.step)
 
-    def go_on(self) -> int:
+    def step(self) -> int:
         """A timer of the loop. The loop survives a bug; the migration must not, since a key would be missing."""
         try:
             return self.send_some_keys()
