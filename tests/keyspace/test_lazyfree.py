@@ -100,6 +100,6 @@ def test_large_values_that_replace_one_another_do_not_pile_up(database: Database
 def test_a_new_value_does_not_pay_for_much_larger_ones(database: Database) -> None:
     lazyfree = database.state.lazyfree
     for _ in range(FEW_VALUES + 1):
-        lazyfree.bury_value(large_value("set", database.state.limits))
+        lazyfree.free_value_later(large_value("set", database.state.limits))
     lazyfree.make_room(LARGE_BYTES)
     assert lazyfree.pending() == FEW_VALUES + 1

@@ -32,7 +32,7 @@ class LazyFree:
         self.lists: list[list[Any]] = []
         self.freed_objects: i64 = 0
 
-    def bury_value(self, value: Value) -> None:
+    def free_value_later(self, value: Value) -> None:
         """Take over a value that is no longer in the keyspace."""
         self.values.append(value)
 
@@ -49,7 +49,7 @@ class LazyFree:
             self.values.pop()  # only the reference goes: a command may still be at work on the value
             self.freed_objects += 1
 
-    def bury_table(self, table: PackedTable) -> None:
+    def free_table_later(self, table: PackedTable) -> None:
         """Take over all that a database held."""
         self.freed_objects += table.count
         table.hand_over(self.lists)

@@ -335,7 +335,7 @@ class Storage:
         large: bool = self.found_accounted() >= LARGE_BYTES
         value = self.forget_found_value()
         if large:
-            self.state.lazyfree.bury_value(value)
+            self.state.lazyfree.free_value_later(value)
         elif value.free_effort() > COUNTED_EFFORT:
             self.state.lazyfree.freed_objects += 1
 
@@ -351,7 +351,7 @@ class Storage:
     def clear(self) -> None:
         """Remove every key."""
         for table in self.tables():
-            self.state.lazyfree.bury_table(table)
+            self.state.lazyfree.free_table_later(table)
         if self.by_slot is not None:
             self.keep_by_slot()
         self.values_bytes = 0
