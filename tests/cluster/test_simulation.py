@@ -1,4 +1,4 @@
-"""A small campaign: the machine in worlds where things go wrong, and a few broken machines that must be convicted.
+"""A small campaign: the machine in worlds where things go wrong, and a few broken machines that must be detected.
 
 The full size is `make clusters`.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from gossamer.base import build
-from sim.cluster.broken import STAGED, VARIANTS, convict
+from sim.cluster.broken import STAGED, VARIANTS, detect
 from sim.cluster.campaign import REPLAY
 from sim.cluster.exports import STATES
 from sim.cluster.migrations import AtomicRun, MigrationRun
@@ -19,7 +19,7 @@ from sim.cluster.scenes import SCENES, Scene, Stage
 from sim.cluster.world import Observer, World, WorldBackend
 
 SEEDS = 25
-QUICKLY_CONVICTED = ("needs one vote", "does not save", "does not learn addresses")
+QUICKLY_DETECTED = ("needs one vote", "does not save", "does not learn addresses")
 
 
 def test_no_world_breaks_a_rule() -> None:
@@ -57,9 +57,9 @@ def test_interrupted_atomic_migrations_need_no_mending() -> None:
 
 
 @pytest.mark.skipif(build.compiled(), reason="functions of compiled modules cannot be broken from outside")
-@pytest.mark.parametrize("name", [*QUICKLY_CONVICTED, *STAGED])
+@pytest.mark.parametrize("name", [*QUICKLY_DETECTED, *STAGED])
 def test_a_broken_node_is_convicted(name: str) -> None:
-    assert convict(name, range(40)).seed >= 0
+    assert detect(name, range(40)).seed >= 0
 
 
 @pytest.mark.parametrize("scene", SCENES)
@@ -70,7 +70,7 @@ def test_the_sound_node_passes_a_scene(scene: Scene) -> None:
 
 def test_an_exception_convicts_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(VARIANTS, "falls over", [(WorldBackend, "connect", lambda original: None)])
-    assert convict("falls over", range(1)).seed < 0
+    assert detect("falls over", range(1)).seed < 0
 
 
 def test_there_are_enough_broken_nodes() -> None:

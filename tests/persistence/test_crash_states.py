@@ -2,7 +2,7 @@
 
 import pytest
 
-from sim.disk.broken_servers import VARIANTS, convict
+from sim.disk.broken_servers import VARIANTS, detect
 from sim.disk.crash_histories import SCENARIOS, campaign
 from sim.disk.crash_machine import MachineDisk
 
@@ -18,4 +18,4 @@ def test_every_crash_leaves_what_was_promised(name: str) -> None:
 
 @pytest.mark.parametrize("name, scenario, disk_type", VARIANTS, ids=[variant[0] for variant in VARIANTS])
 def test_a_broken_server_is_found_out(name: str, scenario: str, disk_type: type[MachineDisk]) -> None:
-    assert convict(name, scenario, disk_type, 1, 6).violations
+    assert detect(name, scenario, disk_type, 1, 6).violations

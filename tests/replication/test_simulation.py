@@ -10,7 +10,7 @@ from gossamer.base import build
 from sim.replication.broken import VARIANTS
 
 WORLDS = 60
-QUICK_TO_CONVICT = (
+QUICK_TO_DETECT = (
     "keeps its primary's id when promoted",
     "no SELECT at all",
     "a replica expires keys by itself",
@@ -38,10 +38,10 @@ def test_a_seed_tells_the_same_story_twice() -> None:
 
 @pytest.mark.skipif(build.compiled(), reason="a compiled class takes no patch")
 def test_broken_replication_is_found_out() -> None:
-    names = [word for name in QUICK_TO_CONVICT for word in ("--only", name)]
+    names = [word for name in QUICK_TO_DETECT for word in ("--only", name)]
     run = run_campaign("--broken", *names)
     assert run.returncode == 0, run.stdout + run.stderr
-    assert f"{len(QUICK_TO_CONVICT)} of {len(QUICK_TO_CONVICT)} found out" in run.stdout
+    assert f"{len(QUICK_TO_DETECT)} of {len(QUICK_TO_DETECT)} found out" in run.stdout
 
 
 def test_every_broken_variant_names_a_method_that_is_there() -> None:

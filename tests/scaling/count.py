@@ -79,7 +79,7 @@ def lasting_growth(scene: Scene) -> float:
 
 
 def quadratic_on_purpose(stage: Stage, n: int) -> None:
-    """Proves that the count convicts."""
+    """Proves that the count detects."""
     stage.send(0, "RPUSH", "k", *range(n))
     stage.begin()
     for _ in range(n):

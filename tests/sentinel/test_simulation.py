@@ -1,4 +1,4 @@
-"""A small campaign: the machine in worlds where things go wrong, and a few broken machines that must be convicted.
+"""A small campaign: the machine in worlds where things go wrong, and a few broken machines that must be detected.
 
 The full size is `make sentinels`.
 """
@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import pytest
 
-from sim.sentinel.broken import VARIANTS, convict
+from sim.sentinel.broken import VARIANTS, detect
 from sim.sentinel.campaign import REPLAY
 from sim.sentinel.run import Run
 
 SEEDS = 150
-QUICKLY_CONVICTED = (
+QUICKLY_DETECTED = (
     "votes twice per epoch",
     "tells of a vote before it is saved",
     "leads with quorum votes (ignores the majority)",
@@ -39,9 +39,9 @@ def test_a_seed_is_one_history() -> None:
     assert Run(7).story() == Run(7).story()
 
 
-@pytest.mark.parametrize("name", QUICKLY_CONVICTED)
+@pytest.mark.parametrize("name", QUICKLY_DETECTED)
 def test_a_broken_sentinel_is_convicted(name: str) -> None:
-    assert convict(name, range(60)).seed >= 0
+    assert detect(name, range(60)).seed >= 0
 
 
 def test_there_are_enough_broken_sentinels() -> None:

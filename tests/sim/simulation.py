@@ -75,7 +75,7 @@ def patched(patches: list[Patch]) -> Iterator[None]:
             setattr(owner, name, original)
 
 
-class Conviction:
+class Detection:
     """What the search for a seed that finds a broken variant out has found."""
 
     def __init__(self, name: str, seed: int, violation: str) -> None:
@@ -87,20 +87,20 @@ class Conviction:
         return f"{self.name:<52}{self.seed if self.seed >= 0 else 'NOT FOUND OUT':>6}  {self.violation[:90]}"
 
 
-def convict(name: str, seeds: range, violations_of: Callable[[int], list[str]]) -> Conviction:
+def detect(name: str, seeds: range, violations_of: Callable[[int], list[str]]) -> Detection:
     """The first of the seeds with which the variant, which is in place, breaks a rule."""
     for seed in seeds:
         violations = violations_of(seed)
         if violations:
-            return Conviction(name, seed, violations[0])
-    return Conviction(name, -1, "")
+            return Detection(name, seed, violations[0])
+    return Detection(name, -1, "")
 
 
-def print_convictions(convictions: list[Conviction], seeds: int) -> list[str]:
+def print_detections(detections: list[Detection], seeds: int) -> list[str]:
     """The table; a line for each variant that was not found out."""
     print(f"\n{'broken variant':<52}{'seed':>6}  rule that convicts it")
-    for conviction in convictions:
-        print(conviction.line(), flush=True)
-    missed = [f"not found out: {conviction.name}" for conviction in convictions if conviction.seed < 0]
-    print(f"{len(convictions) - len(missed)} of {len(convictions)} found out within {seeds} seeds")
+    for detection in detections:
+        print(detection.line(), flush=True)
+    missed = [f"not found out: {detection.name}" for detection in detections if detection.seed < 0]
+    print(f"{len(detections) - len(missed)} of {len(detections)} found out within {seeds} seeds")
     return missed

@@ -1,4 +1,4 @@
-"""Cluster nodes that break one rule each: the simulator must convict every one of them.
+"""Cluster nodes that break one rule each: the simulator must detect every one of them.
 
     PYTHONPATH=src:tests python -m sim.cluster.broken
     PYTHONPATH=src:tests python -m sim.cluster.broken --variant "needs one vote"               the first seed
@@ -8,7 +8,7 @@ Owns the variants, each a patch of the real machine. The nodes are run from thei
 functions through their modules, so a function or a method can be replaced where it stands.
 
 Random worlds judge a variant, unless `STAGED` names a scene for it. The sound node must pass every scene. An exception
-convicts nobody: it may come from the patch.
+detects nobody: it may come from the patch.
 """
 
 from __future__ import annotations
@@ -50,9 +50,9 @@ from sim.cluster.campaign import tell
 from sim.cluster.migrations import AtomicRun
 from sim.cluster.run import Run
 from sim.cluster.scenes import SCENES, Scene, Stage
-from sim.simulation import Conviction, Patch, patched
+from sim.simulation import Detection, Patch, patched
 
-LIMIT: Final = 500  # seeds within which each variant has to be convicted
+LIMIT: Final = 500  # seeds within which each variant has to be detected
 SCENE_SEEDS: Final = 5  # the same for a scene; the sound node must pass with all of them
 
 Original = Callable[..., Any]
@@ -507,10 +507,10 @@ def evidence(name: str, seed: int) -> list[str]:
     return broken if broken and not run_of(name, seed).violations else []
 
 
-def convict(name: str, seeds: range) -> Conviction:
+def detect(name: str, seeds: range) -> Detection:
     """Run seeds until one breaks a rule."""
     tried = seeds[:SCENE_SEEDS] if name in STAGED else seeds
-    return simulation.convict(name, tried, lambda seed: evidence(name, seed))
+    return simulation.detect(name, tried, lambda seed: evidence(name, seed))
 
 
 def rehearse(scene: Scene) -> list[str]:
@@ -519,15 +519,15 @@ def rehearse(scene: Scene) -> list[str]:
     return [f"{stage.title()}: {stage.violations[0]}" for stage in stages if stage.violations]
 
 
-def print_verdicts(convictions: Iterable[Conviction]) -> bool:
+def print_verdicts(detections: Iterable[Detection]) -> bool:
     """The table; whether all were found out."""
     print(f"\n{'judged by':<34}{'broken variant':<52}{'seed':>6}  rule that convicts it")
     by_world = by_scene = missed = 0
-    for conviction in convictions:
-        scene = STAGED.get(conviction.name)
+    for detection in detections:
+        scene = STAGED.get(detection.name)
         judge = f"scene {scene.__name__}" if scene else "random world"
-        print(f"{judge:<34}{conviction.line()}", flush=True)
-        if conviction.seed < 0:
+        print(f"{judge:<34}{detection.line()}", flush=True)
+        if detection.seed < 0:
             missed += 1
         elif scene:
             by_scene += 1
@@ -554,7 +554,7 @@ def main() -> int:
         for problem in failed:
             print("BROKEN", problem)
         print(f"the sound node passes {len(played) - len(failed)} of {len(played)} scenes")
-        all_found = print_verdicts(pool.map(convict, names, [range(options.seeds)] * len(names)))
+        all_found = print_verdicts(pool.map(detect, names, [range(options.seeds)] * len(names)))
     return 0 if all_found and not failed else 1
 
 

@@ -1,7 +1,7 @@
-"""Servers that break one rule of durability each: the crash campaign must convict every one of them.
+"""Servers that break one rule of durability each: the crash campaign must detect every one of them.
 
 Owns: the broken variants, made by backends that leave out or reorder what they are asked to do, so that the persistence
-behind them is the real one in every build mode. As a table (`convict_all`) it shows the power of the simulator.
+behind them is the real one in every build mode. As a table (`detect_all`) it shows the power of the simulator.
 """
 
 from __future__ import annotations
@@ -223,7 +223,7 @@ VARIANTS: Final[tuple[tuple[str, str, type[MachineDisk]], ...]] = (
 )
 
 
-class Conviction:
+class Detection:
     """What it took to find a broken server out."""
 
     def __init__(self, name: str, scenario: str) -> None:
@@ -238,20 +238,20 @@ class Conviction:
         return f"{self.name:<58}{self.scenario:<24}{found}"
 
 
-def convict(name: str, scenario: str, disk_type: type[MachineDisk], seed: int, limit: int = 25) -> Conviction:
+def detect(name: str, scenario: str, disk_type: type[MachineDisk], seed: int, limit: int = 25) -> Detection:
     """Histories of a broken server until a crash shows it."""
-    conviction = Conviction(name, scenario)
+    detection = Detection(name, scenario)
     for number in range(HISTORIES_MAX):
         tally = Tally()
         rng = random.Random(f"{scenario} {seed + number}")
         try_history(scenario, SCENARIOS[scenario](rng, disk_type), seed + number, limit, tally)
-        conviction.histories += 1
-        conviction.judged += tally.judged
-        conviction.violations += tally.violations
-        if conviction.violations:
+        detection.histories += 1
+        detection.judged += tally.judged
+        detection.violations += tally.violations
+        if detection.violations:
             break
-    return conviction
+    return detection
 
 
-def convict_all(seed: int, limit: int = 25) -> list[Conviction]:
-    return [convict(name, scenario, disk_type, seed, limit) for name, scenario, disk_type in VARIANTS]
+def detect_all(seed: int, limit: int = 25) -> list[Detection]:
+    return [detect(name, scenario, disk_type, seed, limit) for name, scenario, disk_type in VARIANTS]

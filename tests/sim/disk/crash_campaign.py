@@ -14,7 +14,7 @@ import sys
 import time
 
 from gossamer.base import build
-from sim.disk.broken_servers import convict_all
+from sim.disk.broken_servers import detect_all
 from sim.disk.crash_histories import SCENARIOS, Tally, campaign, holes
 from sim.disk.fault_campaign import SCENARIOS as FAULT_SCENARIOS
 from sim.disk.fault_campaign import Outcome, try_all
@@ -78,11 +78,11 @@ def files_with_holes(states: int, seed: int) -> list[str]:
 def broken_servers(seed: int) -> list[str]:
     """Print the table; the variants that were not found out."""
     print(f"\n{'broken servers':<58}{'scenario':<28}{'convicted by':>20}")
-    convictions = convict_all(seed)
-    for conviction in convictions:
-        print(conviction.line(), flush=True)
-    print(f"{sum(1 for each in convictions if each.violations)} of {len(convictions)} found out")
-    return [f"not found out: {each.name}" for each in convictions if not each.violations]
+    detections = detect_all(seed)
+    for detection in detections:
+        print(detection.line(), flush=True)
+    print(f"{sum(1 for each in detections if each.violations)} of {len(detections)} found out")
+    return [f"not found out: {each.name}" for each in detections if not each.violations]
 
 
 def failing_operations() -> list[str]:

@@ -1,4 +1,4 @@
-"""Replication that breaks one rule each: the simulator must convict every variant.
+"""Replication that breaks one rule each: the simulator must detect every variant.
 
 Owns the variants, each a patch of one real method. They can only be made where the sources are run as they are
 (interpreted): a compiled class takes no patch.
@@ -19,7 +19,7 @@ from gossamer.replication.replicas import Replicas
 from gossamer.replication.stream import Stream
 from sim import simulation
 from sim.replication.run import Run
-from sim.simulation import Conviction, Make, Patch, patched
+from sim.simulation import Detection, Make, Patch, patched
 
 
 def instead(function: Callable[..., Any]) -> Make:
@@ -243,7 +243,7 @@ def violations_of(seed: int) -> list[str]:
         return [f"backlog: {gone}"]
 
 
-def convict(name: str, seeds: range) -> Conviction:
+def detect(name: str, seeds: range) -> Detection:
     """The first seed that finds the variant out, and how."""
     with patched(VARIANTS[name]):
-        return simulation.convict(name, seeds, violations_of)
+        return simulation.detect(name, seeds, violations_of)

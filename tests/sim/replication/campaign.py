@@ -18,14 +18,14 @@ from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
 
 from gossamer.base import build
-from sim.replication.broken import VARIANTS, convict
+from sim.replication.broken import VARIANTS, detect
 from sim.replication.run import Run
-from sim.simulation import patched, print_convictions
+from sim.simulation import patched, print_detections
 
 # The commands of a seed differ between the build modes, so a replay needs the same mode.
 PATH = "tests" if build.compiled() else "src:tests"
 REPLAY = f"replay: PYTHONPATH={PATH} python -m sim.replication.campaign --seed"
-LIMIT_OF_BROKEN = 500  # seeds within which each variant has to be convicted
+LIMIT_OF_BROKEN = 500  # seeds within which each variant has to be detected
 BATCH = 25
 
 
@@ -71,8 +71,8 @@ def broken_variants(names: list[str], parallel: int) -> list[str]:
         print("broken variants are made of the sources: run this with PYTHONPATH=src")
         return []
     with ProcessPoolExecutor(parallel) as pool:
-        convictions = list(pool.map(convict, names, [range(LIMIT_OF_BROKEN)] * len(names)))
-    return print_convictions(convictions, LIMIT_OF_BROKEN)
+        detections = list(pool.map(detect, names, [range(LIMIT_OF_BROKEN)] * len(names)))
+    return print_detections(detections, LIMIT_OF_BROKEN)
 
 
 def replay(seed: int, variant: str) -> int:

@@ -1,4 +1,4 @@
-"""Sentinels that break one rule each: the simulator must convict every one of them.
+"""Sentinels that break one rule each: the simulator must detect every one of them.
 
 Owns the variants, each a patch of the real machine, and how a patch is put into it. Sentinels are run from their
 sources (the package is not compiled), so a function can be replaced wherever it is used.
@@ -25,7 +25,7 @@ from gossamer.sentinel.machine import Sentinel
 from sim import simulation
 from sim.sentinel.run import Run
 from sim.sentinel.world import SentinelNode
-from sim.simulation import Conviction, Patch
+from sim.simulation import Detection, Patch
 
 Original = Callable[..., Any]
 
@@ -412,7 +412,7 @@ def violations_of(seed: int) -> list[str]:
     return violations
 
 
-def convict(name: str, seeds: range) -> Conviction:
+def detect(name: str, seeds: range) -> Detection:
     """The first of the seeds in which a variant breaks a rule."""
     with broken(VARIANTS[name]):
-        return simulation.convict(name, seeds, violations_of)
+        return simulation.detect(name, seeds, violations_of)

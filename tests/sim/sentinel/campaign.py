@@ -14,12 +14,12 @@ import contextlib
 import sys
 import time
 
-from sim.sentinel.broken import RARELY_CAUGHT, VARIANTS, broken, convict
+from sim.sentinel.broken import RARELY_CAUGHT, VARIANTS, broken, detect
 from sim.sentinel.run import Run
-from sim.simulation import print_convictions
+from sim.simulation import print_detections
 
 REPLAY = "replay: PYTHONPATH=src:tests python -m sim.sentinel.campaign --seed"
-LIMIT_OF_BROKEN = 500  # seeds within which each variant has to be convicted
+LIMIT_OF_BROKEN = 500  # seeds within which each variant has to be detected
 PROGRESS = 1000
 
 
@@ -80,8 +80,8 @@ def campaign(first: int, seeds: int) -> list[str]:
 
 def broken_sentinels() -> list[str]:
     """Print the table; the variants that were not found out."""
-    convictions = [convict(name, range(LIMIT_OF_BROKEN)) for name in VARIANTS]
-    return print_convictions(convictions, LIMIT_OF_BROKEN)
+    detections = [detect(name, range(LIMIT_OF_BROKEN)) for name in VARIANTS]
+    return print_detections(detections, LIMIT_OF_BROKEN)
 
 
 def replay(seed: int, variant: str) -> int:
