@@ -161,7 +161,7 @@ def waits_in(slot: int) -> list[tuple[Argument, ...]]:
     ]
 
 
-class Waiting:
+class Blocking:
     """Connections that wait, and how long each took to hear of what happened."""
 
     def __init__(
@@ -212,7 +212,7 @@ def waits(make: str, moves: int) -> tuple[float, int, set[bytes]]:
     slot, missed = CACHED_SLOTS
     with ClusterOfProcesses([make], shards=2) as cluster:
         mover = Mover(cluster, slot)
-        crowds = [Waiting(cluster, index, waits_in(slot)) for index in range(2)]
+        crowds = [Blocking(cluster, index, waits_in(slot)) for index in range(2)]
         stream = f"{{{tag_of(slot)}}}s"
         mover.clients[0].call("XGROUP", "CREATE", stream, "g", "$", "MKSTREAM")
         for number in range(moves):
@@ -238,7 +238,7 @@ def waits(make: str, moves: int) -> tuple[float, int, set[bytes]]:
 def demotions(make: str, count: int) -> tuple[float, int, set[bytes]]:
     """WAIT has no key: it ends when the primary that it waits at becomes a replica."""
     with ClusterOfProcesses([make], shards=3, replicas=1) as cluster:
-        crowds = {index: Waiting(cluster, index, [("WAIT", 5, 0)]) for index in cluster.members(0)}
+        crowds = {index: Blocking(cluster, index, [("WAIT", 5, 0)]) for index in cluster.members(0)}
         for _ in range(count):
             primary = cluster.primary_of(0)
             replica = next(index for index in cluster.members(0) if index != primary)

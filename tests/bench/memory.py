@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from bench.loading import SMALL_VALUES, send_all
 from bench.machine import REFERENCE, SUBJECT, BenchmarkServer
 
-PATIENCE_S = 600.0
+WAIT_LIMIT_S = 600.0
 
 
 @dataclass(frozen=True)
@@ -28,7 +28,7 @@ def measure_one(name: str, command: list[str], kind: str, keys: int) -> tuple[Me
         server.start()
         description = server.description()
         empty = server.resident_bytes()
-        with server.client(timeout_s=PATIENCE_S) as client:
+        with server.client(timeout_s=WAIT_LIMIT_S) as client:
             started = time.monotonic()
             send_all(client, SMALL_VALUES[kind](keys))
             fill_s = time.monotonic() - started
@@ -42,7 +42,7 @@ def measure_one(name: str, command: list[str], kind: str, keys: int) -> tuple[Me
         if saved.is_error:
             raise RuntimeError(f"{name}: SAVE: {saved!r}")
         file_bytes = os.path.getsize(server.directory / "dump.rdb")
-        server.terminate(PATIENCE_S)
+        server.terminate(WAIT_LIMIT_S)
         started = time.monotonic()
         server.start()
         load_s = time.monotonic() - started

@@ -22,7 +22,7 @@ TESTS = (
     Test("SET"), Test("INCR"), Test("LPUSH"), Test("SADD"), Test("HSET"), Test("ZADD"), Test("XADD",
     ("XADD", "mystream", "*", "field", "value")), Test("MSET", share=0.25),
 )  # fmt: skip
-PATIENCE_S = 300.0
+WAIT_LIMIT_S = 300.0
 DIRECTIVES = ("--repl-diskless-sync-delay", "0", "--repl-backlog-size", "64mb")
 
 
@@ -34,7 +34,7 @@ def info_fields(server: BenchmarkServer) -> dict[str, str]:
 
 def wait_for_replica(primary: BenchmarkServer, replica: BenchmarkServer) -> None:
     """Until it has everything."""
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + WAIT_LIMIT_S
     while time.monotonic() < deadline:
         below = info_fields(replica)
         is_up = below.get("master_link_status") == "up"
@@ -118,7 +118,7 @@ def measure_synchronization(
     found: dict[tuple[str, str], list[float]] = {couple: [] for couple in couples(commands)}
     with running(commands) as above, running(commands) as below:
         for primary in above.values():
-            with primary.client(timeout_s=PATIENCE_S) as client:
+            with primary.client(timeout_s=WAIT_LIMIT_S) as client:
                 send_all(client, strings(keys))
         for _ in range(turns):
             for primary_name, replica_name in found:
@@ -130,7 +130,7 @@ def measure_synchronization(
 
 def synchronize(primary: BenchmarkServer, replica: BenchmarkServer, keys: int) -> float:
     """Seconds from REPLICAOF until all is there; the replica is empty before and afterwards."""
-    with replica.client(timeout_s=PATIENCE_S) as client:
+    with replica.client(timeout_s=WAIT_LIMIT_S) as client:
         client.call("REPLICAOF", "NO", "ONE")
         client.call("FLUSHALL")
         began = time.monotonic()

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from bench.loading import in_chunks, send_all
 from bench.machine import BenchmarkServer
 
-PATIENCE_S = 120.0
+WAIT_LIMIT_S = 120.0
 
 
 def measure_one(server: BenchmarkServer, numbers: list[int]) -> Iterator[tuple[str, float]]:
@@ -21,7 +21,7 @@ def measure_one(server: BenchmarkServer, numbers: list[int]) -> Iterator[tuple[s
     server.start()
     yield "from the start to the first answer, ms", (time.monotonic() - began_s) * 1000
     yield "an idle server, resident MB", server.resident_bytes() / 2**20
-    with server.client(timeout_s=PATIENCE_S) as client:
+    with server.client(timeout_s=WAIT_LIMIT_S) as client:
         send_all(client, in_chunks("RPUSH", "numbers", numbers))
         for options in ("STORE sorted", "ALPHA STORE sorted", "LIMIT 0 10"):
             before_ns = server.cpu_ns()

@@ -13,7 +13,7 @@ from bench.loading import LARGE_VALUES, send_all, strings
 from bench.machine import BenchmarkServer
 from support.wire import WireClient, encode
 
-PATIENCE_S = 600.0
+WAIT_LIMIT_S = 600.0
 PING = encode(["PING"])
 BURST_KEYS = 10_000
 BURST_DELAY_MS = 1000
@@ -98,7 +98,7 @@ def measure_one(name: str, command: list[str], keys: int) -> tuple[dict[str, flo
     try:
         server.start()
         description = server.description()
-        with server.client(timeout_s=PATIENCE_S) as worker, server.client(timeout_s=PATIENCE_S) as pinger:
+        with server.client(timeout_s=WAIT_LIMIT_S) as worker, server.client(timeout_s=WAIT_LIMIT_S) as pinger:
             found["nothing (the machine's own noise)"] = idle(server, worker, pinger)
             send_all(worker, strings(keys))
             found[f"BGSAVE of {keys:,} keys"] = bgsave(server, worker, pinger)

@@ -15,8 +15,8 @@ from support.cluster_load import SLOTS, ShardWriter
 from support.clusters import ClusterOfProcesses
 from support.machines import (
     OPEN_TO_ALL,
-    PATIENCE_S,
     SERVER_PORT,
+    WAIT_LIMIT_S,
     WRITES_A_SECOND,
     Group,
     Hosted,
@@ -91,7 +91,9 @@ class ClusterGroup(Group):
         places = [(server.machine.address, SERVER_PORT) for server in self.servers]
         rng.shuffle(places)
         slot = SLOTS * self.shard // SHARDS
-        return ShardWriter(places, slot, WRITES_A_SECOND, waits=waits, machine=machine, patience_s=PATIENCE_S)
+        return ShardWriter(
+            places, slot, WRITES_A_SECOND, waits=waits, machine=machine, wait_limit_s=WAIT_LIMIT_S
+        )
 
     def logs(self) -> list[str]:
         return [node.log.read_text(errors="replace") for node in self.processes()]

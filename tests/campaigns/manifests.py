@@ -31,7 +31,7 @@ from support.servers import PACKAGE_ROOT, wait_until
 MANIFESTS: Final = Path(__file__).resolve().parents[2] / "deploy" / "kubernetes"
 DOMAIN: Final = "default.svc.cluster.local"
 PASSWORD: Final = "4f5b"
-PATIENCE_S: Final = 60.0
+WAIT_LIMIT_S: Final = 60.0
 
 
 def documents(folder: Path) -> list[dict[str, Any]]:
@@ -124,7 +124,7 @@ class Pod:
                 env=self.environment(),
                 capture_output=True,
                 text=True,
-                timeout=PATIENCE_S,
+                timeout=WAIT_LIMIT_S,
             )
 
     def say(self, *words: str) -> str:
@@ -142,7 +142,7 @@ class Pod:
             done = self.run(self.container["lifecycle"]["preStop"]["exec"]["command"])
             assert done.returncode == 0, done.stdout + done.stderr
         self.process.send_signal(signal.SIGTERM)
-        self.process.wait(PATIENCE_S)
+        self.process.wait(WAIT_LIMIT_S)
         self.place.network.unplug(self.machine)
         self.machine = None
 
@@ -180,7 +180,7 @@ class Place:
             if pod.machine is not None and pod.service
         )
 
-    def wait(self, condition: Callable[[], bool], what: str, timeout_s: float = PATIENCE_S) -> None:
+    def wait(self, condition: Callable[[], bool], what: str, timeout_s: float = WAIT_LIMIT_S) -> None:
         began = time.monotonic()
         try:
             wait_until(condition, timeout_s, what, pause_s=0.5)
@@ -249,7 +249,7 @@ def scale_up_and_down(place: Place, nodes: list[Pod], agent: Pod) -> None:
         log.write_text("")
         agent.container["command"] = [*command, *options]
         agent.start()
-        place.wait(lambda: done in log.read_text(), done, 3 * PATIENCE_S)
+        place.wait(lambda: done in log.read_text(), done, 3 * WAIT_LIMIT_S)
 
     library = "#!lua name=app\nredis.register_function('one', function() return 1 end)"
     for shard in shards_of(nodes):

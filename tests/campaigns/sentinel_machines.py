@@ -14,9 +14,9 @@ from typing import Final
 
 from support.machines import (
     OPEN_TO_ALL,
-    PATIENCE_S,
     SERVER_PORT,
     SETTLED_WITHIN_S,
+    WAIT_LIMIT_S,
     WRITES_A_SECOND,
     Group,
     Hosted,
@@ -58,13 +58,13 @@ class Client(SteadyWriter):
         """To whom the first Sentinel that answers names."""
         for host in self.sentinels:
             try:
-                with WireClient(SENTINEL_PORT, host, timeout_s=PATIENCE_S) as sentinel:
+                with WireClient(SENTINEL_PORT, host, timeout_s=WAIT_LIMIT_S) as sentinel:
                     found = sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME).plain()
             except OSError:
                 self.sentinels = [*self.sentinels[1:], host]
                 continue
             self.place = found[0].decode(), int(found[1])
-            return WireClient(self.place[1], self.place[0], timeout_s=PATIENCE_S)
+            return WireClient(self.place[1], self.place[0], timeout_s=WAIT_LIMIT_S)
         raise ConnectionError("no Sentinel answers")
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.routing_cases import nodes
-from gossamer.cluster.nodes import UnheardClaim
+from gossamer.cluster.nodes import UnconfirmedClaim
 from gossamer.cluster.nodes_file import file_text, read_file
 from support.clusters import ClusterOfProcesses
 from support.servers import PEERS, ServerAbsent, wait_until
@@ -85,9 +85,9 @@ def test_an_unheard_claim_is_given_up_by_ours_and_read_by_theirs(compat: str, ta
         file = server.directory / "nodes.conf"
         state = read_file(file.read_bytes(), 0)
         assert state is not None
-        state.unheard = UnheardClaim(state.myself.config_epoch)
-        state.unheard.slots = (1 << slot).to_bytes(2048, "little")
-        state.unheard.sources = {source}
+        state.unconfirmed = UnconfirmedClaim(state.myself.config_epoch)
+        state.unconfirmed.slots = (1 << slot).to_bytes(2048, "little")
+        state.unconfirmed.sources = {source}
         state.set_owner(slot, state.myself)
         state.myself.config_epoch = state.current_epoch = 100
         file.write_bytes(file_text(state))

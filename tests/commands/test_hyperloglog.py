@@ -69,7 +69,7 @@ def test_a_dense_one_is_changed_in_place() -> None:
     count = caller.call("PFCOUNT", "h")
     assert isinstance(count, int) and abs(count - 5501) < 150
     table = caller.session.db.table
-    assert (table.arena.count, table.outside.count, caller.session.db.used_bytes()) == (1, 0, before)
+    assert (table.arena.count, table.overflow.count, caller.session.db.used_bytes()) == (1, 0, before)
 
 
 @pytest.mark.parametrize("change", ["APPEND h x", "SETRANGE h 0 X", "SETRANGE h 4 \x07"])

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from gossamer.base.rng import Random64
 from gossamer.datatypes.arena import charged_bytes
 from gossamer.datatypes.buckets import META_EXPIRE, META_KIND
-from gossamer.datatypes.outside import OUTSIDE_BYTES, held_bytes
+from gossamer.datatypes.overflow import OVERFLOW_BYTES, held_bytes
 from gossamer.datatypes.packed_content import all_items, all_keys, keys_in
 from gossamer.datatypes.packed_expiry import sweep
 from gossamer.datatypes.packed_random import find_random
@@ -51,8 +51,8 @@ def own_account(table: PackedTable) -> int:
     """bytes_used, added up from nothing."""
     total = EMPTY_BYTES - heap_bytes(0)
     total += sum(heap_bytes(len(bucket)) for bucket in table.buckets) + 8 * (len(table.buckets) - 1)
-    if table.outside.count:
-        total += OUTSIDE_BYTES + sum(held_bytes(held) for held in table.outside.objects if held is not None)
+    if table.overflow.count:
+        total += OVERFLOW_BYTES + sum(held_bytes(held) for held in table.overflow.objects if held is not None)
     if table.extra:
         total += sum(charged_bytes(len(value)) for value in all_items(table)[1::2] if 96 < len(value) < 32768)
     return total + SLOT_BYTES * len(table.earliest)

@@ -65,8 +65,8 @@ def test_waits_that_were_served_leave_no_deadline_behind_an_earlier_one() -> Non
         send(worker, "BLPOP", "k", "5000")
         pusher.call("RPUSH", "k", "x")
         assert received(worker)[0].plain() == [b"k", b"x"]
-    assert len(engine.waiting.rooms.deadlines) < 100
-    assert engine.waiting.rooms.next_deadline_ms() == first.client.blocked_until_ms
+    assert len(engine.blocking.blocked_keys.deadlines) < 100
+    assert engine.blocking.blocked_keys.next_deadline_ms() == first.client.blocked_until_ms
 
 
 @pytest.mark.parametrize("mode", ["OFF", "SKIP"])

@@ -65,7 +65,7 @@ class Server:
         return self.client.reply.out.getvalue()
 
     def held(self, database):
-        return [each for each in database.table.outside.objects if isinstance(each, Value)]
+        return [each for each in database.table.overflow.objects if isinstance(each, Value)]
 
     def rewritten(self):
         walker, commands = Walker(self.client.db), {}

@@ -348,7 +348,7 @@ def test_streams_with_groups_are_packed_once_they_are_many() -> None:
         server("XGROUP", "CREATE", key, "g", 0, "MKSTREAM")
         server("XADD", key, "1-1", "f", "v")
         server("XREADGROUP", "GROUP", "g", "c", "STREAMS", key, ">")
-    assert server.db.held_streams == server.db.table.outside.count == FEW_STREAMS
+    assert server.db.held_streams == server.db.table.overflow.count == FEW_STREAMS
     assert all(server("XPENDING", key, "g") == [1, b"1-1", b"1-1", [[b"c", b"1"]]] for key in keys)
 
 

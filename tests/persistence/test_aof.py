@@ -220,9 +220,9 @@ def test_a_short_write_is_cut_off_and_written_again(policy: bytes, short_by: int
     desk.file.short_by = short_by
     desk.aof.flush()
     assert desk.content() == whole
-    assert desk.aof.trouble() == "No space left on device"
+    assert desk.aof.write_error_text() == "No space left on device"
     desk.aof.flush()
-    assert desk.aof.trouble() == ""
+    assert desk.aof.write_error_text() == ""
     assert [argv[1] for argv in desk.commands()] == [b"0", b"a", b"b"]
     assert any("looks solved" in line for line in desk.log.lines)
 
@@ -234,10 +234,10 @@ def test_a_short_write_that_cannot_be_cut_off_is_completed(with_sums: bytes) -> 
     desk.file.short_by = 7
     desk.disk.fail_at = desk.disk.steps + 2  # the truncation
     desk.aof.flush()
-    assert desk.aof.trouble()
+    assert desk.aof.write_error_text()
     desk.write(b"SET", b"b", b"2")
     desk.aof.flush()
-    assert not desk.aof.trouble()
+    assert not desk.aof.write_error_text()
     assert [argv[1] for argv in desk.commands()] == [b"0", b"a", b"b"]
 
 
@@ -248,13 +248,13 @@ def test_a_failed_sync_of_the_other_thread_is_trouble_until_one_succeeds() -> No
     desk.aof.flush()
     desk.background.work()
     desk.aof.cron()
-    assert desk.aof.trouble() == "No space left on device"
+    assert desk.aof.write_error_text() == "No space left on device"
     assert desk.aof.synced_bytes == 0
     desk.clock.advance_ms(1100)
     desk.aof.cron()
     desk.background.work()
     desk.aof.cron()
-    assert desk.aof.trouble() == "" and desk.aof.synced_bytes == len(desk.content())
+    assert desk.aof.write_error_text() == "" and desk.aof.synced_bytes == len(desk.content())
 
 
 def test_a_large_buffer_gives_its_memory_back() -> None:

@@ -135,7 +135,7 @@ def test_nothing_is_fed_counted_or_left_behind() -> None:
     assert tape.told == [] and engine.effects.waiting == []
     assert engine.effects.feeds == [tape]
     assert engine.commands.by_name[b"set"].calls == 0
-    assert (engine.clients, engine.loop_state.running, engine.waiting.rooms.clients) == ({}, None, {})
+    assert (engine.clients, engine.loop_state.running, engine.blocking.blocked_keys.clients) == ({}, None, {})
 
 
 class SavingBackend(SnapshotBackend):

@@ -10,7 +10,7 @@ from gossamer.rdb.conversion import Converter
 from gossamer.rdb.input import Input
 from gossamer.rdb.measure import Measurer
 from gossamer.rdb.memory_table import MemoryTable
-from gossamer.rdb.reader import Passer, Reader, Visitor
+from gossamer.rdb.reader import RawValueHandler, Reader, Visitor
 from gossamer.rdb.summary import Summary
 from gossamer.rdb.writer import Writer
 
@@ -24,12 +24,12 @@ def nothing(*_: object) -> None:
     pass
 
 
-def converter() -> Passer:
+def converter() -> RawValueHandler:
     writer = Writer(nothing, 10)
     return Converter(lambda database, key: writer, 10)
 
 
-WAYS: dict[str, Callable[[], Passer]] = {
+WAYS: dict[str, Callable[[], RawValueHandler]] = {
     "report": lambda: Measurer(Summary(0, b":", 20), False, False),
     "table": lambda: Measurer(MemoryTable(nothing, bytes), False, True),
     "conversion": converter,
@@ -62,10 +62,10 @@ def test_memory_does_not_grow_with_the_file(way: str) -> None:
         piece, rest = rest[:size], rest[size:]
         return piece
 
-    passer = WAYS[way]()
+    raw_handler = WAYS[way]()
     tracemalloc.start()
     try:
-        Reader(Input(b"", read), Visitor(), Limits(), False, passer).read_all()
+        Reader(Input(b"", read), Visitor(), Limits(), False, raw_handler).read_all()
         _, peak = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()

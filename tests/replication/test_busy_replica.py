@@ -23,7 +23,7 @@ from gossamer.engine.server_flags import (
     SERVER_TOO_FEW_REPLICAS,
 )
 from gossamer.replication.incoming_stream import IncomingStream
-from gossamer.replication.stream import Stream
+from gossamer.replication.stream import ReplicationStream
 from sim.replication.world import Node, World
 from support.engines import EngineClient, new_engine
 from support.scripted_primary import ScriptedPrimary, full_answer, stream_of
@@ -58,7 +58,7 @@ class InTrouble(EngineHooks):
 def streaming(hooks: EngineHooks) -> tuple[Engine, IncomingStream]:
     """A replica of an engine that has just been sent the stream."""
     engine = new_engine(ManualClock(), hooks=hooks)
-    stream = Stream(b"a" * 40)
+    stream = ReplicationStream(b"a" * 40)
     stream.open(100_000)
     arriving = IncomingStream(engine, stream)
     arriving.begin(b"10.0.0.1:6379", ClientTransport())

@@ -9,7 +9,7 @@ from gossamer.commands.table import WRITE
 from gossamer.datatypes.module_values import stored_types
 from gossamer.replication.probe import Probe
 from gossamer.replication.requirements import MODULE_TYPES, is_module_command
-from gossamer.replication.stream import Stream
+from gossamer.replication.stream import ReplicationStream
 from replication.test_packaged_peers import follow, info, start
 from support.engines import new_engine
 from support.servers import free_port, wait_until
@@ -185,7 +185,7 @@ def test_every_type_and_write_of_the_built_in_modules_has_a_requirement():
     ],
 )
 def test_options_have_requirements_and_data_with_their_names_has_none(write, required):
-    stream = Stream(b"a" * 40)
+    stream = ReplicationStream(b"a" * 40)
     stream.record_requirements(write.encode().split(), 7)
     assert stream.required == dict.fromkeys(required.encode().split(), 7)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from gossamer.engine.client import ClientTransport
 from gossamer.engine.interfaces import DurabilityBackend
 from gossamer.replication.incoming_stream import IncomingStream
-from gossamer.replication.stream import Stream
+from gossamer.replication.stream import ReplicationStream
 from support.engines import new_engine
 from support.wire import encode
 
@@ -30,7 +30,7 @@ class Disk(DurabilityBackend):
 def incoming(disk: Disk) -> IncomingStream:
     engine = new_engine()
     engine.backends.durability = disk
-    stream = Stream(b"a" * 40)
+    stream = ReplicationStream(b"a" * 40)
     stream.restart(b"a" * 40, 1000)
     stream.open(10_000)
     arriving = IncomingStream(engine, stream)

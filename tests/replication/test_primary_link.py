@@ -122,7 +122,7 @@ def test_an_answer_that_cannot_be_true_changes_nothing_but_the_connection(answer
 def test_nothing_goes_on_where_nothing_was() -> None:
     scene = Scene()
     scene.link.knows_history = False
-    scene.link.break_off("to ask anew")
+    scene.link.abort_link("to ask anew")
     scene.ask()
     assert b"$1\r\n?\r\n" in scene.backend.sent
     scene.link.receive(b"+CONTINUE " + OTHER + b"\r\n")
@@ -151,7 +151,7 @@ def test_a_snapshot_that_the_door_refuses_at_once_is_never_complete() -> None:
     scene = Scene()
 
     def refuse(size: int) -> None:
-        scene.link.break_off("no room")
+        scene.link.abort_link("no room")
 
     scene.backend.begin_snapshot = refuse  # type: ignore[method-assign]
     scene.link.receive(b"+FULLRESYNC " + OTHER + b" 0\r\n$0\r\n")

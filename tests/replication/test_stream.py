@@ -1,9 +1,9 @@
 """The stream says what redis-server says for the same writes, and its ids vouch only for true prefixes."""
 
-from gossamer.replication.stream import NO_ID, Stream
+from gossamer.replication.stream import NO_ID, ReplicationStream
 
 
-def told(stream: Stream) -> bytes:
+def told(stream: ReplicationStream) -> bytes:
     stream.seal()
     backlog = stream.backlog
     assert backlog is not None
@@ -11,7 +11,7 @@ def told(stream: Stream) -> bytes:
 
 
 def test_a_database_is_selected_once() -> None:
-    stream = Stream(b"a" * 40)
+    stream = ReplicationStream(b"a" * 40)
     stream.open(1000)
     stream.feed(0, [b"SET", b"k", b"v"])
     stream.feed(0, [b"DEL", b"k"])
@@ -23,7 +23,7 @@ def test_a_database_is_selected_once() -> None:
 
 
 def test_offsets_count_every_byte_also_those_not_sealed() -> None:
-    stream = Stream(b"a" * 40)
+    stream = ReplicationStream(b"a" * 40)
     stream.open(1000)
     stream.feed_ping()
     assert stream.offset() == 14
@@ -37,7 +37,7 @@ def test_offsets_count_every_byte_also_those_not_sealed() -> None:
 
 
 def test_a_promoted_history_vouches_for_its_past_and_no_more() -> None:
-    stream = Stream(b"a" * 40)
+    stream = ReplicationStream(b"a" * 40)
     stream.open(1000)
     stream.feed_ping()
     stream.promote(b"b" * 40)

@@ -17,7 +17,7 @@ from gossamer.server.process.process import (
 
 
 @pytest.fixture(autouse=True)
-def surroundings(monkeypatch):
+def environment(monkeypatch):
     monkeypatch.delenv("UPSTART_JOB", raising=False)
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
 

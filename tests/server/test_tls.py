@@ -9,8 +9,8 @@ import pytest
 
 from gossamer.base.compat import REDIS_72
 from gossamer.config.config import Config
+from gossamer.server.network.acceptor import wants_tls
 from gossamer.server.network.connection import TlsError
-from gossamer.server.network.reception import wants_tls
 from gossamer.server.network.tls import client_context, server_context
 from gossamer.server.network.tls_transport import TlsTransport
 from support.certificates import make_certificates

@@ -36,15 +36,15 @@ class ShardWriter(SteadyWriter):
         batch: int = 1,
         waits: bool = False,
         machine: Machine | None = None,
-        patience_s: float = 10.0,
+        wait_limit_s: float = 10.0,
     ) -> None:
         super().__init__(f"{{{tag_of(slot)}}}numbers{next(NUMBERS)}", rate, batch, waits, machine)
         self.places = list(places)
-        self.patience_s = patience_s
+        self.wait_limit_s = wait_limit_s
 
     def connect(self) -> WireClient:
         self.place = self.places[0]
-        return WireClient(self.place[1], self.place[0], timeout_s=self.patience_s)
+        return WireClient(self.place[1], self.place[0], timeout_s=self.wait_limit_s)
 
     def turn_to_next(self, refusal: bytes) -> None:
         words = refusal.split()

@@ -220,7 +220,7 @@ class Stand(ClusterBackend):
     def promote(self) -> None:
         self.follows = False
 
-    def follows_somebody(self) -> bool:
+    def has_primary(self) -> bool:
         return self.follows
 
     def offset(self) -> int:

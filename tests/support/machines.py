@@ -16,7 +16,7 @@ from support.steady_writer import SteadyWriter
 from support.wire import WireClient
 
 SERVER_PORT: Final = 6379
-PATIENCE_S: Final = 0.4  # of a client, for an answer
+WAIT_LIMIT_S: Final = 0.4  # of a client, for an answer
 WRITES_A_SECOND: Final = 250.0  # of a client
 SETTLED_WITHIN_S: Final = 90.0
 OPEN_TO_ALL: Final = ("--bind", "0.0.0.0", "--protected-mode", "no")

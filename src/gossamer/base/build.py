@@ -185,7 +185,7 @@ FAST_MODULES: Final = (
     "gossamer.server.loop",
     "gossamer.server.network.outgoing",
     "gossamer.server.network.poller",
-    "gossamer.server.network.reception",
+    "gossamer.server.network.acceptor",
     "gossamer.server.network.tls_transport",
 )
 

@@ -8,13 +8,15 @@ from gossamer.cli.connection import DISCOVERY, TARGET_HELP, target_of
 from gossamer.cli.options import YES, Arguments, Option, flag
 from gossamer.cli.session import JSON, WAIT, options_of, run_session
 from gossamer.cli.subcommand import Subcommand, Writes
-from gossamer.ops.admin.failover import COMMANDS, Wish, run_failover
+from gossamer.ops.admin.failover import COMMANDS, FailoverRequest, run_failover
 from gossamer.ops.common.targets import parse_address
 
 
 def failover(arguments: Arguments) -> int:
     target = target_of(arguments, arguments.target, writes=True)
-    wish = Wish(parse_address(arguments.to) if arguments.to else None, arguments.step_down, arguments.force)
+    wish = FailoverRequest(
+        parse_address(arguments.to) if arguments.to else None, arguments.step_down, arguments.force
+    )
     return run_session(options_of(arguments), lambda session: run_failover(session, target, wish))
 
 

@@ -96,7 +96,7 @@ def report(arguments: Arguments) -> None:
     from gossamer.ops.common.progress import Progress
     from gossamer.ops.files import rdb_tool
     from gossamer.ops.files.rdb_report import SHOWN_BY_DEFAULT
-    from gossamer.ops.files.rdb_summary import Wish
+    from gossamer.ops.files.rdb_summary import ReportRequest
 
     sources = find(arguments, arguments.sources)
     for path in filter(os.path.exists, filter(None, (arguments.file, arguments.html))):
@@ -105,14 +105,14 @@ def report(arguments: Arguments) -> None:
     progress = Progress(sys.stderr, arguments.progress)
     selection = selection_of(arguments)
     if arguments.command is None:
-        wish = Wish(selection, os.fsencode(arguments.separators), arguments.top, arguments.sizes_of)
+        wish = ReportRequest(selection, os.fsencode(arguments.separators), arguments.top, arguments.sizes_of)
         shown = arguments.by or SHOWN_BY_DEFAULT
         rdb_tool.report(sources, wish, shown, arguments.json, arguments.html, progress, arguments.jobs)
         return
     for name, command in ONLY_FOR_COMMAND.items():
         if name in arguments.given and arguments.command != command:
             arguments.warn(f"{name} has no effect without -c {command}")
-    text = rdb_tool.TextWish(
+    text = rdb_tool.TextRequest(
         arguments.command,
         selection,
         arguments.escape,

@@ -31,7 +31,7 @@ from gossamer.cluster.wire import (
 )
 
 LATE_MS: Final = 200  # two ticks
-STANDSTILL_MIN_MS: Final = 500  # node-timeout may be shorter than the time between two ticks
+STALL_MIN_MS: Final = 500  # node-timeout may be shorter than the time between two ticks
 
 
 @final
@@ -121,7 +121,7 @@ class Core:
         """
         stood_ms: i64 = now_ms - self.now_ms
         self.now_ms = now_ms
-        if stood_ms <= max(self.state.settings.node_timeout_ms, STANDSTILL_MIN_MS):
+        if stood_ms <= max(self.state.settings.node_timeout_ms, STALL_MIN_MS):
             self.late_ms = max(self.late_ms, stood_ms - LATE_MS)
             return True
         self.log(LOG_WARNING, b"This node stood still for %d milliseconds." % stood_ms)

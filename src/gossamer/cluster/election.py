@@ -149,7 +149,7 @@ def advance(core: Core) -> None:
         ask_for_votes(core)
     elif has_won(core):
         win(core)
-    elif core.pace.asks_again and core.now_ms - election.start_ms > patience_ms(core):
+    elif core.pace.asks_again and core.now_ms - election.start_ms > retry_timeout_ms(core):
         begin(core, election.tries + 1)
     else:
         explain(core, NEEDS_VOTES)
@@ -164,7 +164,7 @@ def has_won(core: Core) -> bool:
     return i64(len(votes)) >= failure.majority(core)
 
 
-def patience_ms(core: Core) -> i64:
+def retry_timeout_ms(core: Core) -> i64:
     """How long to wait for votes before asking again, in a new epoch: longer each time.
 
     If two replicas ask at the same moment, each may get half of the votes, or the later epoch gets them all.
@@ -231,8 +231,8 @@ def explain(core: Core, reason: bytes) -> None:
         return
     election.logged_reason = reason
     primary = core.state.myself.primary
-    patience_ms: i64 = core.state.settings.node_timeout_ms + 5000
-    if primary is not None and primary.is_failed() and core.now_ms - primary.failed_ms < patience_ms:
+    retry_timeout_ms: i64 = core.state.settings.node_timeout_ms + 5000
+    if primary is not None and primary.is_failed() and core.now_ms - primary.failed_ms < retry_timeout_ms:
         return
     election.logged_ms = core.now_ms
     core.log(LOG_WARNING, b"Currently unable to failover: " + reason)

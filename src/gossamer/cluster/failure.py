@@ -47,7 +47,7 @@ def watch(core: Core, node: Node) -> None:
         core.suspect_entries = b""
         core.new_suspects.append(node)
         core.look_at_state = True
-        judge(core, node)
+        update_failure_flags(core, node)
 
 
 def report_ms(core: Core) -> i64:
@@ -67,7 +67,7 @@ def drop_old_reports(core: Core, node: Node) -> None:
         node.reports.drop_older(core.now_ms, report_ms(core))
 
 
-def judge(core: Core, node: Node) -> None:
+def update_failure_flags(core: Core, node: Node) -> None:
     """Mark a suspect as failed if most primaries with slots do not reach it."""
     if node.flags & PFAIL == 0 or node.flags & FAILED:
         return

@@ -252,7 +252,7 @@ def read_report(core: Core, node: Node, sender: Node, is_suspect: bool) -> None:
     if is_suspect:
         if failure.add_report(core, node, sender):
             record_report(core, b"Node %b reported node %b as not reachable.", sender, node)
-        failure.judge(core, node)
+        failure.update_failure_flags(core, node)
     elif node.reports is not None and node.reports.drop(sender.number):
         record_report(core, b"Node %b reported node %b is back online.", sender, node)
 

@@ -71,7 +71,7 @@ class ClusterBackend:
         """Be a primary, with the data that is here."""
         raise NotImplementedError
 
-    def follows_somebody(self) -> bool:
+    def has_primary(self) -> bool:
         """Whether replication has been told which server to follow."""
         raise NotImplementedError
 
@@ -142,7 +142,7 @@ class ClusterBackend:
         """Save which slots' keys still arrive: after a crash this node deletes them. Raises OSError."""
 
     def handovers_changed(self) -> None:
-        """`State.handovers` or `State.unheard` has changed: writes that waited may be able to run."""
+        """`State.handovers` or `State.unconfirmed` has changed: writes that waited may be able to run."""
 
     def empty_data(self) -> None:
         """Forget the whole data set."""

@@ -31,7 +31,7 @@ from gossamer.cluster import (
 )
 from gossamer.cluster.core import Core
 from gossamer.cluster.interfaces import ClusterBackend
-from gossamer.cluster.migration import handover, unheard
+from gossamer.cluster.migration import handover, unconfirmed
 from gossamer.cluster.nodes import Link, Node, State
 from gossamer.cluster.wire import (
     AUTH_ACK,
@@ -88,17 +88,17 @@ class Cluster:
         self.ticks += 1
         left_keys.forget_emptied(core, self.ticks)
         stepping_down.look_at_data(core)
-        unheard.advance(core)
+        unconfirmed.advance(core)
         handover.advance(core, True)
         if self.ticks % TICKS_A_SECOND == 0:
             core.suspect_entries = b""
             self.ping_oldest()
-        self.look_after_all()
+        self.check_all_nodes()
         core.late_ms = 0
         myself = self.state.myself
         primary = myself.primary
         if myself.is_replica() and primary is not None and primary.has_address() and primary.port:
-            if not core.backend.follows_somebody():
+            if not core.backend.has_primary():
                 core.backend.follow(primary.ip, primary.port)
         roles.leave_replica(core)
         manual_failover.advance(core)
@@ -124,7 +124,7 @@ class Cluster:
         if core.unsaved:
             core.save()
 
-    def look_after_all(self) -> None:
+    def check_all_nodes(self) -> None:
         """PING, connect to and suspect nodes; drop those that did not finish their handshake in time."""
         core = self.core
         handshake_ms: i64 = membership.handshake_ms(core)
@@ -374,7 +374,7 @@ class Cluster:
             node.pong_received_ms = core.now_ms
             node.ping_sent_ms = 0
             failure.on_answer(core, node)
-            unheard.on_answer(core, message, node)
+            unconfirmed.on_answer(core, message, node)
         if sender is not None:
             handover.on_heartbeat(core, link, message, sender)
 

@@ -224,7 +224,7 @@ def ranges_of(slots: list[int]) -> list[tuple[int, int]]:
 
 
 @final
-class UnheardClaim:
+class UnconfirmedClaim:
     """Slots that this node has taken, while their sources may not know it (unheard.py)."""
 
     def __init__(self, former_epoch: i64) -> None:
@@ -255,7 +255,7 @@ class State:
         self.migrating: dict[i64, Node] = {}
         self.importing: dict[i64, Node] = {}
         self.forgotten: dict[bytes, i64] = {}  # ids that gossip may not bring back, and until when
-        self.unheard: UnheardClaim | None = None
+        self.unconfirmed: UnconfirmedClaim | None = None
         self.handovers: dict[bytes, Handover] = {}  # by name; a replica has its primary's
         self.imported: dict[bytes, set[int]] = {}  # imported.py: slots, by the id of who may still claim them
         self.current_epoch: i64 = 0
@@ -393,16 +393,16 @@ class State:
 
     def is_in_doubt(self) -> bool:
         """Whether this node has started with a claim that it may have to give up."""
-        return self.unheard is not None and self.unheard.in_doubt
+        return self.unconfirmed is not None and self.unconfirmed.in_doubt
 
     def without_doubted(self, bitmap: bytes) -> bytes:
         """These slots, less those of a claim in doubt."""
-        claim = self.unheard
+        claim = self.unconfirmed
         return without(bitmap, claim.slots) if claim is not None and claim.in_doubt else bitmap
 
     def epoch_of(self, node: Node) -> i64:
         """The config epoch that counts for a node: not yet that of a claim in doubt."""
-        claim = self.unheard
+        claim = self.unconfirmed
         if claim is not None and claim.hides_epoch and node is self.myself:
             return claim.former_epoch
         return node.config_epoch

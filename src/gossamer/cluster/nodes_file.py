@@ -28,7 +28,7 @@ from gossamer.base.numbers import is_int64, to_int64
 from gossamer.base.quoting import split_arguments
 from gossamer.cluster.membership import is_node_id
 from gossamer.cluster.migration.record import FENCED, OFFERED, read_bitmap, read_record
-from gossamer.cluster.nodes import BUS_PORT_DISTANCE, Node, State, UnheardClaim, bitmap_of, ranges_in
+from gossamer.cluster.nodes import BUS_PORT_DISTANCE, Node, State, UnconfirmedClaim, bitmap_of, ranges_in
 from gossamer.cluster.wire import (
     EPOCH_MAX,
     FAILED,
@@ -144,7 +144,7 @@ def file_text(state: State) -> bytes:
             lines[-1] += b" replaced-%b %d" % (node.node_id, node.replaced_epoch)
     for first, last in ranges_in(bitmap_of([int(slot) for slot in state.not_claimed])):
         lines[-1] += b" unclaimed-%d %d" % (first, last)
-    claim = state.unheard
+    claim = state.unconfirmed
     if claim is not None:
         words = [b"%d" % claim.former_epoch, claim.slots.hex().encode(), *sorted(claim.sources)]
         lines[-1] += b" unheardClaim " + b",".join(words)
@@ -212,7 +212,7 @@ def read_migration(state: State, name: bytes, value: bytes, number: int) -> None
     if name == b"unheardClaim":
         claim = claim_of(value, number)
         claim.replicas = list(state.myself.replicas)
-        state.unheard = claim
+        state.unconfirmed = claim
     elif name == b"handover":
         record = read_record(value)
         if record is None:
@@ -228,12 +228,12 @@ def read_migration(state: State, name: bytes, value: bytes, number: int) -> None
         state.imported[node_id] = set(slots_of(bitmap))
 
 
-def claim_of(text: bytes, number: int) -> UnheardClaim:
+def claim_of(text: bytes, number: int) -> UnconfirmedClaim:
     """A claim that was unheard when this node ended: it is in doubt now."""
     words = text.split(b",")
     if len(words) < 3 or not read_bitmap(words[1]):
         raise damaged(number, "a claim that is none")
-    claim = UnheardClaim(epoch_of(words[0], number))
+    claim = UnconfirmedClaim(epoch_of(words[0], number))
     claim.slots = read_bitmap(words[1])
     claim.sources = set(words[2:])
     claim.in_doubt = True

@@ -39,14 +39,14 @@ def look(core: Core) -> None:
         most = max(most, working)
     if orphan is None or most < 2 or not state.is_ok or not state.settings.allow_replica_migration:
         return
-    if core.now_ms - orphan.orphaned_ms <= ORPHAN_MS or not can_spare_me(core, most):
+    if core.now_ms - orphan.orphaned_ms <= ORPHAN_MS or not should_migrate(core, most):
         return
     core.log(LOG_WARNING, b"Migrating to orphaned master %b" % orphan.node_id)
     assert myself.primary is not orphan
     roles.follow(core, orphan)
 
 
-def can_spare_me(core: Core, most: i64) -> bool:
+def should_migrate(core: Core, most: i64) -> bool:
     """Whether this replica is the one that moves, and enough stay."""
     state = core.state
     myself = state.myself

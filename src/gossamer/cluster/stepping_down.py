@@ -64,6 +64,6 @@ def look_at_data(core: Core) -> None:
         core.look_at_state = True
         if lacks:
             core.log(LOG_WARNING, b"My replicas may have more data than I: one of them should take over.")
-    patience_ms: i64 = core.state.settings.manual_failover_ms + MARGIN_MS
-    if lacks and (core.asked_ms == 0 or core.now_ms - core.asked_ms > patience_ms) and ask(core, True):
+    retry_timeout_ms: i64 = core.state.settings.manual_failover_ms + MARGIN_MS
+    if lacks and (core.asked_ms == 0 or core.now_ms - core.asked_ms > retry_timeout_ms) and ask(core, True):
         core.asked_ms = core.now_ms

@@ -124,7 +124,7 @@ def restore(session: Session, argv: list[bytes]) -> None:
         raise CommandError(BAD_TTL)
     if not is_accepted(argv[3], session.limits, session.state.is_replaying()):
         raise CommandError(BAD_VERSION_OR_CHECKSUM)
-    deep = session.distrusts_payloads()
+    deep = session.sanitizes_payloads()
     if deep and argv[3][0] >= TYPE_HASH_ZIPMAP:
         session.state.payloads_sanitized += 1
     try:

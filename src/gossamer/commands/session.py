@@ -148,7 +148,7 @@ class Session:
         """Whether the running request may read keys that are not among its arguments (SORT BY, GET)."""
         return True
 
-    def distrusts_payloads(self) -> bool:
+    def sanitizes_payloads(self) -> bool:
         """Whether packed values from this client are searched for faults that only a hostile sender makes."""
         return self.limits.sanitize_dump_payload != SANITIZE_NOBODY
 

@@ -288,7 +288,7 @@ def read_streams(session: Session, argv: list[bytes], grouped: bool) -> None:
         reply.null_array()
 
 
-def has_news(session: Session, stream: Stream, stream_id: bytes) -> bool:
+def has_new_entries(session: Session, stream: Stream, stream_id: bytes) -> bool:
     """Whether there are entries beyond the id."""
     if session.ready_key is not None:
         return stream.last_id > stream_id  # Redis 7.0: even if these entries are deleted again
@@ -301,7 +301,7 @@ def serve(session: Session, each: Wanted, stream: Stream, options: ReadOptions) 
     entries = BytesWriter()
     count: i64
     if group is None:
-        if not has_news(session, stream, each.stream_id):
+        if not has_new_entries(session, stream, each.stream_id):
             return None
         count = stream.write_range(
             entries, next_id(each.stream_id), ID_MAX, options.count, False, None, session.reply
@@ -314,7 +314,7 @@ def serve(session: Session, each: Wanted, stream: Stream, options: ReadOptions) 
         consumer = find_consumer(session, each.key, group, options)
     claims: bool = reads_news and options.min_idle_ms >= 0
     claimable = find_claimable(session, stream, group, options) if claims else _NO_IDS
-    if reads_news and not claimable and not has_news(session, stream, group.last_id):
+    if reads_news and not claimable and not has_new_entries(session, stream, group.last_id):
         if group.next_number > consumers_before:
             propagate_idle_consumer(session, each.key, options)
         session.db.store(each.key, stream)
@@ -325,8 +325,10 @@ def serve(session: Session, each: Wanted, stream: Stream, options: ReadOptions) 
         for stream_id in claimable:
             claim_entry(session, each, consumer, options, stream_id, entries)
         count = len(claimable)
-        if count == 0 or (count != options.count and has_news(session, stream, group.last_id)):
-            count += read_news(session, each, consumer, options, max(options.count - count, 0), entries)
+        if count == 0 or (count != options.count and has_new_entries(session, stream, group.last_id)):
+            count += read_new_entries(
+                session, each, consumer, options, max(options.count - count, 0), entries
+            )
     else:
         count = read_history(
             session, stream, group, consumer, next_id(each.stream_id), options.count, entries
@@ -426,7 +428,7 @@ def find_consumer(session: Session, key: bytes, group: ConsumerGroup, options: R
     return consumer
 
 
-def read_news(
+def read_new_entries(
     session: Session,
     each: Wanted,
     consumer: Consumer,

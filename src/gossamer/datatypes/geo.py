@@ -37,9 +37,9 @@ _ALPHABET: Final = b"0123456789bcdefghjkmnpqrstuvwxyz"
 _GEOHASH_LATITUDE_MAX: Final = 90.0
 _NO_CELL: Final = 1 << 40  # beyond every cell that a score can name
 # A shape's reach is estimated. A place that lies beyond it by this margin needs no exact distance.
-_FACTOR_OF_DOUBT: Final = 1.000001
-_ANGLE_OF_DOUBT: Final = 0.000001
-_DEGREES_OF_DOUBT: Final = 0.0000001
+_FACTOR_TOLERANCE: Final = 1.000001
+_ANGLE_TOLERANCE: Final = 0.000001
+_DEGREES_TOLERANCE: Final = 0.0000001
 
 
 # -- cells ----------------------------------------------------------------------------------------------------
@@ -234,17 +234,17 @@ class Shape:
         """Find roughly how far the shape reaches; for places near its edge the exact distance decides."""
         self.latitude_cosine = math.cos(self.latitude * _DEGREE)
         half_m = self.unit_m * (self.height / 2.0 if self.is_box else self.radius)
-        angle = half_m * _FACTOR_OF_DOUBT / EARTH_RADIUS_M
-        limit = math.pi / 2.0 - abs(self.latitude) * _DEGREE - _ANGLE_OF_DOUBT
+        angle = half_m * _FACTOR_TOLERANCE / EARTH_RADIUS_M
+        limit = math.pi / 2.0 - abs(self.latitude) * _DEGREE - _ANGLE_TOLERANCE
         self.west = self.south = 0
         self.east = self.north = _NO_CELL
         if angle < limit and not self.vertices:
-            reach = angle / _DEGREE + _DEGREES_OF_DOUBT
+            reach = angle / _DEGREE + _DEGREES_TOLERANCE
             self.south = lowest_cell(self.latitude - reach, LATITUDE_MAX)
             self.north = highest_cell(self.latitude + reach, LATITUDE_MAX)
             if not self.is_box:
                 along = math.asin(math.sin(angle) / self.latitude_cosine)
-                reach = along * _FACTOR_OF_DOUBT / _DEGREE + _DEGREES_OF_DOUBT
+                reach = along * _FACTOR_TOLERANCE / _DEGREE + _DEGREES_TOLERANCE
                 if (
                     abs(self.longitude) + reach < LONGITUDE_MAX
                 ):  # else the shape goes on at the other end of the grid
@@ -280,7 +280,7 @@ class Shape:
             return True
         radius_m = self.radius * self.unit_m
         root = root_from(self.longitude, self.latitude, self.latitude_cosine, longitude, latitude)
-        if root * _DIAMETER_M > radius_m * _FACTOR_OF_DOUBT:
+        if root * _DIAMETER_M > radius_m * _FACTOR_TOLERANCE:
             return False  # no chord is longer than its arc
         self.distance_m = arc(root) if root >= 0.0 else latitude_distance(self.latitude, latitude)
         return not self.distance_m > radius_m

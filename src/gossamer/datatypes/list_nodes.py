@@ -18,7 +18,7 @@ ENTRY_OVERHEAD_BYTES: Final = 8  # what a new entry is expected to take beside i
 LISTPACK_OVERHEAD_BYTES: Final = 7
 ZIPLIST_OVERHEAD_BYTES: Final = 11
 
-# What CPython takes: a Node with its slot in `nodes` and the header of its bytes; an open element; the rest.
+# What CPython takes: a QuicklistNode with its slot in `nodes` and the header of its bytes; an open element; the rest.
 NODE_BYTES: Final = 64 + 8 + 48
 OPEN_ELEMENT_BYTES: Final = 8 + 48
 QUICKLIST_BYTES: Final = 96 + 3 * 72
@@ -51,7 +51,7 @@ def exceeds(limits: Limits, size: i64, count: i64) -> bool:
 
 @final
 @mypyc_attr(acyclic=True)
-class Node:
+class QuicklistNode:
     """Neighbouring elements; `count` and `size` (as a whole listpack) include those that stand open."""
 
     def __init__(self, data: bytes, count: i64, size: i64, raw: bool) -> None:
@@ -72,12 +72,12 @@ def most_open(length: i64, size: i64) -> i64:
     return min(max(most, i64(OPEN_MIN)), i64(OPEN_MAX))
 
 
-def packed_node(lp: bytes) -> Node:
-    return Node(lp, listpack.count(lp), len(lp), False)
+def packed_node(lp: bytes) -> QuicklistNode:
+    return QuicklistNode(lp, listpack.count(lp), len(lp), False)
 
 
-def raw_node(element: bytes) -> Node:
-    return Node(element, 1, len(element), True)
+def raw_node(element: bytes) -> QuicklistNode:
+    return QuicklistNode(element, 1, len(element), True)
 
 
 def copies(elements: list[bytes]) -> list[bytes]:

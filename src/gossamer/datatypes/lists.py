@@ -18,7 +18,14 @@ from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
-from gossamer.datatypes.list_nodes import Node, exceeds, limit_bytes, limit_count, packed_node, raw_node
+from gossamer.datatypes.list_nodes import (
+    QuicklistNode,
+    exceeds,
+    limit_bytes,
+    limit_count,
+    packed_node,
+    raw_node,
+)
 from gossamer.datatypes.listpack_replies import write_run
 from gossamer.datatypes.quicklist import Quicklist
 from gossamer.datatypes.value import BYTES_OVERHEAD, KIND_LIST_LISTPACK, KIND_OBJECT, OBJECT_BYTES, Value
@@ -181,7 +188,7 @@ class List(Value):
             self.lp = node.data
             self.quick = None
 
-    def fits_listpack(self, node: Node, divisor: i64) -> bool:
+    def fits_listpack(self, node: QuicklistNode, divisor: i64) -> bool:
         """Whether the only node is small enough, by the limit over `divisor`, to be reported as a listpack."""
         most_bytes: i64 = limit_bytes(self.limits)
         if most_bytes >= 0:
@@ -265,7 +272,7 @@ class List(Value):
         quick = self.quick
         return listpack.entries(self.lp) if quick is None else quick.elements()
 
-    def sealed_nodes(self) -> list[Node]:
+    def sealed_nodes(self) -> list[QuicklistNode]:
         """The nodes, with no element open; the packed form gives one. The caller must not change them."""
         quick = self.quick
         if quick is None:

@@ -10,7 +10,7 @@ from mypy_extensions import i64
 from gossamer.base.intrinsics import cut, detached
 from gossamer.datatypes.buckets import (
     DIRECTORY_SLOT_BYTES,
-    META_OUTSIDE,
+    META_OVERFLOW,
     entry_bytes,
     key_start,
     reference_before,
@@ -38,8 +38,8 @@ def items_in(table: PackedTable, index: i64, flat: list[bytes]) -> None:
         entry: i64 = end - entry_bytes(bucket, slot)
         meta: i64 = bucket[entry + 1]
         flat.append(table.key_at(bucket, entry))
-        if meta & META_OUTSIDE:
-            flat.append(table.outside_payload(meta, reference_before(bucket, end)))
+        if meta & META_OVERFLOW:
+            flat.append(table.overflow_payload(meta, reference_before(bucket, end)))
         else:
             flat.append(cut(bucket, key_start(bucket, entry, table.extra) + bucket[entry], end))
         end = entry

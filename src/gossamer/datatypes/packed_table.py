@@ -1,7 +1,7 @@
 """A hash table of byte keys in packed buckets that grows one bucket at a time.
 
 It owns the entries of a database, of a large hash, set and the dictionary of a sorted set. It knows nothing of what a
-payload means. A short payload is in its bucket (buckets.py), a long one is an object (outside.py); a database keeps
+payload means. A short payload is in its bucket (buckets.py), a long one is an object (overflow.py); a database keeps
 those in between in an arena (arena.py).
 
 The number of buckets follows linear hashing: bucket `split` is the next to be divided, a key belongs to
@@ -46,7 +46,7 @@ from gossamer.datatypes.buckets import (
     META_KEY_OBJECT,
     META_KIND,
     META_OBJECT,
-    META_OUTSIDE,
+    META_OVERFLOW,
     REFERENCE_BYTES,
     TAG_SHIFT,
     entry_bytes,
@@ -55,7 +55,7 @@ from gossamer.datatypes.buckets import (
     reference_before,
     reference_bytes,
 )
-from gossamer.datatypes.outside import OUTSIDE_BYTES, SLOT_BYTES, Outside, held_bytes
+from gossamer.datatypes.overflow import OVERFLOW_BYTES, SLOT_BYTES, OverflowStore, held_bytes
 from gossamer.datatypes.value import KIND_LAST_STRING, heap_bytes, in_heap
 
 ENTRIES_PER_BUCKET: Final = 8
@@ -69,7 +69,7 @@ ARENA_COLLECTION_MAX_BYTES: Final[i64] = 1023 if compiled() else VALUE_MAX_BYTES
 ACCESS_BYTES: Final = 3  # the extra bytes of a database's table; other tables have none
 NEVER: Final = i64(0x7FFFFFFFFFFFFFFF)
 EMPTY_BYTES: Final = 384  # of a table without entries: the object, its list, one bucket
-_NO_OUTSIDE: Final = Outside()  # of every table that has nothing outside; never filled
+_NO_OVERFLOW: Final = OverflowStore()  # of every table that has nothing outside; never filled
 
 
 @final
@@ -87,7 +87,7 @@ class PackedTable:
         self.buckets: list[bytes] = [b""]
         self.mask: i64 = 0
         self.split: i64 = 0
-        self.outside: Outside = _NO_OUTSIDE
+        self.overflow: OverflowStore = _NO_OVERFLOW
         self.arena: Arena | None = None  # made when it is needed
         self.earliest: vec[i64] = vec[i64]()
         self.earliest_of_all: i64 = NEVER  # at most the smallest of earliest, unless a sweep is under way
@@ -174,19 +174,19 @@ class PackedTable:
 
     def found_payload(self) -> bytes:
         """The payload of the entry found last, which must be bytes."""
-        if self.at_meta & META_OUTSIDE:
-            return self.outside_payload(self.at_meta, self.found_reference())
+        if self.at_meta & META_OVERFLOW:
+            return self.overflow_payload(self.at_meta, self.found_reference())
         return cut(self.buckets[self.at_bucket], self.at_payload, self.at_end)
 
-    def outside_payload(self, meta: i64, reference: i64) -> bytes:
-        return self.own_arena().get(reference) if meta & META_ARENA else self.outside.string(reference)
+    def overflow_payload(self, meta: i64, reference: i64) -> bytes:
+        return self.own_arena().get(reference) if meta & META_ARENA else self.overflow.string(reference)
 
     def found_length(self) -> i64:
         """len(found_payload()), without the copy."""
         if self.at_meta & META_ARENA:
             return self.own_arena().length(self.found_reference())
         if self.at_meta & META_OBJECT:
-            return self.outside.length(self.found_reference())
+            return self.overflow.length(self.found_reference())
         return self.at_end - self.at_payload
 
     def found_part(self, start: i64, stop: i64) -> bytes:
@@ -197,7 +197,7 @@ class PackedTable:
         if self.at_meta & META_ARENA:
             return self.own_arena().part(self.found_reference(), start, stop)
         if self.at_meta & META_OBJECT:
-            return cut(self.outside.strings[self.found_reference()], start, stop)
+            return cut(self.overflow.strings[self.found_reference()], start, stop)
         return cut(self.buckets[self.at_bucket], self.at_payload + start, self.at_payload + stop)
 
     def write_found(self, out: BytesWriter) -> None:
@@ -205,13 +205,13 @@ class PackedTable:
         if self.at_meta & META_ARENA:
             self.own_arena().write(self.found_reference(), out)
         elif self.at_meta & META_OBJECT:
-            self.outside.write(self.found_reference(), out)
+            self.overflow.write(self.found_reference(), out)
         else:
             write_span(out, self.buckets[self.at_bucket], self.at_payload, self.at_end)
 
     def found_object(self) -> object:
         """The object of the entry found last, whose meta has META_OBJECT."""
-        return self.outside.objects[self.found_reference()]
+        return self.overflow.objects[self.found_reference()]
 
     def get(self, key: bytes) -> bytes | None:
         """The payload of `key`."""
@@ -261,7 +261,7 @@ class PackedTable:
             key_bytes = REFERENCE_BYTES
             meta |= META_KEY_OBJECT
         head_bytes: i64 = ENTRY_HEAD_BYTES + self.extra
-        length: i64 = head_bytes + key_bytes + (REFERENCE_BYTES if meta & META_OUTSIDE else len(payload))
+        length: i64 = head_bytes + key_bytes + (REFERENCE_BYTES if meta & META_OVERFLOW else len(payload))
         if expire_ms != 0:
             meta |= META_EXPIRE
             length += EXPIRE_BYTES
@@ -273,7 +273,7 @@ class PackedTable:
             self.expires_count += 1
             self.record_expire(index, expire_ms)
         out.write(key)
-        if meta & META_OUTSIDE:
+        if meta & META_OVERFLOW:
             write_number(out, REFERENCE_BYTES, reference)
         else:
             out.write(payload)
@@ -289,7 +289,7 @@ class PackedTable:
         if where & self.at_meta & META_ARENA:
             self.bytes_used += self.own_arena().replace(self.found_reference(), payload)
         elif where & self.at_meta:
-            self.bytes_used += self.outside.replace(self.found_reference(), payload)
+            self.bytes_used += self.overflow.replace(self.found_reference(), payload)
         elif where:
             self.set_found_reference(self.keep(where, payload))
         else:
@@ -387,7 +387,7 @@ class PackedTable:
         self.buckets = [b""]
         self.mask = 0
         self.split = 0
-        self.outside = _NO_OUTSIDE
+        self.overflow = _NO_OVERFLOW
         self.arena = None
         self.earliest = vec[i64]()
         self.earliest_of_all = NEVER
@@ -413,8 +413,8 @@ class PackedTable:
 
     def add_blocks(self, lists: list[list[Any]]) -> None:
         lists.append(self.buckets)
-        if self.outside.count > 0:
-            lists.append(self.outside.objects)
+        if self.overflow.count > 0:
+            lists.append(self.overflow.objects)
 
     def hand_over(self, lists: list[list[Any]]) -> None:
         """Append the long lists of the table, and become empty: the lists are then freed piece by piece."""
@@ -437,18 +437,18 @@ class PackedTable:
         return self.own_arena().add(payload)
 
     def hold(self, held: object) -> i64:
-        if self.outside is _NO_OUTSIDE:
-            self.outside = Outside()
-            self.bytes_used += OUTSIDE_BYTES
+        if self.overflow is _NO_OVERFLOW:
+            self.overflow = OverflowStore()
+            self.bytes_used += OVERFLOW_BYTES
         self.bytes_used += held_bytes(held)
-        return self.outside.add(held)
+        return self.overflow.add(held)
 
     def release(self, number: i64) -> None:
-        self.bytes_used -= held_bytes(self.outside.objects[number])
-        self.outside.remove(number)
-        if self.outside.count == 0:
-            self.outside = _NO_OUTSIDE
-            self.bytes_used -= OUTSIDE_BYTES
+        self.bytes_used -= held_bytes(self.overflow.objects[number])
+        self.overflow.remove(number)
+        if self.overflow.count == 0:
+            self.overflow = _NO_OVERFLOW
+            self.bytes_used -= OVERFLOW_BYTES
 
     def release_payload(self) -> None:
         if self.at_meta & META_ARENA:
@@ -473,7 +473,7 @@ class PackedTable:
         """The key of the entry at that offset of a bucket."""
         start = key_start(bucket, entry, self.extra)
         if bucket[entry + 1] & META_KEY_OBJECT:
-            return self.outside.string(load(bucket, start, REFERENCE_BYTES))
+            return self.overflow.string(load(bucket, start, REFERENCE_BYTES))
         return cut(bucket, start, start + bucket[entry])
 
     def grow(self) -> None:

@@ -32,7 +32,7 @@ from gossamer.datatypes.list_nodes import (
     QUICKLIST_BYTES,
     SAFETY_LIMIT_BYTES,
     ZIPLIST_OVERHEAD_BYTES,
-    Node,
+    QuicklistNode,
     copies,
     limit_bytes,
     limit_count,
@@ -44,7 +44,7 @@ from gossamer.datatypes.listpack_replies import write_bulk, write_run
 from gossamer.resp.writer import ReplyWriter
 
 PREFETCHED_BYTES: Final = 192  # of an open element, with the header of its object
-_ROOM: Final = Node(b"", 0, 0, False)  # fills nodes[:first]; never read
+_ROOM: Final = QuicklistNode(b"", 0, 0, False)  # fills nodes[:first]; never read
 
 
 @final
@@ -61,7 +61,7 @@ class Quicklist:
         most_bytes: i64 = limit_bytes(limits)
         self.most_bytes: i64 = most_bytes if most_bytes >= 0 else SAFETY_LIMIT_BYTES
         self.most_count: i64 = limit_count(limits)
-        self.nodes: list[Node] = []
+        self.nodes: list[QuicklistNode] = []
         self.first: i64 = 0
         self.front: list[bytes] = []
         self.back: list[bytes] = []
@@ -83,7 +83,7 @@ class Quicklist:
 
     # -- nodes --------------------------------------------------------------------------------------------
 
-    def allows(self, node: Node, size: i64) -> bool:
+    def allows(self, node: QuicklistNode, size: i64) -> bool:
         """Whether one more element of that size may go into the node."""
         if node.raw or node.size + size + ENTRY_OVERHEAD_BYTES > self.most_bytes:
             return False
@@ -100,7 +100,7 @@ class Quicklist:
             return self.stands_alone(size)
         return self.limits.compat.plain_list_nodes and size > self.most_bytes
 
-    def add_first_node(self, node: Node) -> None:
+    def add_first_node(self, node: QuicklistNode) -> None:
         if self.first == 0:
             room: i64 = max(8, len(self.nodes) // 2)
             self.nodes[0:0] = [_ROOM] * int(room)
@@ -109,11 +109,11 @@ class Quicklist:
         self.nodes[self.first] = node
         self.record_added(node)
 
-    def add_last_node(self, node: Node) -> None:
+    def add_last_node(self, node: QuicklistNode) -> None:
         self.nodes.append(node)
         self.record_added(node)
 
-    def add_node(self, at: i64, node: Node) -> None:
+    def add_node(self, at: i64, node: QuicklistNode) -> None:
         """Put a node at `nodes[at]`."""
         if at == self.first:
             self.add_first_node(node)
@@ -121,7 +121,7 @@ class Quicklist:
             self.nodes.insert(at, node)
             self.record_added(node)
 
-    def record_added(self, node: Node) -> None:
+    def record_added(self, node: QuicklistNode) -> None:
         self.length += node.count
         self.nodes_bytes += node.size
 
@@ -261,14 +261,14 @@ class Quicklist:
             self.drop_nodes(last, last + 1)
         return element
 
-    def record_popped(self, node: Node, element: bytes) -> None:
+    def record_popped(self, node: QuicklistNode, element: bytes) -> None:
         entry: i64 = listpack.encoded_size(element)
         node.count -= 1
         node.size -= entry
         self.nodes_bytes -= entry
         self.length -= 1
 
-    def open_front(self, node: Node) -> None:
+    def open_front(self, node: QuicklistNode) -> None:
         """Fill the empty front from the first node, or from the back if the node has nothing else."""
         lp = node.data
         end: i64 = len(lp) - 1
@@ -291,7 +291,7 @@ class Quicklist:
         taken.reverse()
         self.front = taken
 
-    def open_back(self, node: Node) -> None:
+    def open_back(self, node: QuicklistNode) -> None:
         """Fill the empty back from the last node, or from the front if the node has nothing else."""
         lp = node.data
         if len(lp) - 1 == listpack.HEADER_BYTES:
@@ -313,7 +313,7 @@ class Quicklist:
         taken.reverse()
         self.back = taken
 
-    def record_opened(self, node: Node, entries_bytes: i64, taken: list[bytes]) -> None:
+    def record_opened(self, node: QuicklistNode, entries_bytes: i64, taken: list[bytes]) -> None:
         """Correct the node's size where a foreign writer had encoded the taken entries in another way."""
         for element in taken:
             entries_bytes -= listpack.encoded_size(element)
@@ -406,7 +406,7 @@ class Quicklist:
         result.extend(copies(self.back))
         return result
 
-    def whole_node(self, at: i64) -> Node:
+    def whole_node(self, at: i64) -> QuicklistNode:
         """A copy of the node at `at` with its open elements in it."""
         node = self.nodes[at]
         data = detached(node.data)
@@ -414,7 +414,7 @@ class Quicklist:
             data = listpack.insert_at(data, listpack.first(data), copies(self.front)[::-1])
         if at == len(self.nodes) - 1 and self.back:
             data = listpack.append_many(data, copies(self.back))
-        return Node(data, node.count, node.size, node.raw)
+        return QuicklistNode(data, node.count, node.size, node.raw)
 
     def copy(self) -> "Quicklist":
         """An independent list of the same elements."""
@@ -423,7 +423,7 @@ class Quicklist:
         at: i64 = self.first
         while at < len(self.nodes):
             node = self.nodes[at]
-            result.add_last_node(Node(node.data, node.count, node.size, node.raw))
+            result.add_last_node(QuicklistNode(node.data, node.count, node.size, node.raw))
             at += 1
         return result
 
@@ -505,7 +505,7 @@ class Quicklist:
         total: i64 = node.count
         self.put_data(at, listpack.delete_at(lp, pos, total - offset), offset)
         second = listpack.delete_at(lp, listpack.HEADER_BYTES, offset)
-        self.add_node(at + 1, Node(second, total - offset, len(second), False))
+        self.add_node(at + 1, QuicklistNode(second, total - offset, len(second), False))
 
     def merge_around(self, at: i64) -> None:
         """Merge small neighbours: the two before `at`, the two behind it, then `at` with either side."""

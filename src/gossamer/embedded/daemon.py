@@ -85,7 +85,7 @@ class EmbeddedHost(Host):
         if aof.write_error and aof.file is not None:
             with suppress(OSError):  # else the next start cuts off the incomplete command
                 aof.file.truncate(aof.written_bytes)
-        HERE.record_write_error(aof.trouble() or text)
+        HERE.record_write_error(aof.write_error_text() or text)
         with suppress(OSError):  # so that no client connects again to this process
             os.unlink(HERE.socket_path)
         super().give_up(text)

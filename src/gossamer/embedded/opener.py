@@ -17,8 +17,8 @@ from gossamer.config.file import FileError, start
 from gossamer.config.hints import line_hints
 from gossamer.config.keywords import lines_of
 from gossamer.embedded.arguments import directory_path
+from gossamer.embedded.directory_users import server_using
 from gossamer.embedded.installation import is_installed, module_path, python_program
-from gossamer.embedded.occupants import occupant_of
 from gossamer.server.embedded_directory import ENDS_WITHIN_S, EmbeddedDirectory
 from gossamer.server.process.file_lock import FileLock, poll
 from gossamer.server.process.system import IS_POSIX
@@ -60,7 +60,7 @@ class Opener:
             directory.make_private()
         is_stored = self.is_stored(self.merged(directives))  # checked before anything is created
         if not directory.exists():
-            occupant = occupant_of(directory.path) if os.path.isdir(directory.path) else ""
+            occupant = server_using(directory.path) if os.path.isdir(directory.path) else ""
             if occupant and not directory.exists():  # else another opener has just started it
                 raise OSError(f"{directory.path} is in use by {occupant}: stop it first")
             create_durably(os.path.dirname(directory.socket_path))

@@ -31,7 +31,7 @@ from gossamer.engine.client import (
 from gossamer.engine.interfaces import Backends
 from gossamer.engine.lookup import CommandTable
 from gossamer.engine.pausing import BY_FAILOVER, BY_SAFE_START, Pausing
-from gossamer.engine.protected import shut_reason
+from gossamer.engine.protected import disabled_reason
 from gossamer.engine.replica_clients import NO_KEYSPACE, may_ask
 from gossamer.engine.request_flags import may_write, request_flags
 from gossamer.engine.scripts.functions import Functions
@@ -153,7 +153,7 @@ class Admission:
             client.flags & CLIENT_NEEDS_AUTH != 0 and not flags & NO_AUTH and self.acl.default_needs_login()
         )
         if flags & PROTECTED and not (needs_login and client.limits.compat.authenticates_first):
-            shut = shut_reason(self.config, client, command.full_name.partition(b"|")[0])
+            shut = disabled_reason(self.config, client, command.full_name.partition(b"|")[0])
             if shut is not None:
                 return shut
         if needs_login:

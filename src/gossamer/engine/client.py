@@ -286,7 +286,7 @@ class Client(Session):
             return True
         return self.user.reads_every_key(command, argv, self.db.index)
 
-    def distrusts_payloads(self) -> bool:
+    def sanitizes_payloads(self) -> bool:
         mode: i64 = self.limits.sanitize_dump_payload
         if mode != SANITIZE_CLIENTS:
             return mode == SANITIZE_ALWAYS

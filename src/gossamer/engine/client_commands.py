@@ -164,7 +164,7 @@ def client_unblock(client: Caller, argv: list[bytes]) -> None:
     if other is None or other.blocked_command is None or other.paused:
         client.reply.integer(0)
         return
-    client.engine.waiting.end(other, error)
+    client.engine.blocking.end(other, error)
     client.reply.integer(1)
 
 

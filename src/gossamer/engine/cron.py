@@ -97,7 +97,7 @@ class Cron:
         engine.key_sizes.step()
         stop_hot_keys_if_due(engine)
         if not engine.pausing.stops_writes() and not engine.loop_state.runs_command():
-            engine.waiting.poll(True)
+            engine.blocking.poll(True)
         for task in self.tasks:
             try:
                 task(now_ms)

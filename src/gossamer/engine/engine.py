@@ -66,8 +66,8 @@ from gossamer.engine.server_flags import (
     ServerFlags,
 )
 from gossamer.engine.tracking import Tracking
-from gossamer.engine.waiting import Waiting
-from gossamer.engine.waiting_rooms import WaitingRooms
+from gossamer.engine.waiting import Blocking
+from gossamer.engine.waiting_rooms import BlockedKeys
 from gossamer.engine.watches import Watches
 from gossamer.keyspace.events import KeyspaceListener
 from gossamer.keyspace.keyspace import Keyspace
@@ -132,13 +132,13 @@ class Engine:
             self.clients, self.loop_state, self.backends, self.statistics
         )
         self.acknowledgements: Acknowledgements = Acknowledgements(self.backends, self.effects)
-        rooms = WaitingRooms(databases)
+        blocked_keys = BlockedKeys(databases)
         self.state.listener = KeyspaceEvents(
             self.state,
             self.loop_state,
             self.watches,
             self.tracking,
-            rooms,
+            blocked_keys,
             self.own_expiring,
             self.pubsub,
             self.effects,
@@ -156,7 +156,7 @@ class Engine:
             self.tracking,
             self.acknowledgements,
         )
-        self.waiting: Waiting = Waiting(self.keyspace, rooms, self.calls, self.acl)
+        self.blocking: Blocking = Blocking(self.keyspace, blocked_keys, self.calls, self.acl)
         self.pausing: Pausing = Pausing(self.loop_state, self.server_flags, self.state)
         self.scripts: Scripts = Scripts(
             self.calls, self.commands, self.acl, self.config.settings, self.debug, self.new_hidden_client()
@@ -204,7 +204,7 @@ class Engine:
             return
         client.closed = True
         if client.blocked_command is not None:
-            self.waiting.rooms.release(client)
+            self.blocking.blocked_keys.release(client)
             self.pausing.clients.pop(client, None)
         self.watches.forget(client)
         self.pubsub.forget(client)
@@ -220,12 +220,12 @@ class Engine:
         self.update_expiry()
         primary = self.config.primary() if self.limits.compat.redirects_blocked_clients else None
         if primary is None or not self.pausing.holders & BY_FAILOVER:
-            self.waiting.dismiss_all(primary)
+            self.blocking.unblock_all_on_role_change(primary)
 
     def finish_failover(self) -> None:
         """The chosen replica has taken over, so the clients that still wait here can be sent there."""
         if self.limits.compat.redirects_blocked_clients:
-            self.waiting.dismiss_all(self.config.primary())
+            self.blocking.unblock_all_on_role_change(self.config.primary())
 
     def become_primary(self) -> None:
         """This server decides itself."""
@@ -259,10 +259,11 @@ class Engine:
             self.run_released()
             self.resume_clients()  # what a client sent behind its request comes before the next client's
         try:
-            if self.waiting.rooms.ready:  # by expiry, eviction, a full sync: no command has served them
-                self.waiting.serve_ready()
-            if self.waiting.rooms.deadlines:
-                self.waiting.time_out()
+            # by expiry, eviction, a full sync: no command has served them
+            if self.blocking.blocked_keys.ready:
+                self.blocking.serve_ready()
+            if self.blocking.blocked_keys.deadlines:
+                self.blocking.time_out()
         except Exception as bug:
             self.survive("the end of a wait", bug, None)
         self.resume_clients()
@@ -277,10 +278,10 @@ class Engine:
             if self.server_flags.bits & SERVER_LOADING:
                 modules.deliver()
             else:
-                is_awaited = len(self.waiting.rooms.polling) > 0 and modules.is_building()
+                is_awaited = len(self.blocking.blocked_keys.polling) > 0 and modules.is_building()
                 modules.work()
                 if is_awaited and not modules.is_building():
-                    self.waiting.poll(not (self.pausing.stops_writes() or self.loop_state.runs_command()))
+                    self.blocking.poll(not (self.pausing.stops_writes() or self.loop_state.runs_command()))
         except Exception as bug:
             self.survive("the background work of a module", bug, None)
 
@@ -288,7 +289,7 @@ class Engine:
         """Whether the next iteration has something to do although no request arrives."""
         if self.keyspace.modules.has_work and not self.server_flags.bits & SERVER_LOADING:
             return True
-        if self.waiting.rooms.ready and self.waiting.may_serve():
+        if self.blocking.blocked_keys.ready and self.blocking.may_serve():
             return True
         return bool(self.loop_state.resumed or self.loop_state.pending or self.pausing.released)
 
@@ -329,7 +330,7 @@ class Engine:
         A bug in before_flush() ends the server: replies that leave without it would promise what is not kept.
         """
         self.backends.hooks.before_flush()
-        if self.acknowledgements.waiting and self.waiting.serve_acknowledged():
+        if self.acknowledgements.waiting and self.blocking.serve_acknowledged():
             self.backends.hooks.before_flush()
         if self.tracking.changed:
             self.tracking.broadcast()
@@ -416,9 +417,9 @@ class Engine:
                 return
         self.calls.call(client, command, argv)
         if client.block_keys is not None:
-            self.waiting.begin(client, command, argv)
-        if self.waiting.rooms.ready and self.loop_state.depth == 0:
-            self.waiting.serve_ready()
+            self.blocking.begin(client, command, argv)
+        if self.blocking.blocked_keys.ready and self.loop_state.depth == 0:
+            self.blocking.serve_ready()
 
     def is_only_memory_limited(self, client: Client, command: Command) -> bool:
         """The case of a cache: `maxmemory` is the only flag, and it is met after evicting."""

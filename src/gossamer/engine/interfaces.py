@@ -104,7 +104,7 @@ class EngineHooks:
     def change_replication_id(self) -> None:
         """Take a new name for the history of this data set, so that no replica can go on from it."""
 
-    def show_life(self, now_us: i64) -> None:
+    def answer_cluster_pings(self, now_us: i64) -> None:
         """While a script or a long load runs: tell the nodes of a cluster that this one is there."""
 
     def serve_others(self) -> bool:

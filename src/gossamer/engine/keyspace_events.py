@@ -17,7 +17,7 @@ from gossamer.engine.interfaces import Backends
 from gossamer.engine.observation.latency import LatencyMonitor
 from gossamer.engine.pubsub import PubSub
 from gossamer.engine.tracking import Tracking
-from gossamer.engine.waiting_rooms import WaitingRooms
+from gossamer.engine.waiting_rooms import BlockedKeys
 from gossamer.engine.watches import Watches
 from gossamer.keyspace.events import KeyspaceListener
 from gossamer.keyspace.module_states import ModuleStates
@@ -35,7 +35,7 @@ class KeyspaceEvents(KeyspaceListener):
         loop_state: LoopState,
         watches: Watches,
         tracking: Tracking,
-        rooms: WaitingRooms,
+        blocked_keys: BlockedKeys,
         own_expiring: OwnExpiringKeys,
         pubsub: PubSub,
         effects: Effects,
@@ -48,7 +48,7 @@ class KeyspaceEvents(KeyspaceListener):
         self.loop_state: LoopState = loop_state
         self.watches: Watches = watches
         self.tracking: Tracking = tracking
-        self.rooms: WaitingRooms = rooms
+        self.blocked_keys: BlockedKeys = blocked_keys
         self.own_expiring: OwnExpiringKeys = own_expiring
         self.pubsub: PubSub = pubsub
         self.effects: Effects = effects
@@ -64,13 +64,13 @@ class KeyspaceEvents(KeyspaceListener):
 
     def on_modified(self, key: bytes, db_index: i64) -> None:
         self.record_change(key, db_index)
-        if self.rooms.waiting_keys != 0:
-            self.rooms.record_modified(key, db_index)
+        if self.blocked_keys.waiting_keys != 0:
+            self.blocked_keys.record_modified(key, db_index)
 
     def on_overwritten(self, key: bytes, db_index: i64) -> None:
         self.record_change(key, db_index)
-        if self.rooms.waiting_keys != 0:
-            self.rooms.record_overwritten(key, db_index)
+        if self.blocked_keys.waiting_keys != 0:
+            self.blocked_keys.record_overwritten(key, db_index)
 
     def record_change(self, key: bytes, db_index: i64) -> None:
         """Break watches, and tell clients that may have the key in a cache."""
@@ -117,8 +117,8 @@ class KeyspaceEvents(KeyspaceListener):
         self.latency.record(event, elapsed_us // 1000, self.state.now_ms // 1000)
 
     def on_ready(self, key: bytes, db_index: i64) -> None:
-        if self.rooms.waiting_keys != 0:
-            self.rooms.record_modified(key, db_index)
+        if self.blocked_keys.waiting_keys != 0:
+            self.blocked_keys.record_modified(key, db_index)
 
     def wants_effects(self) -> bool:
         return bool(self.effects.feeds)
@@ -131,8 +131,8 @@ class KeyspaceEvents(KeyspaceListener):
         self.modules.flushed(db_index)
         tracking = self.tracking
         tracking.flush_due = tracking.tracking_clients != 0 or len(tracking.table) > 0
-        if self.rooms.waiting_keys != 0:
-            self.rooms.record_database_changed(db_index)
+        if self.blocked_keys.waiting_keys != 0:
+            self.blocked_keys.record_database_changed(db_index)
         if self.watches.count != 0:
             self.watches.touch_all(db_index, -1)
 
@@ -142,5 +142,5 @@ class KeyspaceEvents(KeyspaceListener):
             self.watches.touch_all(second, first)
 
     def on_swapped(self, first: i64, second: i64) -> None:
-        self.rooms.record_database_changed(first)
-        self.rooms.record_database_changed(second)
+        self.blocked_keys.record_database_changed(first)
+        self.blocked_keys.record_database_changed(second)

@@ -5,7 +5,7 @@ from gossamer.config.config import Config
 from gossamer.engine.client import Client
 
 
-def shut_reason(config: Config, client: Client, name: bytes) -> bytes | None:
+def disabled_reason(config: Config, client: Client, name: bytes) -> bytes | None:
     """The error that refuses `debug` or `module`; None where this client may use it."""
     option = b"enable-" + name + b"-command"
     if config.allows(option.decode(), client.is_local()):
@@ -19,6 +19,6 @@ def shut_reason(config: Config, client: Client, name: bytes) -> bytes | None:
 
 def check_open(config: Config, client: Client, name: bytes) -> None:
     """Raise the refusal, for a command that no flag was asked about."""
-    refusal = shut_reason(config, client, name)
+    refusal = disabled_reason(config, client, name)
     if refusal is not None:
         raise CommandError(refusal)

@@ -18,18 +18,18 @@ from gossamer.engine.acknowledgements import Acknowledgements
 from gossamer.engine.calls import Calls
 from gossamer.engine.client import CLIENT_ACL_RESTRICTED, CLIENT_CAPA_REDIRECT, Client, LoopState
 from gossamer.engine.server_flags import SERVER_LOADING
-from gossamer.engine.waiting_rooms import Line, WaitingRooms, awaited_type
+from gossamer.engine.waiting_rooms import BlockedKeys, KeyQueue, awaited_type
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.resp.errors import FORCED_UNBLOCK
 
 
 @final
-class Waiting:
+class Blocking:
     """The waits of one server's clients."""
 
-    def __init__(self, keyspace: Keyspace, rooms: WaitingRooms, calls: Calls, acl: Acl) -> None:
+    def __init__(self, keyspace: Keyspace, blocked_keys: BlockedKeys, calls: Calls, acl: Acl) -> None:
         self.keyspace: Keyspace = keyspace
-        self.rooms: WaitingRooms = rooms
+        self.blocked_keys: BlockedKeys = blocked_keys
         self.calls: Calls = calls
         self.acl: Acl = acl
         self.loop_state: LoopState = calls.loop_state
@@ -50,7 +50,7 @@ class Waiting:
             until_ms = self.loop_state.clock.wake_us() // 1000 + client.block_timeout_ms
         client.blocked_request = argv
         client.commands_processed -= 1  # it counts when it ends
-        self.rooms.block(client, command, again or argv, keys, until_ms)
+        self.blocked_keys.block(client, command, again or argv, keys, until_ms)
 
     # -- service ------------------------------------------------------------------------------------------
 
@@ -60,24 +60,24 @@ class Waiting:
 
     def serve_ready(self) -> None:
         """Run again, in order of arrival, the commands that wait for keys which changed."""
-        rooms = self.rooms
-        while rooms.ready and self.may_serve():
-            ready = rooms.ready
-            rooms.ready = []
-            rooms.ready_set = set()
+        blocked_keys = self.blocked_keys
+        while blocked_keys.ready and self.may_serve():
+            ready = blocked_keys.ready
+            blocked_keys.ready = []
+            blocked_keys.ready_set = set()
             for db_index, key in ready:
-                line = rooms.waiting[db_index].get(key)
+                line = blocked_keys.waiting[db_index].get(key)
                 if line is not None:
-                    self.serve_line(line, db_index, key)
+                    self.serve_queue(line, db_index, key)
 
     def poll(self, writes_too: bool) -> None:
         """Run again the commands that the passing of time may serve, such as the write XREADGROUP with CLAIM."""
-        for client in list(self.rooms.polling.values()):
+        for client in list(self.blocked_keys.polling.values()):
             command = client.blocked_command
             if command is not None and (writes_too or not command.flags & WRITE):
                 self.run_again(client)
 
-    def serve_line(self, line: Line, db_index: i64, key: bytes) -> None:
+    def serve_queue(self, line: KeyQueue, db_index: i64, key: bytes) -> None:
         """Let those who wait for a key try in turn; nobody else is asked once nothing is left for them."""
         found = self.type_of(db_index, key)
         stayed: i64 = 0
@@ -144,7 +144,7 @@ class Waiting:
             if client.propagated is not None or effects.waiting:
                 calls.collect_effects(client, argv, False)
             return
-        self.rooms.release(client)
+        self.blocked_keys.release(client)
         client.drop_unwanted_reply(mark)
         client.last_interaction_us = self.loop_state.now_us
         elapsed_us: i64 = self.loop_state.clock.now_us() - started_us
@@ -209,7 +209,7 @@ class Waiting:
             client.blocked_argv = client.block_last_argv
             self.run_again(client)
             return
-        self.rooms.release(client)
+        self.blocked_keys.release(client)
         mark: i64 = len(client.reply.out)
         if error is not None:
             client.reply.error(error)
@@ -234,7 +234,7 @@ class Waiting:
     def time_out(self) -> None:
         """Give up the waits whose time is over."""
         while True:
-            client = self.rooms.pop_timed_out(self.loop_state.now_us // 1000)
+            client = self.blocked_keys.pop_timed_out(self.loop_state.now_us // 1000)
             if client is None:
                 return
             self.end(client, None)
@@ -245,17 +245,17 @@ class Waiting:
         cluster = self.calls.backends.cluster
         if cluster is None:
             return
-        for client in list(self.rooms.clients.values()):
+        for client in list(self.blocked_keys.clients.values()):
             refusal = cluster.refusal_of_waiting(client)
             if refusal is not None:
                 self.end(client, refusal)
 
-    def dismiss_all(self, primary: tuple[bytes, int] | None) -> None:
+    def unblock_all_on_role_change(self, primary: tuple[bytes, int] | None) -> None:
         """Another server decides what is written from now on: who waited here has to ask there.
 
         Given its address, readers that said READONLY stay, and clients that follow redirections get one.
         """
-        for client in list(self.rooms.clients.values()):
+        for client in list(self.blocked_keys.clients.values()):
             command = client.blocked_command
             if primary is not None and command is not None and len(command.keys) > 0:
                 if client.reads_replica and not command.flags & WRITE:

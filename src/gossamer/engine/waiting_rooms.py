@@ -31,7 +31,7 @@ def awaited_type(command: Command) -> bytes:
 
 
 @final
-class Line:
+class KeyQueue:
     """The clients that wait for one key, in order of arrival."""
 
     def __init__(self) -> None:
@@ -68,11 +68,11 @@ class Line:
 
 
 @final
-class WaitingRooms:
+class BlockedKeys:
     """The waiting rooms of all databases."""
 
     def __init__(self, databases: int) -> None:
-        self.waiting: list[dict[bytes, Line]] = [{} for _ in range(databases)]
+        self.waiting: list[dict[bytes, KeyQueue]] = [{} for _ in range(databases)]
         self.waiting_keys: i64 = 0
         self.clients: dict[i64, Client] = {}
         self.polling: dict[i64, Client] = {}  # those with `block_polls`
@@ -90,7 +90,7 @@ class WaitingRooms:
         for key in unique:
             line = room.get(key)
             if line is None:
-                line = Line()
+                line = KeyQueue()
                 room[key] = line
                 self.waiting_keys += 1
             line.clients[client] = None

@@ -1,6 +1,6 @@
 """WATCH: the keys that clients watch, and the clients whose next EXEC must fail.
 
-Invariant: `count` is the number of watches in `rooms`; each stands in its client's `watches` too.
+Invariant: `count` is the number of watches in `blocked_keys`; each stands in its client's `watches` too.
 """
 
 from typing import final
@@ -17,13 +17,13 @@ class Watches:
 
     def __init__(self, keyspace: Keyspace) -> None:
         self.keyspace: Keyspace = keyspace
-        self.rooms: list[dict[bytes, dict[Client, Watch]]] = [{} for _ in keyspace.databases]
+        self.blocked_keys: list[dict[bytes, dict[Client, Watch]]] = [{} for _ in keyspace.databases]
         self.count: i64 = 0
 
     def add(self, client: Client, key: bytes) -> None:
         """Let the client's next EXEC fail if the key changes before."""
         db_index: i64 = client.db.index
-        room = self.rooms[db_index]
+        room = self.blocked_keys[db_index]
         watching = room.get(key)
         if watching is None:
             watching = {}
@@ -45,7 +45,7 @@ class Watches:
     def forget(self, client: Client) -> None:
         """Forget every key that the client watches."""
         for watch in client.watches:
-            room = self.rooms[watch.db_index]
+            room = self.blocked_keys[watch.db_index]
             watching = room[watch.key]
             del watching[client]
             if not watching:
@@ -56,7 +56,7 @@ class Watches:
         client.watch_dirty = False
 
     def touch(self, key: bytes, db_index: i64) -> None:
-        watching = self.rooms[db_index].get(key)
+        watching = self.blocked_keys[db_index].get(key)
         if watching is None:
             return
         for watch in list(watching.values()):
@@ -64,9 +64,9 @@ class Watches:
                 # It was expired already when it was watched: that it is removed now changes nothing.
                 watch.was_expired = False
                 continue
-            self.spoil(watch.client)
+            self.mark_dirty(watch.client)
 
-    def spoil(self, client: Client) -> None:
+    def mark_dirty(self, client: Client) -> None:
         """A watched key has changed: the client's next EXEC fails, so its other watches are dropped."""
         self.forget(client)
         client.watch_dirty = True
@@ -78,7 +78,7 @@ class Watches:
         An expired key counts as absent: its removal is no change for the clients that watch it.
         """
         databases = self.keyspace.databases
-        for key, watching in self.rooms[db_index].items():
+        for key, watching in self.blocked_keys[db_index].items():
             here: bool = databases[db_index].locate(key)
             comes: bool = other >= 0 and databases[other].locate(key)
             if not here and not comes:

@@ -1,10 +1,10 @@
 """One logical database: keys to values, with expire times and access fields.
 
-Owns how keys are stored (a PackedTable; small values stand in the bucket itself, others in its slab) and
+Owns how keys are stored (a PackedTable; small values stand in the bucket itself, others in its overflow store) and
 keeps that a secret: commands see `bytes` for strings and `Value` objects for the rest. It does not know
 clients.
 
-Invariants: a Value with `ref >= 0` is held in slot `ref` of the slab and its `accounted` bytes are part of
+Invariants: a Value with `ref >= 0` is held in slot `ref` of the overflow store and its `accounted` bytes are part of
 `used_bytes()`; a Value decoded from an entry (`ref == -1`) is a copy that must be stored again after a
 change; no empty list, hash, set or sorted set is ever stored; a key has one entry, also while it is due;
 `timed_hashes` knows of every hash with expiring fields.
@@ -21,7 +21,7 @@ from gossamer.base.intrinsics import count_ones, lent, load
 from gossamer.base.limits import POLICY_WRITES_TOUCH
 from gossamer.base.numbers import parse_int64, parse_int64_within
 from gossamer.datatypes import listpack
-from gossamer.datatypes.buckets import META_ARENA, META_KIND, META_OBJECT, META_OUTSIDE
+from gossamer.datatypes.buckets import META_ARENA, META_KIND, META_OBJECT, META_OVERFLOW
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.lists import List
 from gossamer.datatypes.sets import Set
@@ -74,10 +74,10 @@ class Database(Storage):
         if not table.find(key):
             return False
         if table.at_expire != 0 and table.at_expire < self.state.now_ms:
-            return self.meet_expired(key)
+            return self.handle_expired(key)
         return True
 
-    def meet_expired(self, key: bytes) -> bool:
+    def handle_expired(self, key: bytes) -> bool:
         """The entry found last is expired: remove it, hide it, or treat it as live."""
         state = self.state
         if (state.removes_expired() or state.removes_for_write()) and not self.is_hidden(key):
@@ -183,7 +183,7 @@ class Database(Storage):
         if not reply.begin_bulk(table.found_length()):
             return
         if may_attach and table.at_meta & META_OBJECT and not self.state.has_child:
-            reply.attach(table.outside.strings[table.found_reference()])
+            reply.attach(table.overflow.strings[table.found_reference()])
         else:
             table.write_found(reply.out)
         reply.end_bulk()
@@ -209,7 +209,7 @@ class Database(Storage):
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
             return parse_int64(self.found_buffer().value())
-        if table.at_meta & META_OUTSIDE:
+        if table.at_meta & META_OVERFLOW:
             return parse_int64(table.found_payload())
         return parse_int64_within(lent(table.buckets[table.at_bucket]), table.at_payload, table.at_end)
 
@@ -234,7 +234,7 @@ class Database(Storage):
         if table.at_meta & META_ARENA:
             return table.own_arena().number(table.found_reference(), at, width)
         if table.at_meta & META_OBJECT:
-            return load(table.outside.strings[table.found_reference()], at, width)
+            return load(table.overflow.strings[table.found_reference()], at, width)
         return load(table.buckets[table.at_bucket], table.at_payload + at, width)
 
     def found_string_ones(self, start: i64, stop: i64) -> i64:
@@ -317,7 +317,7 @@ class Database(Storage):
     def make_found_raw(self, key: bytes) -> None:
         """Let the string found last report the encoding raw, as a command does that changes it in place."""
         table = self.table
-        if table.at_meta & (META_KIND | META_OUTSIDE) < KIND_STRING_RAW:
+        if table.at_meta & (META_KIND | META_OVERFLOW) < KIND_STRING_RAW:
             self.replace_found_string(key, KIND_STRING_RAW, table.found_payload(), table.at_expire)
             table.find(key)
 

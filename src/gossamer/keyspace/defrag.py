@@ -16,7 +16,7 @@ from librt.vecs import append, pop, vec
 from mypy_extensions import i64
 
 from gossamer.base.intrinsics import address_of, heap_copy, prefetch_item
-from gossamer.datatypes.list_nodes import Node
+from gossamer.datatypes.list_nodes import QuicklistNode
 from gossamer.datatypes.stream_nodes import INLINE_BYTES, OpenNode
 from gossamer.datatypes.value import Value, heap_bytes
 from gossamer.keyspace.keyspace import Keyspace
@@ -114,7 +114,7 @@ class Defragmenter:
                 if not self.accepts(address_of(copy), len(copy), copy, item):
                     return False
                 items[index] = copy
-        elif isinstance(item, Node):
+        elif isinstance(item, QuicklistNode):
             if self.must_move(address_of(item.data), len(item.data)):
                 copy = heap_copy(item.data)
                 if not self.accepts(address_of(copy), len(copy), copy, item.data):

@@ -113,8 +113,8 @@ def encode_packed(value: Value) -> tuple[i64, bytes]:
         return KIND_MODULE_INLINE, packed
     table = value.table if isinstance(value, Hash) else None
     if table is not None and table.tracks_expires and fits_compact(table.count, table.bytes_used):
-        if table.outside.count > 0:
+        if table.overflow.count > 0:
             embed_payloads(table)
-        if table.outside.count == 0:  # else a long field name is outside
+        if table.overflow.count == 0:  # else a long field name is outside
             return KIND_HASH_TIMED, as_one_bucket(table)
     return KIND_OBJECT, b""

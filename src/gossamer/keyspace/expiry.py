@@ -44,7 +44,7 @@ class ExpireCycle:
         self.last_fast_us: i64 = 0
         self.due: list[bytes] = []
         self.spared: set[tuple[int, bytes]] = set()  # database and key: due, but another node's still
-        self.spared_slots: frozenset[int] = frozenset()  # the hidden slots at the last sweep
+        self.skipped_slots: frozenset[int] = frozenset()  # the hidden slots at the last sweep
 
     def configure(self, effort: i64, hz: i64) -> None:
         """Take `active-expire-effort` (1 to 10) and `hz`."""
@@ -75,8 +75,8 @@ class ExpireCycle:
         self.more = False
         if not state.removes_expired():
             return
-        if state.hidden_slots is not self.spared_slots:
-            self.recall_spared()
+        if state.hidden_slots is not self.skipped_slots:
+            self.rescan_skipped()
         databases = self.keyspace.databases
         until_us: i64 = self.clock.now_us() + budget_us
         remaining: i64 = len(databases)
@@ -89,9 +89,9 @@ class ExpireCycle:
             self.db_index += 1
             remaining -= 1
 
-    def recall_spared(self) -> None:
+    def rescan_skipped(self) -> None:
         """Slots may have arrived: let the sweep find again what it passed by. A table tells of a key once."""
-        self.spared_slots = self.keyspace.state.hidden_slots
+        self.skipped_slots = self.keyspace.state.hidden_slots
         for index, key in self.spared:
             database = self.keyspace.databases[index]
             if database.locate(key) and database.table.at_expire != 0:
@@ -101,7 +101,7 @@ class ExpireCycle:
                 hashes.record_expire(hashes.at_bucket, hashes.at_expire)
         self.spared.clear()
 
-    def spares(self, database: Database, key: bytes) -> bool:
+    def is_importing(self, database: Database, key: bytes) -> bool:
         """Whether a key is still arriving, so that its source says what expires. It is remembered then."""
         if not database.is_hidden(key):
             return False
@@ -160,7 +160,7 @@ class ExpireCycle:
             state = database.state
             before: i64 = state.expired_fields
             for key in due:
-                if not self.spares(database, key):
+                if not self.is_importing(database, key):
                     database.field_expiry.expire_at(key, HASH_BUCKETS_PER_STEP)
             state.expired_fields_active += state.expired_fields - before
             due.clear()
@@ -172,7 +172,7 @@ class ExpireCycle:
         """Remove the keys that a step of the sweep found due."""
         if self.due:
             for key in self.due:
-                if not self.spares(database, key):
+                if not self.is_importing(database, key):
                     database.find(key)
                     database.state.expired_keys_active += 1
             self.due.clear()

@@ -76,7 +76,7 @@ class Prefetcher:
             prefetch_item(tables[i].buckets, indexes[i], DIRECTORY_BYTES)
         for i in range(count):
             found[i] = prefetch_entry(lent(tables[i].buckets[indexes[i]]), found[i] >> TAG_SHIFT & 0xFF)
-        if by_slot is not None or table.outside.count > 0:
+        if by_slot is not None or table.overflow.count > 0:
             self.fetch_objects(count, requests)
         if arena is not None and arena.count > 0:
             handles: i64 = 0
@@ -101,27 +101,27 @@ class Prefetcher:
         objects: i64 = 0
         for i in range(count):
             numbers[i] = -1
-            if tables[i].outside.count > 0:
+            if tables[i].overflow.count > 0:
                 numbers[i] = reference_of(lent(tables[i].buckets[indexes[i]]), found[i], META_OBJECT)
             if numbers[i] >= 0:
-                prefetch_slot(tables[i].outside.objects, numbers[i])
+                prefetch_slot(tables[i].overflow.objects, numbers[i])
                 objects += 1
         if objects == 0:
             return
         for i in range(count):
-            prefetch_item(tables[i].outside.objects, numbers[i], OBJECT_HEAD_BYTES)
+            prefetch_item(tables[i].overflow.objects, numbers[i], OBJECT_HEAD_BYTES)
         values: list[Value] = []
         their_requests: list[list[bytes]] = []
         for i in range(count):
             if numbers[i] < 0:
                 continue
-            outside = tables[i].outside
+            overflow = tables[i].overflow
             kind = load(tables[i].buckets[indexes[i]], (found[i] >> 32) + 1, 1) & META_KIND
             if kind != KIND_OBJECT:
-                if kind > KIND_LAST_STRING and outside.length(numbers[i]) <= WHOLE_MAX_BYTES:
-                    prefetch_span(outside.strings[numbers[i]], 0, WHOLE_MAX_BYTES)
+                if kind > KIND_LAST_STRING and overflow.length(numbers[i]) <= WHOLE_MAX_BYTES:
+                    prefetch_span(overflow.strings[numbers[i]], 0, WHOLE_MAX_BYTES)
             elif requests is not None:
-                values.append(outside.objects[numbers[i]])
+                values.append(overflow.objects[numbers[i]])
                 their_requests.append(requests[i])
         for step in range(i64(PREFETCH_STEPS)):
             for i in range(i64(len(values))):

@@ -1,10 +1,10 @@
 """How the keys of one logical database are stored, which nobody outside this package knows.
 
 Owns the tables (one, or one for each hash slot of a cluster's node), the values that are held beside them, and their
-accounts. Small values stand in the bucket of their key, others in the table's slab. Must not know which types commands
-ask for, nor when access fields are renewed: that is the Database's, which extends this.
+accounts. Small values stand in the bucket of their key, others in the table's overflow store. Must not know which
+types commands ask for, nor when access fields are renewed: that is the Database's, which extends this.
 
-Invariants: a Value with `ref >= 0` is held in slot `ref` of the slab and its `accounted` bytes are part of
+Invariants: a Value with `ref >= 0` is held in slot `ref` of the overflow store and its `accounted` bytes are part of
 `used_bytes()`; `timed_hashes` knows of every hash with expiring fields.
 """
 
@@ -24,7 +24,7 @@ from gossamer.datatypes.buckets import (
 )
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.module_values import ModuleValue, inline_type
-from gossamer.datatypes.outside import held_bytes
+from gossamer.datatypes.overflow import held_bytes
 from gossamer.datatypes.packed_content import all_keys, keys_in
 from gossamer.datatypes.packed_expiry import average_expire_ms, live_keys_in
 from gossamer.datatypes.packed_random import find_random
@@ -72,7 +72,7 @@ class Storage:
         )  # of a cluster's node: the one that the last key is in
         self.by_slot: SlotTables | None = None
         self.next_sample: i64 = 0  # the bucket at which eviction goes on sampling
-        self.values_bytes: i64 = 0  # of the Values in the slab
+        self.values_bytes: i64 = 0  # of the Values in the overflow store
         self.held_streams: i64 = 0
         self.held_module_values: i64 = 0
         self.packed_arrays: i64 = 0  # they decide the version of a snapshot
@@ -122,7 +122,7 @@ class Storage:
             assert isinstance(held, Value)
             return held.unpacked() if isinstance(held, PackedStream) else held
         if table.at_meta & META_OBJECT and not self.state.has_child:
-            return decode_packed(kind, table.outside.strings[table.found_reference()], self.state)
+            return decode_packed(kind, table.overflow.strings[table.found_reference()], self.state)
         return decode_packed(kind, table.found_payload(), self.state)
 
     def found_stream(self) -> Stream | None:
@@ -131,7 +131,7 @@ class Storage:
         kind: i64 = table.at_meta & META_KIND
         if kind == KIND_STREAM_PACKED:
             if table.at_meta & META_OBJECT:
-                return split_stream(lent(table.outside.strings[table.found_reference()])).opened(False)
+                return split_stream(lent(table.overflow.strings[table.found_reference()])).opened(False)
             return split_stream(table.found_payload()).opened(False)
         held = table.found_object() if kind == KIND_OBJECT else None
         if isinstance(held, PackedStream):
@@ -175,7 +175,7 @@ class Storage:
             table.own_arena().overwrite(table.found_reference(), at, piece)
         elif table.at_meta & META_OBJECT:
             number = table.found_reference()
-            splice_item(table.outside.strings, number, at, at + len(piece), piece)
+            splice_item(table.overflow.strings, number, at, at + len(piece), piece)
         else:
             table.splice_found(table.at_payload + at, table.at_payload + at + len(piece), piece)
 
@@ -368,7 +368,7 @@ class Storage:
     def prefetcher(self) -> Prefetcher | None:
         """None where prefetching does not pay."""
         by_slot = self.by_slot
-        size: i64 = self.table.bytes_used + self.table.outside.count * OBJECT_WEIGHT_BYTES
+        size: i64 = self.table.bytes_used + self.table.overflow.count * OBJECT_WEIGHT_BYTES
         if (size if by_slot is None else by_slot.bytes) < PREFETCH_MIN_BYTES:
             return None
         if self.state.prefetcher is None:

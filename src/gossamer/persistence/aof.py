@@ -93,7 +93,7 @@ class AppendOnlyFile(WriteFeed):
         self.policy: i64 = EVERYSEC
         self.with_timestamps: bool = False
         self.with_checksums: bool = False
-        self.spares_syncs: bool = False  # no-appendfsync-on-rewrite
+        self.skips_syncs: bool = False  # no-appendfsync-on-rewrite
         self.child_runs: bool = False  # a snapshot or a rewrite is made now
         # The buffer
         self.out: BytesWriter = BytesWriter()
@@ -126,7 +126,7 @@ class AppendOnlyFile(WriteFeed):
         self.policy = POLICIES[config.settings.appendfsync]
         self.with_timestamps = config.settings.aof_timestamp_enabled
         self.with_checksums = config.settings.aof_checksum_enabled
-        self.spares_syncs = config.settings.no_appendfsync_on_rewrite
+        self.skips_syncs = config.settings.no_appendfsync_on_rewrite
 
     # -- the file -----------------------------------------------------------------------------------------
 
@@ -274,7 +274,7 @@ class AppendOnlyFile(WriteFeed):
         if file is None:
             return
         if self.sync_task is not None:
-            self.see_sync()
+            self.poll_sync()
         annotate = self.annotate_history
         if annotate is not None:
             self.out.write(annotate(self.lacks_history))
@@ -400,7 +400,7 @@ class AppendOnlyFile(WriteFeed):
     # -- syncing ------------------------------------------------------------------------------------------
 
     def sync_by_policy(self, file: OutputFile) -> None:
-        if (self.policy == NO and not self.sync_error) or (self.spares_syncs and self.child_runs):
+        if (self.policy == NO and not self.sync_error) or (self.skips_syncs and self.child_runs):
             return  # a sync that failed, of a rewrite say, is tried again under every policy
         if self.policy == ALWAYS:
             self.sync_now(file)
@@ -436,9 +436,9 @@ class AppendOnlyFile(WriteFeed):
         self.sync_task = task
         self.last_sync_s = self.clock.now_us() // 1_000_000
         self.background.submit(task)
-        self.see_sync()
+        self.poll_sync()
 
-    def see_sync(self) -> None:
+    def poll_sync(self) -> None:
         """Take note of a sync that has ended."""
         task = self.sync_task
         if task is None or not task.done:
@@ -463,7 +463,7 @@ class AppendOnlyFile(WriteFeed):
         if self.closing:
             self.closing = [task for task in self.closing if not task.done]
 
-    def trouble(self) -> str:
+    def write_error_text(self) -> str:
         """Why writes are refused now; empty where they are not."""
         return self.write_error or self.sync_error
 

@@ -339,7 +339,7 @@ class AofLoading:
             elif self.load_commands(stop - self.passed_bytes):
                 is_torn = self.scanner.is_torn()
                 if is_torn:
-                    self.settle_tear(file, self.nothing_follows())
+                    self.handle_truncated_tail(file, self.nothing_follows())
                 self.end_file(file, is_torn)
         except CorruptError as error:
             tail_bytes: i64 = self.sizes[self.index] - self.scanner.complete_end
@@ -492,7 +492,7 @@ class AofLoading:
             i += 1
         return True
 
-    def settle_tear(self, file: AofFile, is_last: bool) -> None:
+    def handle_truncated_tail(self, file: AofFile, is_last: bool) -> None:
         """The file ends inside a command or a unit: cut that off, or refuse the file."""
         end = self.scanner.complete_end
         if self.scanner.unit_start >= 0:

@@ -274,7 +274,7 @@ class Rewrites:
             self.removing.append(task)
             self.background.submit(task)
 
-    def strike_history(self) -> None:
+    def delete_history(self) -> None:
         """When the files are gone, so is their mention."""
         for task in self.removing:
             if not task.done:
@@ -323,7 +323,7 @@ class Rewrites:
         aof = self.aof
         if self.state == ON:
             if not aof.catch_up():
-                if aof.trouble():
+                if aof.write_error_text():
                     return self.fail("the AOF cannot be written")
                 return True  # the sync is under way
             if not aof.sync_all():
@@ -395,7 +395,7 @@ class Rewrites:
             self.child_ended = True
             self.child_status = status
             self.aof.begin_catching_up()
-        waits = self.state == FIRST_REWRITE and self.child_status == 0 and not self.aof.trouble()
+        waits = self.state == FIRST_REWRITE and self.child_status == 0 and not self.aof.write_error_text()
         if not waits or self.aof.catch_up():
             self.finish(self.child_status)
 
@@ -476,7 +476,7 @@ class Rewrites:
         """See what has ended, and whether something is due; to be called several times a second."""
         self.aof.child_runs = self.other_child_active or self.child_id != -1
         if self.removing:
-            self.strike_history()
+            self.delete_history()
         if self.child_id != -1:
             self.watch_child()
         elif self.catching_up:

@@ -57,7 +57,7 @@ class PersistenceInfo:
         info_fields[b"aof_last_bgrewrite_status"] = b"ok" if rewrites.last_ok else b"err"
         info_fields[b"aof_rewrites"] = int(rewrites.rewrites)
         info_fields[b"aof_rewrites_consecutive_failures"] = int(rewrites.failures)
-        info_fields[b"aof_last_write_status"] = b"err" if aof.trouble() else b"ok"
+        info_fields[b"aof_last_write_status"] = b"err" if aof.write_error_text() else b"ok"
         info_fields[b"aof_last_cow_size"] = int(rewrites.last_copied_bytes)
         info_fields[b"mem_aof_buffer"] = int(aof.buffered_bytes())
         if rewrites.state != OFF:

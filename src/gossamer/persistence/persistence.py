@@ -83,7 +83,7 @@ class Persistence:
         self.loading: SnapshotLoading | AofLoading | None = None
         self.manifest: Manifest | None = None  # of the append only file that is loaded
         self.loading_since_us: i64 = 0
-        self.aof_in_trouble = False
+        self.aof_has_error = False
         self.disk_is_nearly_full = False  # then admission checks that each write fits
         self.rewrites_at_start = False  # whether a rewrite that is due counts as a part of loading
         self.start_deadline_us: i64 = 0  # until when the start waits for that rewrite
@@ -318,7 +318,7 @@ class Persistence:
                 engine.keyspace,
                 self.config.settings.rdbchecksum,
                 merge,
-                self.show_life,
+                self.answer_cluster_pings,
             )
             if loaded is not None:
                 self.snapshots.record_loaded(loaded.report())
@@ -335,9 +335,9 @@ class Persistence:
         self.log.notice("DB reloaded by DEBUG RELOAD")
         return None
 
-    def show_life(self) -> None:
+    def answer_cluster_pings(self) -> None:
         """A command loads for long: let the other nodes of a cluster know that this one is there."""
-        self.engine.backends.hooks.show_life(self.engine.clock.now_us())
+        self.engine.backends.hooks.answer_cluster_pings(self.engine.clock.now_us())
 
     def reload_aof(self) -> bytes | None:
         """DEBUG LOADAOF: write everything, forget it, and load it again; the error reply where that failed."""
@@ -349,7 +349,7 @@ class Persistence:
         try:
             loading = AofLoading(self.engine, self.disk, self.config, self.log, rewrites.manifest)
             while not loading.step():
-                self.show_life()
+                self.answer_cluster_pings()
         except AofLoadError as error:
             self.log.warning(str(error))
             return b"ERR Error trying to load the AOF files, check server logs."
@@ -421,11 +421,11 @@ class Persistence:
             self.engine.statistics.aof_us += self.engine.clock.now_us() - since_us
         else:
             aof.flush()
-        if (aof.write_error != "" or aof.sync_error != "") != self.aof_in_trouble:
+        if (aof.write_error != "" or aof.sync_error != "") != self.aof_has_error:
             self.refuse_or_allow_writes()
 
     def refuse_or_allow_writes(self) -> None:
-        self.aof_in_trouble = self.aof.trouble() != ""
+        self.aof_has_error = self.aof.write_error_text() != ""
         self.engine.server_flags.set(
             SERVER_DISK_ERROR, self.disk_is_nearly_full or self.refusal() is not None
         )
@@ -448,8 +448,8 @@ class Persistence:
         """Why writes are refused now, or None."""
         if not self.snapshots.may_write():
             return self.engine.limits.compat.signed(MISCONF)
-        trouble = self.aof.trouble()
-        return MISCONF_AOF + trouble.encode("utf-8", "replace") if trouble else None
+        write_error_text = self.aof.write_error_text()
+        return MISCONF_AOF + write_error_text.encode("utf-8", "replace") if write_error_text else None
 
     # -- the end ------------------------------------------------------------------------------------------
 

@@ -120,7 +120,7 @@ class SnapshotContent:
             if database.packed_arrays > 0:
                 version = at_least(version, VERSION_WITH_ARRAYS)
             for table in database.tables():
-                for held in table.outside.objects:
+                for held in table.overflow.objects:
                     if version == VERSION_LAST:
                         return version
                     if isinstance(held, Value) and held.type_name() != b"string":

@@ -31,7 +31,7 @@ from gossamer.rdb.format import (
 from gossamer.rdb.input import Input
 from gossamer.rdb.modules import skip_module
 from gossamer.rdb.payload import dump
-from gossamer.rdb.reader import KeyAttributes, Passer
+from gossamer.rdb.reader import KeyAttributes, RawValueHandler
 from gossamer.rdb.registry import FORMS, type_of
 from gossamer.rdb.streams import is_ambiguous_stream
 from gossamer.rdb.values import Decoder
@@ -57,7 +57,7 @@ class Losses:
 
 
 @final
-class Converter(Passer):
+class Converter(RawValueHandler):
     """Writes each key to the writer that `route(database, key)` gives; None leaves the key out."""
 
     def __init__(

@@ -47,7 +47,7 @@ from gossamer.rdb.measure import (
     KeyFilter,
 )
 from gossamer.rdb.modules import copy_module
-from gossamer.rdb.reader import KeyAttributes, Passer
+from gossamer.rdb.reader import KeyAttributes, RawValueHandler
 from gossamer.rdb.registry import MODULE_TYPE, kind_of, type_at
 from gossamer.rdb.sanitize import checked_count
 from gossamer.rdb.streams import read_stream
@@ -87,7 +87,7 @@ class ElementVisitor:
 
 
 @final
-class ElementReader(Passer):
+class ElementReader(RawValueHandler):
     """Takes values apart; those that `keys` does not take are passed over."""
 
     def __init__(self, visitor: ElementVisitor, keys: KeyFilter | None = None) -> None:

@@ -16,7 +16,7 @@ from mypy_extensions import i64, mypyc_attr
 from gossamer.base.limits import Limits
 from gossamer.rdb.input import Input
 from gossamer.rdb.payload import with_footer
-from gossamer.rdb.reader import KeyAttributes, Passer, Reader, Visitor
+from gossamer.rdb.reader import KeyAttributes, RawValueHandler, Reader, Visitor
 from gossamer.rdb.registry import FORMS, type_at
 
 
@@ -66,7 +66,7 @@ class Gatherer:
 
 
 @final
-class _Collector(Passer):
+class _Collector(RawValueHandler):
     """Keeps the entries that passed since the last batch."""
 
     def __init__(self, gatherer: Gatherer) -> None:

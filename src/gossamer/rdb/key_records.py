@@ -20,7 +20,7 @@ from gossamer.rdb.elements import ElementReader, ElementVisitor
 from gossamer.rdb.input import Input
 from gossamer.rdb.measure import KIND_LIST, KeyStats, KeyStatsVisitor, Measurer
 from gossamer.rdb.modules import decoded_module
-from gossamer.rdb.reader import KeyAttributes, Passer
+from gossamer.rdb.reader import KeyAttributes, RawValueHandler
 from gossamer.rdb.registry import MODULE_TYPE
 from gossamer.rdb.value_type import ValueType
 
@@ -74,7 +74,7 @@ class Fingerprint(ElementVisitor):
 
 
 @final
-class KeyRecords(Passer):
+class KeyRecords(RawValueHandler):
     """Measures each key and writes its record. `with_content` takes the fingerprint too, which costs most."""
 
     def __init__(
@@ -85,7 +85,7 @@ class KeyRecords(Passer):
         self.with_content: bool = with_content
         self.is_valkey_file: bool = False
         self.writers: list[BytesWriter] = [BytesWriter() for _ in range(parts)]
-        self.keeper: _Keeper = _Keeper()
+        self.keeper: _NullVisitor = _NullVisitor()
         self.measurer: Measurer = Measurer(self.keeper, is_valkey, False)
         self.fingerprint: Fingerprint = Fingerprint()
         self.elements: ElementReader = ElementReader(self.fingerprint)
@@ -125,7 +125,7 @@ class KeyRecords(Passer):
 
 
 @final
-class _Keeper(KeyStatsVisitor):
+class _NullVisitor(KeyStatsVisitor):
     """Does nothing: the measurer needs a visitor, but the facts are read from the measurer directly."""
 
     def on_key_stats(self, key: bytes, stats: KeyStats, attributes: KeyAttributes) -> None:

@@ -21,7 +21,7 @@ from gossamer.base.digests import Digest
 from gossamer.base.limits import Limits
 from gossamer.datatypes import listpack
 from gossamer.datatypes.back_lengths import LEAST_BYTES, is_ambiguous, is_ambiguous_element
-from gossamer.datatypes.list_nodes import Node, exceeds, packed_node, raw_node
+from gossamer.datatypes.list_nodes import QuicklistNode, exceeds, packed_node, raw_node
 from gossamer.datatypes.lists import PACKED_MAX_BYTES, List
 from gossamer.datatypes.quicklist import Quicklist
 from gossamer.datatypes.value import Value
@@ -104,9 +104,9 @@ def write_single_node(output: Output, packed: bytes) -> None:
     output.string(packed)
 
 
-def _divided(packed: bytes) -> list[Node]:
+def _divided(packed: bytes) -> list[QuicklistNode]:
     """Each ambiguous element of a listpack as a plain node, and what is between them as listpacks."""
-    parts: list[Node] = []
+    parts: list[QuicklistNode] = []
     run: list[bytes] = []
     for element in listpack.entries(packed):
         if not is_ambiguous_element(len(element)):
@@ -121,7 +121,7 @@ def _divided(packed: bytes) -> list[Node]:
     return parts
 
 
-def _write_parts(output: Output, parts: list[Node]) -> None:
+def _write_parts(output: Output, parts: list[QuicklistNode]) -> None:
     for part in parts:
         output.length(QUICKLIST_NODE_PLAIN if part.raw else QUICKLIST_NODE_PACKED)
         output.string(part.data)

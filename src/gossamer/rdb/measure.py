@@ -60,7 +60,7 @@ from gossamer.rdb.memory import (
 )
 from gossamer.rdb.modules import skip_module
 from gossamer.rdb.packed_scan import PackedScan, element_bytes, score_bytes
-from gossamer.rdb.reader import KeyAttributes, Passer
+from gossamer.rdb.reader import KeyAttributes, RawValueHandler
 from gossamer.rdb.registry import TYPES, kind_of, type_at
 from gossamer.rdb.streams import read_producers, skip_released
 
@@ -165,7 +165,7 @@ class KeyFilter:
 
 
 @final
-class Measurer(Passer):
+class Measurer(RawValueHandler):
     """Measures what passes. `in_detail` finds the longest element too, so compressed values are unpacked.
 
     `is_valkey` says for which server the sizes are; `is_valkey_file` decides what a type byte means.

@@ -108,7 +108,7 @@ class Visitor:
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class Passer:
+class RawValueHandler:
     """Takes the values in place of the decoder, for code that needs less, or only their bytes."""
 
     def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
@@ -129,7 +129,7 @@ class Reader:
         visitor: Visitor,
         limits: Limits,
         verify_checksum: bool = True,
-        passer: Passer | None = None,
+        raw_handler: RawValueHandler | None = None,
     ) -> None:
         self.source: Input = source
         self.visitor: Visitor = visitor
@@ -138,7 +138,7 @@ class Reader:
         self.version: i64 = 0
         self.is_valkey: bool = False
         self.attributes: KeyAttributes = KeyAttributes()
-        self.passer: Passer | None = passer
+        self.raw_handler: RawValueHandler | None = raw_handler
 
     def read_all(self) -> None:
         """Read up to and including the end mark and the checksum; what follows is left unread."""
@@ -156,7 +156,7 @@ class Reader:
         """Go on until at least so many bytes more were read; True when the file is complete."""
         source = self.source
         attributes = self.attributes
-        passer = self.passer
+        raw_handler = self.raw_handler
         stop = source.offset() + limit_bytes
         while source.offset() < stop:
             code = source.byte()
@@ -172,8 +172,8 @@ class Reader:
             attributes.offset = source.offset() - 1
             attributes.value_type = code
             key = source.string()
-            if passer is not None:
-                passer.take(source, key, attributes)
+            if raw_handler is not None:
+                raw_handler.take(source, key, attributes)
             elif code == TYPE_MODULE_2:
                 module_type, data = copy_module(source)
                 attributes.size_bytes = source.offset() - attributes.offset

@@ -29,7 +29,7 @@ HEXADECIMAL: Final = 2  # a letter of a hexadecimal number, or the hyphen of a U
 SEPARATOR: Final = 3
 
 # Times to live that are told apart.
-LIVES: Final = 8
+TTL_GROUPS: Final = 8
 HOUR_MS: Final = 3600000
 DAY_MS: Final = 86400000
 WEEK_MS: Final = 604800000
@@ -129,7 +129,7 @@ class Summary(KeyStatsVisitor):
         self.total: Tally = Tally()
         self.unseen_bytes: i64 = 0
         self.forms: list[Tally] = [Tally() for _ in range(len(KINDS) * len(ENCODINGS))]
-        self.lives: list[Tally] = [Tally() for _ in range(LIVES)]
+        self.lives: list[Tally] = [Tally() for _ in range(TTL_GROUPS)]
         self.sizes: list[Tally] = [Tally() for _ in range(SIZES)]
         self.databases: dict[int, Tally] = {}
         self.database: Tally = Tally()
@@ -147,7 +147,7 @@ class Summary(KeyStatsVisitor):
         self.total.add(stats, is_expiring)
         self.unseen_bytes += stats.unseen_bytes
         self.forms[stats.kind * len(ENCODINGS) + stats.encoding].add(stats, is_expiring)
-        self.lives[self._life(expire_at_ms)].add(stats, is_expiring)
+        self.lives[self._ttl_group(expire_at_ms)].add(stats, is_expiring)
         power: i64 = 0
         size = memory
         while size > 1 and power < SIZES - 1:
@@ -168,7 +168,7 @@ class Summary(KeyStatsVisitor):
         if memory > self.thresholds[stats.kind]:
             self._keep(key, stats, attributes)
 
-    def _life(self, expire_at_ms: i64) -> i64:
+    def _ttl_group(self, expire_at_ms: i64) -> i64:
         """The group: 0 never expires, 1 expired; 2 to 7 in an hour, day, week, 30 days, year, or later."""
         if expire_at_ms == -1:
             return 0

@@ -15,7 +15,7 @@ from gossamer.datatypes.back_lengths import LONG, SHORT
 from gossamer.engine.engine import Engine
 from gossamer.rdb.format import VERSION_OLDEST_WRITTEN
 from gossamer.replication import requirements
-from gossamer.replication.interfaces import Surroundings
+from gossamer.replication.interfaces import ReplicationEnvironment
 from gossamer.replication.probe import Probe
 from gossamer.replication.replica import Replica
 from gossamer.replication.requirements import (
@@ -39,19 +39,19 @@ SNAPSHOT_RETRY_US: Final = 5_000_000
 class Capabilities:
     def __init__(self, engine: Engine) -> None:
         self.engine: Engine = engine
-        self.surroundings: Surroundings | None = None
+        self.environment: ReplicationEnvironment | None = None
         self.in_data: dict[bytes, i64] = {}  # what a recent snapshot required, and until when that counts
 
     def probe(self, replica: Replica, then: Callable[[Replica], None]) -> bool:
         """Start asking a replica, if that is due. If so, `then` is called afterwards, between commands."""
-        surroundings = self.surroundings
-        if surroundings is None or not replica.skips_errors() or replica.is_identified:
+        environment = self.environment
+        if environment is None or not replica.skips_errors() or replica.is_identified:
             return False
         if replica.is_being_probed or self.engine.loop_state.now_us < replica.next_probe_us:
             return False
         names = {*RELEASES_OF, REDIS_812, *MODULE_TYPES.values(), *self.guard_commands()}
         attempt = ProbeAttempt(self.engine, replica, Probe(sorted(names)), then)
-        attempt.start(surroundings)
+        attempt.start(environment)
         return True
 
     def guard_commands(self) -> list[bytes]:
@@ -117,7 +117,7 @@ class ProbeAttempt:
         self.steps: i64 = 0
         self.deadline_us: i64 = engine.loop_state.now_us + PROBE_CONNECT_US
 
-    def start(self, surroundings: Surroundings) -> None:
+    def start(self, environment: ReplicationEnvironment) -> None:
         replica = self.replica
         replica.is_being_probed = True
         # Not the address that it announces: a client must not be able to direct this server to another host.
@@ -126,10 +126,10 @@ class ProbeAttempt:
             self.probe.on_lost("it has no TCP port")
         else:
             try:
-                self.probe.send, self.close = surroundings.connect_to_replica(host, replica.port, self.probe)
+                self.probe.send, self.close = environment.connect_to_replica(host, replica.port, self.probe)
             except OSError as error:
                 self.probe.on_lost(error.strerror or str(error))
-        surroundings.add_timer(0, self.poll)
+        environment.add_timer(0, self.poll)
 
     def poll(self) -> int:
         probe = self.probe

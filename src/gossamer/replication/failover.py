@@ -130,7 +130,7 @@ class Failover:
 
     def hand_over(self) -> None:
         """Follow the replica, and ask it to take over."""
-        self.replicas.engine.waiting.serve_acknowledged()  # a WAIT that the last acknowledgement has met
+        self.replicas.engine.blocking.serve_acknowledged()  # a WAIT that the last acknowledgement has met
         self.state = IN_PROGRESS
         self.link.asks_to_take_over = True
         self.follow(self.host, self.port)

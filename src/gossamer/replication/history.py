@@ -19,7 +19,7 @@ from gossamer.engine.interfaces import WriteFeed
 from gossamer.persistence.aof_format import HISTORY_MARK, OFFSET_MARK
 from gossamer.persistence.aof_loading import HISTORY_FIELD, HISTORY_OFFSET_FIELD
 from gossamer.replication.position import NO_OFFSET, is_replication_id, offset_of, position_of
-from gossamer.replication.stream import Stream
+from gossamer.replication.stream import ReplicationStream
 
 COPY_OPTION: Final = b"copy"  # of REPLCONF
 REASSIGNED: Final = b" reassigned"  # after the text of a replica that a command pointed to this primary
@@ -71,9 +71,9 @@ def copy_in_file(fields: dict[bytes, bytes]) -> Copy | None:
 class History(WriteFeed):
     """It is one of the engine's feeds from the start of a primary until the first write."""
 
-    def __init__(self, engine: Engine, stream: Stream) -> None:
+    def __init__(self, engine: Engine, stream: ReplicationStream) -> None:
         self.engine: Engine = engine
-        self.stream: Stream = stream
+        self.stream: ReplicationStream = stream
         # What a primary loaded, until its first write. PINGs and messages move the offset, but not the data.
         self.unchanged: Copy | None = None
         self.is_shared: bool = False  # a replica may have adopted the id that this server started with

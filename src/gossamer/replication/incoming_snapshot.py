@@ -29,7 +29,7 @@ from gossamer.keyspace.keyspace import Keyspace
 from gossamer.persistence.loading import SnapshotLoading
 from gossamer.persistence.persistence import LoadingFailed, Persistence
 from gossamer.persistence.replay_errors import printable
-from gossamer.replication.interfaces import LinkBackend, Surroundings
+from gossamer.replication.interfaces import LinkBackend, ReplicationEnvironment
 from gossamer.replication.position import position_of, primary_compat_of
 from gossamer.replication.primary_link import LOADING, PrimaryLink
 from gossamer.replication.replicas import Replicas
@@ -91,7 +91,7 @@ class ArrivingFile(InputFile):
 
     def read(self, size: int) -> bytes:
         while not self.pieces and not self.whole:
-            if self.broken or self.sync.surroundings.is_ending():
+            if self.broken or self.sync.environment.is_ending():
                 raise OSError(104, "the link to the primary was lost")
             self.sync.wait_for_bytes()
         if not self.pieces:
@@ -123,12 +123,12 @@ class IncomingSnapshot(LinkBackend):
         engine: Engine,
         persistence: Persistence,
         replicas: Replicas,
-        surroundings: Surroundings,
+        environment: ReplicationEnvironment,
     ) -> None:
         self.engine: Engine = engine
         self.persistence: Persistence = persistence
         self.config: Config = engine.config
-        self.surroundings: Surroundings = surroundings
+        self.environment: ReplicationEnvironment = environment
         self.log: EventLog = engine.backends.log
         self.link: PrimaryLink = PrimaryLink(engine, replicas, self)
         self.path: str = ""  # of the file that arrives
@@ -147,28 +147,28 @@ class IncomingSnapshot(LinkBackend):
     # -- the connection -----------------------------------------------------------------------------------
 
     def connect(self, host: bytes, port: i64) -> None:
-        if self.surroundings.is_ending():
+        if self.environment.is_ending():
             return
         try:
-            self.surroundings.connect(host, port, LinkHandler(self))
+            self.environment.connect(host, port, LinkHandler(self))
         except OSError as error:
             self.link.lost(f"Unable to connect to MASTER: {error.strerror or error}")
 
     def send(self, data: bytes) -> None:
-        self.surroundings.send(data)
+        self.environment.send(data)
 
     def disconnect(self) -> None:
         self.kept = []
         self.lost_because = ""
-        self.surroundings.disconnect()
+        self.environment.disconnect()
 
     def hold(self, on: bool) -> None:
-        self.surroundings.hold(on)
+        self.environment.hold(on)
 
     def keep(self, data: bytes) -> None:
         """Let the link hear this, and whatever comes after it, once the command that runs is over."""
         if not self.kept:
-            self.surroundings.add_timer(0, self.deliver)
+            self.environment.add_timer(0, self.deliver)
         self.kept.append(data)
         self.hold(True)
 
@@ -183,17 +183,17 @@ class IncomingSnapshot(LinkBackend):
             data = b"".join(kept)
             if data:
                 self.link.receive(data)
-            if reason and not self.surroundings.has_connection():  # the link may have begun another one
+            if reason and not self.environment.has_connection():  # the link may have begun another one
                 self.link.lost(reason)
         return -1
 
     def wait_for_bytes(self) -> None:
         """The loading needs bytes that the primary has not sent yet: let the other connections go on for a moment."""
         timeout_us: i64 = self.config.settings.repl_timeout * 1_000_000
-        self.surroundings.serve_others(WAIT_S)
+        self.environment.serve_others(WAIT_S)
         self.deliver()
         if self.engine.loop_state.now_us - self.link.last_received_us > timeout_us:
-            self.link.break_off("Timeout receiving bulk data from MASTER...")
+            self.link.abort_link("Timeout receiving bulk data from MASTER...")
 
     # -- the snapshot arrives -----------------------------------------------------------------------------
 
@@ -218,7 +218,7 @@ class IncomingSnapshot(LinkBackend):
         try:
             self.file = self.persistence.disk.create(self.path)
         except OSError as error:
-            self.link.break_off(
+            self.link.abort_link(
                 f"Opening the temp file needed for MASTER <-> REPLICA synchronization: {error}"
             )
 
@@ -240,7 +240,7 @@ class IncomingSnapshot(LinkBackend):
                 self.unsynced_bytes = 0
                 file.sync()
         except OSError as error:
-            self.link.break_off(
+            self.link.abort_link(
                 "Write error or short write writing to the DB dump file needed for MASTER <-> REPLICA "
                 f"synchronization: {error.strerror or error}"
             )
@@ -252,7 +252,7 @@ class IncomingSnapshot(LinkBackend):
             self.hold(True)
             return
         if self.step_check() >= 0:
-            self.surroundings.add_timer(0, self.step_check)
+            self.environment.add_timer(0, self.step_check)
 
     def step_check(self) -> int:
         """Check some more of the file that has arrived, and at its end begin to load it (a timer of the loop)."""
@@ -359,7 +359,7 @@ class IncomingSnapshot(LinkBackend):
         self.persistence.loading_since_us = self.engine.loop_state.now_us
         # What is whole and small is loaded before anybody can ask: no client hears of it.
         if self.arriving is not None or self.step() >= 0:
-            self.surroundings.add_timer(0, self.step)
+            self.environment.add_timer(0, self.step)
 
     def step(self) -> int:
         """Load some more (a timer of the loop)."""
@@ -394,7 +394,7 @@ class IncomingSnapshot(LinkBackend):
     def finish_arriving(self, arriving: ArrivingFile) -> None:
         """The data set is read; the mark behind it must come yet."""
         while not arriving.whole:
-            if arriving.broken or self.surroundings.is_ending():
+            if arriving.broken or self.environment.is_ending():
                 raise OSError(104, "the link to the primary was lost")
             self.wait_for_bytes()
 
@@ -480,7 +480,7 @@ class IncomingSnapshot(LinkBackend):
     # -- the rest -----------------------------------------------------------------------------------------
 
     def role_changed(self) -> None:
-        self.surroundings.role_changed()
+        self.environment.role_changed()
 
     def close(self) -> None:
         """The server ends."""

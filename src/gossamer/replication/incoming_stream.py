@@ -19,7 +19,7 @@ from gossamer.engine.client import CLIENT_ACL_RESTRICTED, Client, ClientTranspor
 from gossamer.engine.engine import Engine
 from gossamer.engine.server_flags import SERVER_DISK_ERROR
 from gossamer.persistence.replay_errors import error_for_log, loses_data, printable
-from gossamer.replication.stream import Stream
+from gossamer.replication.stream import ReplicationStream
 from gossamer.resp.parser import RequestParser
 from gossamer.resp.reply_reader import ErrorReply, ReplyReader
 
@@ -43,9 +43,9 @@ def stream_parser(engine: Engine) -> RequestParser:
 class IncomingStream:
     """What one server receives from its primary, over all its links."""
 
-    def __init__(self, engine: Engine, stream: Stream) -> None:
+    def __init__(self, engine: Engine, stream: ReplicationStream) -> None:
         self.engine: Engine = engine
-        self.stream: Stream = stream  # of this server, for its own replicas
+        self.stream: ReplicationStream = stream  # of this server, for its own replicas
         self.client: Client | None = None  # in whose name it runs, while it does
         self.database: i64 = 0  # that was selected when the last link ended
         self.parser: RequestParser = stream_parser(engine)

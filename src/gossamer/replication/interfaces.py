@@ -9,7 +9,7 @@ from gossamer.base.processes import ChildPipe
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
-class Surroundings:
+class ReplicationEnvironment:
     """One server has one connection to a primary at a time."""
 
     # -- the connection to the primary --------------------------------------------------------------------

@@ -24,7 +24,7 @@ from gossamer.persistence.persistence import Persistence
 from gossamer.persistence.snapshot import READERS_REDIS, READERS_UNKNOWN, READERS_VALKEY, SnapshotContent
 from gossamer.replication.capabilities import explanation
 from gossamer.replication.data_requirements import DATA_REQUIREMENTS, first_required
-from gossamer.replication.interfaces import Surroundings
+from gossamer.replication.interfaces import ReplicationEnvironment
 from gossamer.replication.replica import BULK, WAIT_END, WITHOUT_DATA, WITHOUT_FUNCTIONS, Replica
 from gossamer.replication.replicas import Replicas, TransferBackend
 
@@ -93,10 +93,10 @@ class FileToSend:
 class OutgoingSnapshots(TransferBackend):
     """The snapshots that one server makes for its replicas. `replicas` is set by its owner."""
 
-    def __init__(self, engine: Engine, persistence: Persistence, surroundings: Surroundings) -> None:
+    def __init__(self, engine: Engine, persistence: Persistence, environment: ReplicationEnvironment) -> None:
         self.engine: Engine = engine
         self.persistence: Persistence = persistence
-        self.surroundings: Surroundings = surroundings
+        self.environment: ReplicationEnvironment = environment
         self.log: EventLog = engine.backends.log
         self.replicas: Replicas
         self.find_history: Callable[[], list[tuple[bytes, bytes]]] = no_history
@@ -156,7 +156,7 @@ class OutgoingSnapshots(TransferBackend):
 
     def start_diskless(self, replicas: list[Replica]) -> None:
         """Raises OSError, and then leaves no pipe."""
-        pipe = self.surroundings.open_pipe()
+        pipe = self.environment.open_pipe()
         try:
             self.fork(replicas, pipe.write, self.replicas.new_id())
         except OSError:

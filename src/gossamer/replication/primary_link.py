@@ -64,7 +64,7 @@ class LinkClientTransport(ClientTransport):
         self.link: PrimaryLink = link
 
     def close(self) -> None:
-        self.link.break_off("closed by a command")
+        self.link.abort_link("closed by a command")
 
     def flush(self) -> None:
         """No reply goes to a primary; but the end of the link may have been asked for behind one."""
@@ -73,7 +73,7 @@ class LinkClientTransport(ClientTransport):
             self.close()
 
 
-def nobody_asked(well: bool) -> None:
+def no_failover_handler(well: bool) -> None:
     """No failover is under way."""
 
 
@@ -103,7 +103,8 @@ class PrimaryLink:
         self.down_since_us: i64 = 0
         self.has_data: bool = False  # the primary's, as of the moment when the link was lost or later
         self.asks_to_take_over: bool = False  # PSYNC ... FAILOVER
-        self.take_over_answered: Callable[[bool], None] = nobody_asked  # hears whether it is taken well
+        # hears whether it is taken well
+        self.take_over_answered: Callable[[bool], None] = no_failover_handler
         self.coming_id: bytes = b""  # of the history that the snapshot belongs to
         self.coming_offset: i64 = 0
         self.coming_bytes: i64 = 0  # that the snapshot still has; -1: up to the mark
@@ -125,7 +126,7 @@ class PrimaryLink:
         self.has_data = False
         self.set_server_flags()
 
-    def follow_nobody(self) -> None:
+    def clear_primary(self) -> None:
         """This server is a primary."""
         self.host = b""
         self.enter(NO_PRIMARY)
@@ -189,7 +190,7 @@ class PrimaryLink:
             if by_peer and before in (TRANSFER, LOADING):
                 self.connect()  # as Redis does; what fails on this side is tried again with patience
 
-    def break_off(self, reason: str) -> None:
+    def abort_link(self, reason: str) -> None:
         """End the connection from this side, and try again."""
         if self.state >= CONNECTING:
             self.backend.disconnect()
@@ -239,7 +240,7 @@ class PrimaryLink:
         end = self.buffer.find(b"\n")
         if end < 0:
             if len(self.buffer) > LINE_MAX_BYTES:
-                self.break_off("an endless line")
+                self.abort_link("an endless line")
             return None
         line = self.buffer[:end]
         self.buffer = self.buffer[end + 1 :]
@@ -248,7 +249,7 @@ class PrimaryLink:
     def handle_handshake_reply(self, line: bytes) -> None:
         """An answer of the handshake."""
         if not self.asked:
-            self.break_off("an answer to nothing")
+            self.abort_link("an answer to nothing")
             return
         if self.asked[0] == ASKED_INFO_END and not line.startswith((b"+", b"-")):
             self.guard.read_info_line(line)
@@ -258,14 +259,14 @@ class PrimaryLink:
         if what == ASKED_PING:
             if not line.startswith((b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted")):
                 self.log.notice(f"Error reply to PING from master: '{text}'")
-                self.break_off("PING was refused")
+                self.abort_link("PING was refused")
                 return
             self.log.notice("Master replied to PING, replication can continue...")
             self.introduce()
         elif what == ASKED_AUTH:
             if line.startswith(b"-"):
                 self.log.notice(f"Unable to AUTH to MASTER: {text}")
-                self.break_off("AUTH was refused")
+                self.abort_link("AUTH was refused")
         elif what == ASKED_PSYNC:
             self.handle_psync_reply(line, text)
         elif what == ASKED_COPY:
@@ -306,7 +307,7 @@ class PrimaryLink:
     def ask_for_stream(self) -> None:
         stream = self.replicas.stream
         if not self.asks_to_take_over and self.guard.refuses_primary():
-            self.break_off("safe-start-guard refuses the primary's data set")
+            self.abort_link("safe-start-guard refuses the primary's data set")
             return
         if not self.knows_history:
             self.log.notice("Full resync requested: no replication history to resume")
@@ -348,10 +349,10 @@ class PrimaryLink:
         elif line.startswith((b"-NOMASTERLINK", b"-LOADING")):
             self.guard.record_postponed(line)
             self.log.notice(f"Master is currently unable to PSYNC but should be in the future: {text}")
-            self.break_off("the primary cannot give the stream now")
+            self.abort_link("the primary cannot give the stream now")
         else:
             self.log.notice(f"Unexpected reply to PSYNC from master: {text}")
-            self.break_off("PSYNC was refused")
+            self.abort_link("PSYNC was refused")
 
     def is_sound_continuation(self, words: list[bytes]) -> bool:
         """Whether the id in the reply, if there is one, is valid. Redis ignores a word of another length."""
@@ -381,7 +382,7 @@ class PrimaryLink:
         else:
             text = line.decode("utf-8", "replace")
             self.log.notice(f"MASTER aborted replication with an error or spoke nonsense: {text[:200]}")
-            self.break_off("no snapshot came")
+            self.abort_link("no snapshot came")
             return
         self.header_seen = True
         self.snapshot_bytes = self.coming_bytes
@@ -448,7 +449,7 @@ class PrimaryLink:
         if not well:
             self.enter(CONNECTING)
             self.backend.hold(False)
-            self.break_off("the snapshot cannot be loaded")
+            self.abort_link("the snapshot cannot be loaded")
             return
         stream = self.replicas.stream
         stream.restart(self.coming_id, self.coming_offset)
@@ -499,7 +500,7 @@ class PrimaryLink:
         self.has_data = False
         self.health.record_divergence(reason)
         self.health.back_off(self.engine.loop_state.now_us)
-        self.break_off(reason)
+        self.abort_link(reason)
 
     def acknowledge(self) -> None:
         """REPLCONF ACK: tell the primary our offset, and since 7.2 that of our disk."""
@@ -530,9 +531,9 @@ class PrimaryLink:
             self.state in (CONNECTING, HANDSHAKE)
             and engine.loop_state.now_us - self.last_received_us > timeout_us
         ):
-            self.break_off("Timeout connecting to the MASTER...")
+            self.abort_link("Timeout connecting to the MASTER...")
         elif self.state == TRANSFER and engine.loop_state.now_us - self.last_received_us > timeout_us:
-            self.break_off(
+            self.abort_link(
                 "Timeout receiving bulk data from MASTER... If the problem persists try to set the 'repl-timeout' "
                 "parameter in redis.conf to a larger value."
             )
@@ -540,7 +541,7 @@ class PrimaryLink:
             self.backend.send(b"\n")
         elif self.state == CONNECTED and engine.loop_state.now_us - self.last_received_us > timeout_us:
             self.log.notice("MASTER timeout: no data nor PING received...")
-            self.break_off("timeout")
+            self.abort_link("timeout")
         elif self.state == CONNECTED:
             self.health.record_connected(engine.loop_state.now_us)
             self.acknowledge()

@@ -36,7 +36,7 @@ from gossamer.replication.replica import (
 )  # fmt: skip
 from gossamer.replication.safe_start import SafeStart
 from gossamer.replication.snapshot_versions import NONE_OLDER, OLDER_NEXT, SnapshotVersions
-from gossamer.replication.stream import Stream
+from gossamer.replication.stream import ReplicationStream
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -71,7 +71,7 @@ class Replicas(ReplicationBackend):
         self.engine: Engine = engine
         self.backend: TransferBackend = backend
         self.log: EventLog = engine.backends.log
-        self.stream: Stream = Stream(replication_id)
+        self.stream: ReplicationStream = ReplicationStream(replication_id)
         self.by_client: dict[i64, Replica] = {}
         self.without_replicas_since_us: i64 = 0
         self.acknowledgement_wanted: bool = False

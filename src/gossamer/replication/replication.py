@@ -21,7 +21,7 @@ from gossamer.persistence.info import add_loading_info_fields
 from gossamer.persistence.persistence import Persistence
 from gossamer.replication.file_guard import FileGuard
 from gossamer.replication.incoming_snapshot import IncomingSnapshot
-from gossamer.replication.interfaces import Surroundings
+from gossamer.replication.interfaces import ReplicationEnvironment
 from gossamer.replication.outgoing_snapshots import ITERATION_BYTES, PIECE_BYTES, OutgoingSnapshots, unsent
 from gossamer.replication.position import PRIMARY_COMPAT_FIELD, position_of, primary_compat_of
 from gossamer.replication.primary_link import CONNECTING, PrimaryLink
@@ -34,18 +34,18 @@ from gossamer.replication.role import Role
 class Replication:
     """`replicas` are those of this server, `link` leads to its primary if it has one."""
 
-    def __init__(self, engine: Engine, persistence: Persistence, surroundings: Surroundings) -> None:
+    def __init__(self, engine: Engine, persistence: Persistence, environment: ReplicationEnvironment) -> None:
         self.engine: Engine = engine
         self.persistence: Persistence = persistence
         self.log: EventLog = engine.backends.log
-        self.transfers: OutgoingSnapshots = OutgoingSnapshots(engine, persistence, surroundings)
+        self.transfers: OutgoingSnapshots = OutgoingSnapshots(engine, persistence, environment)
         self.replicas: Replicas = Replicas(
             engine, self.transfers, engine.backends.hooks.random_bytes(20).hex().encode()
         )
-        self.replicas.capabilities.surroundings = surroundings
+        self.replicas.capabilities.environment = environment
         self.transfers.replicas = self.replicas
         self.transfers.find_history = self.history_aux
-        self.sync: IncomingSnapshot = IncomingSnapshot(engine, persistence, self.replicas, surroundings)
+        self.sync: IncomingSnapshot = IncomingSnapshot(engine, persistence, self.replicas, environment)
         self.link: PrimaryLink = self.sync.link
         self.role: Role = Role(engine, self.replicas, self.link)
         self.file_guard: FileGuard = FileGuard(persistence, self.replicas.safe_start.history)

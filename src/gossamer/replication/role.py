@@ -62,7 +62,7 @@ class Role(RoleBackend):
         if link.health.is_unfit():
             link.log.warning("Promoting a replica that lacks writes of its former primary")
         goes_on: bool = link.knows_history
-        link.follow_nobody()
+        link.clear_primary()
         self.engine.become_primary()
         self.replicas.become_primary(goes_on)
         link.set_server_flags()

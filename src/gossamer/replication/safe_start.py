@@ -27,10 +27,11 @@ from gossamer.engine.server_flags import GATE_OUTDATED, SERVER_GUARDED, SERVER_L
 from gossamer.replication.history import REASSIGNED, History, decode, encode, sync_objection
 from gossamer.replication.position import OFFSET_MAX, is_replication_id
 from gossamer.replication.replica import Replica
-from gossamer.replication.stream import Stream
+from gossamer.replication.stream import ReplicationStream
 
 ASKS_WITHIN_US: Final = 10_000_000  # replicas try again once a second
-DOUBTS_FOR_US: Final = 60_000_000  # after the start of a node of a cluster, or of one that Sentinels monitor
+# after the start of a node of a cluster, or of one that Sentinels monitor
+CLUSTER_GUARD_US: Final = 60_000_000
 REPLICAS_MAX: Final = 1024  # that are remembered
 LATER: Final = b"NOMASTERLINK Safe start: this server has less than you may have, and waits for a decision"
 OUTDATED: Final = b"NOMASTERLINK Safe start: another replica has more than this server"
@@ -41,9 +42,11 @@ WAITING: Final = b"NOMASTERLINK Safe start: this server waits for its replicas t
 class SafeStart:
     """The guard of one server as a primary."""
 
-    def __init__(self, engine: Engine, stream: Stream, disconnect_replicas: Callable[[], None]) -> None:
+    def __init__(
+        self, engine: Engine, stream: ReplicationStream, disconnect_replicas: Callable[[], None]
+    ) -> None:
         self.engine: Engine = engine
-        self.stream: Stream = stream
+        self.stream: ReplicationStream = stream
         self.disconnect_replicas: Callable[[], None] = disconnect_replicas
         self.log: EventLog = engine.backends.log
         self.history: History = History(engine, stream)
@@ -96,7 +99,7 @@ class SafeStart:
             return False
         if self.engine.config.settings.safe_start_replicas > 0:
             return True
-        if self.reported or waited_us > DOUBTS_FOR_US:
+        if self.reported or waited_us > CLUSTER_GUARD_US:
             return False
         clients = self.engine.clients.values()
         return len(self.expected) > 0 or any([client.name.startswith(b"sentinel-") for client in clients])
@@ -213,7 +216,7 @@ class SafeStart:
 
     def refuses_for_cluster(self, endpoint: bytes, replication_id: bytes, offset: i64) -> bool:
         """Without the directive: whether a former replica has a history that is not ours, or more of it."""
-        is_late: bool = not self.holding and self.engine.loop_state.now_us - self.since_us > DOUBTS_FOR_US
+        is_late: bool = not self.holding and self.engine.loop_state.now_us - self.since_us > CLUSTER_GUARD_US
         if self.decided or is_late or endpoint not in self.expected:
             return False  # what was written here meanwhile counts more
         if replication_id == b"?" or offset <= 1:

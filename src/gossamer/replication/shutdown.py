@@ -74,7 +74,7 @@ class Shutdown:
         if not self.waits:
             return False
         self.log.notice("Shutdown manually aborted.")
-        self.call_off()
+        self.cancel()
         return True
 
     def on_cron(self, now_ms: i64) -> None:
@@ -97,19 +97,19 @@ class Shutdown:
         self.log_lagging_replicas()
         if not self.persistence.before_shutdown(self.save, self.force):
             self.log.warning("Errors trying to shut down the server. Check the logs for more information.")
-            self.call_off()
+            self.cancel()
             return False
         self.end()
         return True
 
-    def call_off(self) -> None:
+    def cancel(self) -> None:
         """End a shutdown that waits: the server goes on."""
         self.hands_over_until_ms = 0
         self.waits = False
         self.engine.pausing.release_writes(BY_SHUTDOWN)
         for client in list(self.engine.clients.values()):
             if asked_for_it(client):
-                self.engine.waiting.end(client, SHUTDOWN_REFUSED)
+                self.engine.blocking.end(client, SHUTDOWN_REFUSED)
         for told in self.when_called_off:
             told()
 

@@ -27,7 +27,7 @@ _SPELLINGS_MAX: Final = 4096
 
 
 @final
-class Stream(WriteFeed):
+class ReplicationStream(WriteFeed):
     """The stream of one history. Nothing is kept while it has no backlog."""
 
     def __init__(self, replication_id: bytes) -> None:

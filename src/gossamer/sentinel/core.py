@@ -18,7 +18,7 @@ from gossamer.sentinel.instances import PRIMARY, REPLICA, Address, Instance, Sen
 from gossamer.sentinel.interfaces import SentinelBackend
 
 SAVE_RETRY_MS: Final = 1000
-SAVE_NEWS_MS: Final = 1000
+SAVE_CHANGES_MS: Final = 1000
 SAVE_FAILED: Final = b"ERR Failed to save config file. Check server logs."
 
 
@@ -32,7 +32,7 @@ class SentinelCore:
         self.now_ms: int = 0
         self.unsaved: bool = False  # the last save failed
         self.save_failed_ms: int = 0
-        self.has_news: bool = False  # something was learned that is not in the file
+        self.has_unsaved_changes: bool = False  # something was learned that is not in the file
         self.saved_ms: int = 0
 
     def log(self, level: int, text: bytes) -> None:
@@ -96,14 +96,14 @@ class SentinelCore:
             )
             return False
         self.unsaved = False
-        self.has_news = False
+        self.has_unsaved_changes = False
         self.saved_ms = self.now_ms
         self.log(LOG_NOTICE, b"Sentinel new configuration saved on disk")
         return True
 
     def save_if_due(self) -> None:
         """Repeat a failed save, or save what was learned."""
-        is_due = self.has_news and not 0 <= self.now_ms - self.saved_ms < SAVE_NEWS_MS
+        is_due = self.has_unsaved_changes and not 0 <= self.now_ms - self.saved_ms < SAVE_CHANGES_MS
         if (self.unsaved or is_due) and self.may_save():
             self.save()
 

@@ -47,8 +47,8 @@ from gossamer.sentinel.voting import elected_leader
 
 SANE_PING_PERIODS: Final = 5
 SANE_INFO_PERIODS: Final = 3
-NEWS_WAIT_MS: Final = 300  # how long to wait for newer facts about the replicas
-FIRST_NEWS_WAIT_MS: Final = 2000  # how long to wait until any replica is eligible
+INFO_WAIT_MS: Final = 300  # how long to wait for newer facts about the replicas
+FIRST_INFO_WAIT_MS: Final = 2000  # how long to wait until any replica is eligible
 LINK_DOWN_FACTOR: Final = 10  # for how many down-after periods a replica may have been without its primary
 
 # -- the beginning ------------------------------------------------------------------------------------------
@@ -188,7 +188,7 @@ def wait_start(core: SentinelCore, primary: Instance) -> None:
         send(core, replica, [mapped(replica, b"INFO")], REQUEST_INFO)
 
 
-def awaits_news(core: SentinelCore, primary: Instance, limit_ms: int) -> bool:
+def awaits_info(core: SentinelCore, primary: Instance, limit_ms: int) -> bool:
     """Whether a replica still has to answer the INFO that was sent when the choice began.
 
     What is known of a replica may be ten seconds old. By that the wrong replica might be chosen, or none.
@@ -206,7 +206,7 @@ def awaits_news(core: SentinelCore, primary: Instance, limit_ms: int) -> bool:
 
 def select_slave(core: SentinelCore, primary: Instance) -> None:
     replica = select_replica(core, primary)
-    if awaits_news(core, primary, NEWS_WAIT_MS if replica is not None else FIRST_NEWS_WAIT_MS):
+    if awaits_info(core, primary, INFO_WAIT_MS if replica is not None else FIRST_INFO_WAIT_MS):
         return
     if replica is None:
         core.event(LOG_WARNING, b"-failover-abort-no-good-slave", primary)

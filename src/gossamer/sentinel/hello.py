@@ -37,7 +37,7 @@ from gossamer.sentinel.instances import (
 from gossamer.sentinel.links import close_link, mapped, release, send
 from gossamer.sentinel.resetting import change_address
 
-STRANGER_MS: Final = 60_000
+UNREACHABLE_MS: Final = 60_000
 REDIS_RETRY_MS: Final = 1250  # in this time after an attempt to connect, a redis-sentinel makes the next
 LONGEST_HOLD_MS: Final = 300
 
@@ -106,7 +106,7 @@ def send_hello(core: SentinelCore, instance: Instance) -> bool:
     return True
 
 
-def hurry(core: SentinelCore, primary: Instance) -> None:
+def send_hellos_soon(core: SentinelCore, primary: Instance) -> None:
     """Send hello messages to all at the next tick, because the configuration has changed.
 
     If `down-after-milliseconds` is about a second, send them a moment later. A redis-sentinel that has just
@@ -173,10 +173,10 @@ def meet(core: SentinelCore, primary: Instance, hello: Hello) -> Instance | None
     if known is not None:
         sentinel.link.is_proven |= known.link.is_proven
         move_everywhere(core, sentinel)
-        core.has_news = True
+        core.has_unsaved_changes = True
     else:
         core.event(LOG_NOTICE, b"+sentinel", sentinel)
-        core.has_news |= sentinel.link.is_proven
+        core.has_unsaved_changes |= sentinel.link.is_proven
     return sentinel
 
 
@@ -195,9 +195,9 @@ def last_hello(sentinel: Instance) -> int:
     return sentinel.last_hello_ms
 
 
-def forget_stranger(core: SentinelCore, primary: Instance, sentinel: Instance) -> None:
+def forget_unreachable(core: SentinelCore, primary: Instance, sentinel: Instance) -> None:
     """Forget a Sentinel that never answered and is heard of no more: majorities must not count it."""
-    if not sentinel.link.is_proven and abs(core.now_ms - sentinel.last_hello_ms) > STRANGER_MS:
+    if not sentinel.link.is_proven and abs(core.now_ms - sentinel.last_hello_ms) > UNREACHABLE_MS:
         core.log(LOG_NOTICE, b"Forgetting a Sentinel that has never answered: " + core.describe(sentinel))
         forget_sentinel(core, primary, sentinel.run_id)
 
@@ -236,7 +236,7 @@ def move_everywhere(core: SentinelCore, sentinel: Instance) -> None:
 def adopt_current_epoch(core: SentinelCore, primary: Instance, epoch: int) -> None:
     if epoch > core.state.current_epoch:
         core.state.current_epoch = epoch
-        core.has_news = True
+        core.has_unsaved_changes = True
         core.announce(LOG_WARNING, b"+new-epoch", b"%d" % epoch, primary)
 
 
@@ -251,7 +251,7 @@ def adopt_configuration(core: SentinelCore, primary: Instance, sentinel: Instanc
         return
     if core.is_at(primary, hello.primary_host, hello.primary_port) and not is_overtaken(primary, hello):
         primary.config_epoch = hello.config_epoch
-        core.has_news = True
+        core.has_unsaved_changes = True
         return
     try:
         address = resolve_address(core.state, core.backend, hello.primary_host, hello.primary_port, True)

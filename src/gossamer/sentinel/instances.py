@@ -163,7 +163,7 @@ class Link:
         self.messages: Connection | None = None
         self.pending_commands: int = 0  # sent and not answered
         self.last_reconnect_ms: int = 0
-        self.vain_attempts: int = 0  # attempts in a row that were neither accepted nor refused
+        self.timed_out_attempts: int = 0  # attempts in a row that were neither accepted nor refused
         self.last_message_ms: int = 0  # anything that arrived on `messages`
         self.last_available_ms: int = now_ms  # the last good answer to a PING
         # since when an answer is awaited (the oldest PING without a good answer, or a lost link); 0: none is

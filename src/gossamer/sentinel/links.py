@@ -69,7 +69,7 @@ def retry_ms(core: SentinelCore, instance: Instance) -> int:
     return min(period, instance.down_after_ms // TRIES_BEFORE_DOWN)
 
 
-def give_up_vain_attempt(core: SentinelCore, instance: Instance, connection: Connection | None) -> None:
+def abort_slow_connect(core: SentinelCore, instance: Instance, connection: Connection | None) -> None:
     """Give up an attempt to connect that is not accepted in time, so that a new one is made.
 
     The kernel repeats its own attempts at ever longer intervals: a network that works again would be noticed
@@ -79,11 +79,11 @@ def give_up_vain_attempt(core: SentinelCore, instance: Instance, connection: Con
     if connection is None or connection.made:
         return
     link = instance.link
-    patience_ms = instance.down_after_ms // TRIES_BEFORE_DOWN * (1 + link.vain_attempts)
-    if 0 <= core.now_ms - connection.opened_ms <= min(patience_ms, LONGEST_CONNECT_MS):
+    retry_timeout_ms = instance.down_after_ms // TRIES_BEFORE_DOWN * (1 + link.timed_out_attempts)
+    if 0 <= core.now_ms - connection.opened_ms <= min(retry_timeout_ms, LONGEST_CONNECT_MS):
         return
     if link.commands is connection:
-        link.vain_attempts += 1
+        link.timed_out_attempts += 1
     close(core, connection)
 
 

@@ -88,7 +88,7 @@ class Sentinel(SentinelCore):
                 deposing.pursue(self, primary, replica)
         for sentinel in list(primary.sentinels.values()):
             self.handle(sentinel)
-            hello.forget_stranger(self, primary, sentinel)
+            hello.forget_unreachable(self, primary, sentinel)
         if primary.failover_state == FAILOVER_UPDATE_CONFIG:
             failover.switch_to_promoted(self, primary)
 
@@ -165,7 +165,7 @@ class Sentinel(SentinelCore):
         """The other side has accepted a connection."""
         connection.made = True
         if connection.link.commands is connection:
-            connection.link.vain_attempts = 0
+            connection.link.timed_out_attempts = 0
 
     def on_lost(self, connection: Connection, reason: str, now_ms: int) -> None:
         """A connection could not be made, or is gone."""

@@ -26,7 +26,7 @@ from gossamer.sentinel.instances import (
     Instance,
 )
 from gossamer.sentinel.interfaces import Reply
-from gossamer.sentinel.links import close, close_link, give_up_vain_attempt, mapped, send, send_ping
+from gossamer.sentinel.links import abort_slow_connect, close, close_link, mapped, send, send_ping
 
 FAST_INFO_PERIOD_MS = 1000
 
@@ -77,7 +77,7 @@ def on_ping_reply(core: SentinelCore, instance: Instance, reply: Reply) -> None:
         link.oldest_ping_ms = 0
         if instance.flags & SENTINEL and not link.is_proven:
             link.is_proven = True
-            core.has_news = True
+            core.has_unsaved_changes = True
         if text == b"PONG":
             instance.flags &= ~PRIMARY_REBOOT
     elif (
@@ -103,8 +103,8 @@ def restart_quiet_links(core: SentinelCore, instance: Instance) -> None:
     link = instance.link
     now = core.now_ms
     timings = core.state.timings
-    give_up_vain_attempt(core, instance, link.commands)
-    give_up_vain_attempt(core, instance, link.messages)
+    abort_slow_connect(core, instance, link.commands)
+    abort_slow_connect(core, instance, link.messages)
     commands = link.commands
     if (
         commands is not None

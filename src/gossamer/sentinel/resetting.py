@@ -85,7 +85,7 @@ def change_address(core: SentinelCore, primary: Instance, address: Address) -> N
             continue
         replica.is_deposed = known.place() in deposed
         core.event(LOG_NOTICE, b"+slave", replica)
-    core.has_news = True
+    core.has_unsaved_changes = True
 
 
 def drop_connections(core: SentinelCore, primary: Instance) -> None:

@@ -84,7 +84,7 @@ def react(core: SentinelCore, instance: Instance, role: bytes) -> None:
     elif primary.flags & FAILOVER_IN_PROGRESS:
         follow_reconfiguration(core, primary, instance)
     else:
-        put_right(core, primary, instance)
+        fix_replica_config(core, primary, instance)
 
 
 def is_awaited_promotion(primary: Instance, replica: Instance) -> bool:
@@ -118,7 +118,7 @@ def complete_promotion(core: SentinelCore, primary: Instance, replica: Instance)
         core.log(LOG_NOTICE, b"The old primary was told to follow: " + core.describe(replica))
     core.event(LOG_WARNING, b"+failover-state-reconf-slaves", primary)
     core.report_reconfiguration(primary, b"leader", primary.address, replica.address)
-    hello.hurry(core, primary)
+    hello.send_hellos_soon(core, primary)
 
 
 def put_back(core: SentinelCore, primary: Instance, replica: Instance) -> None:
@@ -139,7 +139,7 @@ def follows(core: SentinelCore, replica: Instance, other: Instance) -> bool:
     return core.is_at(other, replica.replica_primary_host, replica.replica_primary_port)
 
 
-def put_right(core: SentinelCore, primary: Instance, replica: Instance) -> None:
+def fix_replica_config(core: SentinelCore, primary: Instance, replica: Instance) -> None:
     """A replica follows another server: make it follow its primary again."""
     if follows(core, replica, primary):
         return

@@ -127,7 +127,7 @@ def apply_replica_of_primary(core: SentinelCore, primary: Instance, value: bytes
     except InstanceError:
         return
     core.event(LOG_NOTICE, b"+slave", replica)
-    core.has_news = True
+    core.has_unsaved_changes = True
 
 
 def is_known(primary: Instance, host: bytes, port: int) -> bool:

@@ -37,7 +37,7 @@ NEW_PRIMARY_MS = 3000
 def check_objectively_down(core: SentinelCore, primary: Instance) -> None:
     votes = 0
     if primary.flags & SUBJECTIVELY_DOWN:
-        forget_old_opinions(core, primary)
+        forget_old_replies(core, primary)
         votes = 1 + sum(1 for each in primary.sentinels.values() if each.flags & PRIMARY_DOWN)
     if votes and votes >= primary.quorum:
         if not primary.flags & OBJECTIVELY_DOWN:
@@ -49,7 +49,7 @@ def check_objectively_down(core: SentinelCore, primary: Instance) -> None:
         primary.flags &= ~OBJECTIVELY_DOWN
 
 
-def forget_old_opinions(core: SentinelCore, primary: Instance) -> None:
+def forget_old_replies(core: SentinelCore, primary: Instance) -> None:
     """Drop what other Sentinels answered more than some seconds ago. In TILT none is asked again."""
     valid_ms = core.state.timings.ask_period * ASK_VALIDITY_PERIODS
     for sentinel in primary.sentinels.values():
@@ -61,7 +61,7 @@ def forget_old_opinions(core: SentinelCore, primary: Instance) -> None:
 def ask_others(core: SentinelCore, primary: Instance, at_once: bool) -> None:
     """Ask the other Sentinels whether the primary is down, and during a failover for their votes."""
     period = core.state.timings.ask_period
-    forget_old_opinions(core, primary)
+    forget_old_replies(core, primary)
     for sentinel in primary.sentinels.values():
         elapsed = abs(core.now_ms - sentinel.last_primary_down_reply_ms)
         if not primary.flags & SUBJECTIVELY_DOWN or sentinel.link.disconnected:

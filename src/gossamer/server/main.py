@@ -22,7 +22,7 @@ from gossamer.server.config_backend import FileSystemBackend, embedded_directory
 from gossamer.server.host import Host
 from gossamer.server.log import Log
 from gossamer.server.network.listener import ListenError
-from gossamer.server.process.life import Life
+from gossamer.server.process.lifecycle import Lifecycle
 from gossamer.server.process.process import (
     DEFAULT_PID_FILE,
     Launch,
@@ -127,7 +127,7 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
     try:
         server = Server(config, log, host=host)
         server.launch = launch
-        server.reception.raise_descriptor_limit()
+        server.acceptor.raise_descriptor_limit()
         server.listen()
     except (ListenError, ConfigError, UsersRefused) as refusal:
         return refuse_start(refusal, config, log)
@@ -140,7 +140,7 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
     log.server_started()
     server.processes.title = ProcessTitle(config)
     server.processes.title.begin()
-    life = Life(
+    lifecycle = Lifecycle(
         "Gossamer",
         server.engine,
         server.loop,
@@ -148,7 +148,7 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
         log,
         lambda name: stop_for_signal(server, log, name),
     )
-    server.shutdown.when_called_off.append(life.signals.stop_failed)
+    server.shutdown.when_called_off.append(lifecycle.signals.stop_failed)
     server.notify_supervisor = functools.partial(notify_supervisor, supervisor)
     log_start(log, config)
     warn_of_overcommit(log, "/proc/sys/vm/overcommit_memory")
@@ -161,10 +161,10 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
         if config.settings.daemonize and not supervisor:
             release_parent()
         server.load(lambda: log_readiness(log, supervisor, server))
-        collect_never()
+        disable_gc()
         server.run()
 
-    return life.run(load_and_serve, reason_for_exit)
+    return lifecycle.run(load_and_serve, reason_for_exit)
 
 
 def reason_for_exit(error: Exception) -> str:
@@ -244,14 +244,14 @@ def stop_for_signal(server: Server, log: Log, name: str) -> None:
     options = "shutdown-on-sigint" if name == "SIGINT" else "shutdown-on-sigterm"
     words = server.config.choice(options).split()
     if b"safe" in words and b"force" not in words and not may_shut_down_safely(server.engine):
-        server.shutdown.call_off()
+        server.shutdown.cancel()
         return
     save = True if b"save" in words else False if b"nosave" in words else None
     now = b"now" in words or server.shutdown.waits
     server.shut_down_between_commands(save, now, b"force" in words)
 
 
-def collect_never() -> None:
+def disable_gc() -> None:
     """Keep the cyclic garbage collector from ever walking the keyspace; our own objects make no cycles."""
     gc.collect()
     gc.freeze()

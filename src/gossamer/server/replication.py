@@ -9,7 +9,7 @@ from gossamer.base.errors import ConfigError
 from gossamer.base.outgoing import OutgoingHandler
 from gossamer.base.processes import ChildPipe
 from gossamer.engine.engine import Engine
-from gossamer.replication.interfaces import Surroundings
+from gossamer.replication.interfaces import ReplicationEnvironment
 from gossamer.server.log import Log
 from gossamer.server.loop import Loop
 from gossamer.server.network.connection import TlsError
@@ -18,7 +18,7 @@ from gossamer.server.process.oom_score import OomScore
 
 
 @final
-class ServerSurroundings(Surroundings):
+class ServerEnvironment(ReplicationEnvironment):
     """The surroundings of one server."""
 
     def __init__(self, engine: Engine, loop: Loop, log: Log, oom_score: OomScore) -> None:

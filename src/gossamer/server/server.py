@@ -35,15 +35,15 @@ from gossamer.server.host import Host
 from gossamer.server.info import ProcessInfo
 from gossamer.server.log import Log
 from gossamer.server.loop import Loop, LoopHooks
+from gossamer.server.network.acceptor import Acceptor
 from gossamer.server.network.listening import Listening
 from gossamer.server.network.migration import SocketTargets
-from gossamer.server.network.reception import Reception
 from gossamer.server.process.allocator import Allocator
 from gossamer.server.process.children import SystemProcesses
 from gossamer.server.process.oom_score import OomScore
 from gossamer.server.process.process import Launch
 from gossamer.server.process.timed_processes import TimedProcesses
-from gossamer.server.replication import ServerSurroundings
+from gossamer.server.replication import ServerEnvironment
 from gossamer.server.script_debugging import SocketDebuggerBackend
 
 if TYPE_CHECKING:
@@ -71,7 +71,7 @@ class ServerLoopHooks(LoopHooks):
         self.server.log.warning(closing_text(client, why))
 
     def output_limit_reached(self, client: Client, pending_bytes: i64) -> bool:
-        return self.server.reception.output_limits.check_pending(client, pending_bytes)
+        return self.server.acceptor.output_limits.check_pending(client, pending_bytes)
 
 
 @final
@@ -132,13 +132,13 @@ class ServerEngineHooks(EngineHooks):
     def change_replication_id(self) -> None:
         self.server.replication.replicas.stream.change_id(self.server.host.new_identity())
 
-    def show_life(self, now_us: i64) -> None:
+    def answer_cluster_pings(self, now_us: i64) -> None:
         cluster = self.server.cluster
         if cluster is not None:
-            cluster.show_life(now_us)
+            cluster.answer_cluster_pings(now_us)
 
     def serve_others(self) -> bool:
-        self.show_life(self.server.engine.clock.now_us())
+        self.answer_cluster_pings(self.server.engine.clock.now_us())
         self.server.loop.iterate_within_command()
         return not self.server.loop.stopped
 
@@ -182,9 +182,9 @@ class Server:
         self.engine.backends.info_sources.append(PersistenceInfo(self.persistence).add_info_fields)
         self.persistence.call_soon = self.call_soon
         self.cron: Cron = Cron(self.engine, config, self.memory)
-        self.reception: Reception = Reception(self.engine, self.loop, config, log)
-        self.cron.is_over_output_limit = self.reception.output_limits.check_pending
-        self.listening: Listening = Listening(config, self.loop, log, self.reception.welcome)
+        self.acceptor: Acceptor = Acceptor(self.engine, self.loop, config, log)
+        self.cron.is_over_output_limit = self.acceptor.output_limits.check_pending
+        self.listening: Listening = Listening(config, self.loop, log, self.acceptor.accept_connection)
         self.info_fields: ProcessInfo | None = None  # since it listens
         self.launch: Launch | None = None  # of a server that is a process of its own
         self.notify_supervisor: Callable[[str], bool] = nobody
@@ -195,7 +195,7 @@ class Server:
         self.replication: Replication = Replication(
             self.engine,
             self.persistence,
-            ServerSurroundings(self.engine, self.loop, log, self.oom_score),
+            ServerEnvironment(self.engine, self.loop, log, self.oom_score),
         )
         self.cron.tasks.append(self.replication.on_cron)
         self.cluster: ClusterNode | None = None
@@ -216,8 +216,8 @@ class Server:
         self.engine.backends.migration_targets = self.migration_targets
         self.engine.backends.info_sources.append(self.migration_targets.add_info_fields)
         self.cron.tasks.append(self.migration_targets.on_cron)
-        self.engine.backends.info_sources.append(self.reception.add_info_fields)
-        self.reception.follow_config()
+        self.engine.backends.info_sources.append(self.acceptor.add_info_fields)
+        self.acceptor.follow_config()
         for name in ("oom-score-adj", "oom-score-adj-values"):
             config.on_change(name, self.oom_score.apply)
         self.oom_score.start()

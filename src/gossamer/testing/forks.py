@@ -16,12 +16,14 @@ from gossamer.persistence.aof_rewrite import OFF
 from gossamer.server.network.connection import Connection
 from gossamer.testing.world import WORLDS, DataMember, Member, World
 
-PATIENCE_S = 5.0  # for another thread's command to end
+WAIT_LIMIT_S = 5.0  # for another thread's command to end
 held: dict[int, list[World]] = {}  # by the thread that forks
 
 
 def before() -> None:
-    held[threading.get_ident()] = [world for world in list(WORLDS) if world.lock.acquire(timeout=PATIENCE_S)]
+    held[threading.get_ident()] = [
+        world for world in list(WORLDS) if world.lock.acquire(timeout=WAIT_LIMIT_S)
+    ]
 
 
 def in_parent() -> None:
@@ -35,7 +37,7 @@ def in_child() -> None:
         world.lock = threading.RLock()
         world.arrived = threading.Condition(world.lock)
         world.waiting = 0
-        world.outside_targets = set()
+        world.external_targets = set()
         world.ports.close()
         for end in world.alarm or ():
             end.close()

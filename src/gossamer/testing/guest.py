@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from gossamer.testing.network import MemoryPoller
 
 FIRST_JOB_ID = 1 << 22  # above every process id of Linux
-NAP_S = 0.02
+SLEEP_S = 0.02
 LOG_LINES = 1000
 
 
@@ -86,19 +86,19 @@ def new_path() -> str:
     return os.path.join(tempfile.gettempdir(), f"gossamer-{os.getpid()}-{secrets.token_hex(6)}")
 
 
-class GuestDisk(Disk):
+class InProcessDisk(Disk):
     """The server's directory."""
 
     def __init__(self, directory: Directory) -> None:
         self.directory = directory
         self.disk = SystemDisk()
-        self.writing: dict[str, GuestFile] = {}  # the open files by name
+        self.writing: dict[str, InProcessFile] = {}  # the open files by name
 
     def create(self, name: str) -> OutputFile:
-        return GuestFile(self, name, self.disk.create(self.directory.place(name)))
+        return InProcessFile(self, name, self.disk.create(self.directory.place(name)))
 
     def append(self, name: str) -> OutputFile:
-        return GuestFile(self, name, self.disk.append(self.directory.place(name)))
+        return InProcessFile(self, name, self.disk.append(self.directory.place(name)))
 
     def lock(self, name: str) -> bool:
         return self.disk.lock(self.directory.place(name))
@@ -157,10 +157,10 @@ class Bytes(InputFile):
         self.data = b""
 
 
-class GuestFile(OutputFile):
+class InProcessFile(OutputFile):
     """A file that is synced only if it outlasts the server."""
 
-    def __init__(self, disk: GuestDisk, name: str, file: OutputFile) -> None:
+    def __init__(self, disk: InProcessDisk, name: str, file: OutputFile) -> None:
         self.disk = disk
         self.name = name
         self.file = file
@@ -184,7 +184,7 @@ class GuestFile(OutputFile):
         self.file.close()
 
 
-class GuestProcesses(Processes):
+class InlineProcesses(Processes):
     """Does a child's work at once, without a fork: a fork would not copy the threads of this process."""
 
     def __init__(self, server_id: int = 0) -> None:
@@ -214,7 +214,7 @@ class GuestProcesses(Processes):
         self.statuses.pop(int(process_id), None)
 
 
-class GuestPipe(ChildPipe):
+class MemoryPipe(ChildPipe):
     """Keeps what is written in memory: the child has finished its work before the parent reads."""
 
     def __init__(self) -> None:
@@ -242,7 +242,7 @@ class GuestPipe(ChildPipe):
         self.pieces.clear()
 
 
-class GuestBackground(Background):
+class InlineBackground(Background):
     """Does at once what another thread would do."""
 
     def submit(self, task: BackgroundTask) -> None:
@@ -256,7 +256,7 @@ class GuestBackground(Background):
         """Nothing to do: no task is waiting."""
 
 
-class GuestLog(Log):
+class MemoryLog(Log):
     """Keeps the last lines in memory, and prints nothing."""
 
     def __init__(self, directory: Directory, wall_clock_s: Callable[[], float] = time.time) -> None:
@@ -275,7 +275,7 @@ class InProcessConfigBackend(FileSystemBackend):
     """How the configuration reads files. The directives arrive as if they came from standard input."""
 
     def __init__(self, directory: Directory, directives: bytes) -> None:
-        super().__init__(GuestDisk(directory))
+        super().__init__(InProcessDisk(directory))
         self.directory = directory
         self.directives = directives
 
@@ -301,7 +301,7 @@ class InProcessConfigBackend(FileSystemBackend):
         super().check_log_file(os.fsencode(self.directory.place(os.fsdecode(path))))
 
 
-class Surroundings(Protocol):
+class InProcessEnvironment(Protocol):
     """Knows the other servers in this process."""
 
     def reach(self, poller: MemoryPoller, host: str, port: int) -> socket.socket:
@@ -313,16 +313,21 @@ class Surroundings(Protocol):
         """The listening sockets of the server that owns the poller. Raises ListenError."""
 
 
-class GuestHost(Host):
+class InProcessHost(Host):
     """The process of another program, as the server's host."""
 
     def __init__(
-        self, directory: Directory, log: Log, poller: MemoryPoller, surroundings: Surroundings, seed: int
+        self,
+        directory: Directory,
+        log: Log,
+        poller: MemoryPoller,
+        environment: InProcessEnvironment,
+        seed: int,
     ) -> None:
         self.directory = directory
         self.log = log
         self.poller = poller
-        self.surroundings = surroundings
+        self.environment = environment
         self.random = random.Random(seed)
         self.is_interrupted: Callable[[], bool] = bool
 
@@ -330,7 +335,7 @@ class GuestHost(Host):
         """In short naps, so that a signal or the end of the test can cut it short."""
         until_s = monotonic_s() + seconds
         while (left_s := until_s - monotonic_s()) > 0 and not self.is_interrupted():
-            time.sleep(min(left_s, NAP_S))
+            time.sleep(min(left_s, SLEEP_S))
 
     def grant_descriptors(self, wanted: int) -> int:
         return wanted
@@ -354,16 +359,16 @@ class GuestHost(Host):
         """The same."""
 
     def new_disk(self) -> Disk:
-        return GuestDisk(self.directory)
+        return InProcessDisk(self.directory)
 
     def new_processes(self) -> Processes:
-        return GuestProcesses(0 if self.directory.is_own else secrets.randbits(48))  # others may share it
+        return InlineProcesses(0 if self.directory.is_own else secrets.randbits(48))  # others may share it
 
     def new_pipe(self, add: Callable[[int, Endpoint], None], remove: Callable[[int], None]) -> ChildPipe:
-        return GuestPipe()
+        return MemoryPipe()
 
     def new_background(self) -> Background:
-        return GuestBackground()
+        return InlineBackground()
 
     def give_up(self, text: str) -> NoReturn:
         raise Killed(text)
@@ -372,7 +377,7 @@ class GuestHost(Host):
         return self.poller
 
     def reach(self, host: bytes, port: int, source: bytes) -> socket.socket:
-        return self.surroundings.reach(self.poller, os.fsdecode(host), port)
+        return self.environment.reach(self.poller, os.fsdecode(host), port)
 
     def listen(self, addresses: list[str], port: int, backlog: int) -> list[socket.socket]:
-        return self.surroundings.listen(self.poller, addresses, port, backlog)
+        return self.environment.listen(self.poller, addresses, port, backlog)

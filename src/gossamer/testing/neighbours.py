@@ -16,7 +16,7 @@ from gossamer.testing.world import LOCAL, World
 MOCKS: list[Any] = []  # those of mocking.py that are active, the innermost last
 
 
-class Neighbours(MigrationTargets):
+class InProcessMigrationTargets(MigrationTargets):
     """The servers to which MIGRATE can send keys."""
 
     def __init__(self, world: World, others: MigrationTargets) -> None:

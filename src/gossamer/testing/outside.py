@@ -16,7 +16,7 @@ import redis.asyncio
 from gossamer.testing.connections import close_async
 
 
-class OutsideClock:
+class ExternalClock:
     """The clock of a foreign server, which a test cannot move."""
 
     def stop(self) -> None:
@@ -29,12 +29,12 @@ class OutsideClock:
         pytest.skip("the clock of the server at --gossamer-url cannot be moved")
 
 
-class OutsideServer:
+class ExternalServer:
     """Knows the URL of an empty server."""
 
     def __init__(self, url: str) -> None:
         self.url = url
-        self.clock = OutsideClock()
+        self.clock = ExternalClock()
         self.users: set[Any] = set()
         self.settings: dict[Any, Any] = {}
 

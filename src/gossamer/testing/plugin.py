@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     import redis.asyncio
 
     from gossamer.testing.cluster import Cluster
-    from gossamer.testing.outside import OutsideServer
+    from gossamer.testing.outside import ExternalServer
     from gossamer.testing.sentinels import SentinelGroup
     from gossamer.testing.server import Server
 
@@ -47,19 +47,19 @@ class Session:
     def __init__(self, options: argparse.Namespace) -> None:
         self.url: str | None = getattr(options, "gossamer_url", None)
         self.seed: int | None = getattr(options, "gossamer_seed", None)
-        self.server: Server | OutsideServer | None = None
+        self.server: Server | ExternalServer | None = None
         self.is_used = False  # a test may have changed the server since its last reset
         self.others: list[Any] = []  # servers that the current test has created
         self.stopped_clocks: list[Any] = []  # while a debugger waits
         self.variables: dict[str, str | None] = {}  # the environment's values before we changed them
 
-    def find(self) -> Server | OutsideServer:
+    def find(self) -> Server | ExternalServer:
         """The server that all tests share. It starts with the first test that needs it."""
         if self.server is None:
             if self.url:
-                from gossamer.testing.outside import OutsideServer
+                from gossamer.testing.outside import ExternalServer
 
-                self.server = OutsideServer(self.url).start()  # one that is refused must never be reset
+                self.server = ExternalServer(self.url).start()  # one that is refused must never be reset
             else:
                 from gossamer.testing.server import Server
 
@@ -180,7 +180,7 @@ def pytest_runtest_teardown(item: pytest.Item) -> None:
 
 
 @pytest.fixture
-def redis_server(request: pytest.FixtureRequest) -> Iterator[Server | OutsideServer]:
+def redis_server(request: pytest.FixtureRequest) -> Iterator[Server | ExternalServer]:
     """An empty server, with a clock, faults, snapshots, `url` and `client()`."""
     session = session_of(request.config)
     marker = request.node.get_closest_marker("gossamer")

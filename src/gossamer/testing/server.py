@@ -26,7 +26,7 @@ from gossamer.testing.faults import Fault, commands_named
 from gossamer.testing.forks import watch_forks
 from gossamer.testing.guest import Directory
 from gossamer.testing.history import History, busy_clients
-from gossamer.testing.neighbours import MOCKS, Neighbours
+from gossamer.testing.neighbours import MOCKS, InProcessMigrationTargets
 from gossamer.testing.sockets import ClientSocket
 from gossamer.testing.startable import Startable
 from gossamer.testing.state import Snapshot, capture, restore
@@ -139,7 +139,7 @@ class Server(Startable):
             self.listen()
         primary = self.member.server.config.primary()
         if primary is not None:
-            self.world.outside_targets = {(primary[0].decode(), primary[1])}
+            self.world.external_targets = {(primary[0].decode(), primary[1])}
         if not directory.is_own or any(map(self.options.has, OF_ONE_SERVER)):
             self.world.serve()  # for save points and sockets, while no client of this process calls
         if self.history is not None:
@@ -149,7 +149,7 @@ class Server(Startable):
         """Start inside the world. What needs its own process (MIGRATE, the debugger) is replaced."""
         member = self.world.add(self.options.lines(directory), self.options.compat, directory)
         backends = member.server.engine.backends
-        backends.migration_targets = Neighbours(self.world, backends.migration_targets)
+        backends.migration_targets = InProcessMigrationTargets(self.world, backends.migration_targets)
         backends.debugger = DebuggerBackend()  # the real debugger of scripts would fork
         return member
 

@@ -20,7 +20,7 @@ NUMBERS = [int(getattr(signal, name)) for name in NAMES if hasattr(signal, name)
 get_handler, set_handler = sys.modules["_signal"].getsignal, sys.modules["_signal"].signal
 
 
-class Shield:
+class SignalDeferral:
     """Defers the signals that arrive while one server runs.
 
     While `takes_long()` holds, as in a script, a handler runs at once and only its exception is deferred; then

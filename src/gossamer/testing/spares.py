@@ -13,7 +13,7 @@ from gossamer.engine.config_commands import reset_statistics
 from gossamer.testing.faults import commands_named
 from gossamer.testing.server import Server
 
-SPARES_MAX = 2
+POOL_MAX = 2
 KEPT_BYTES_MAX = 1 << 20  # a larger data set is simply dropped with its server
 HARMLESS = frozenset(("read", "write", "transaction", "pubsub", "connection"))
 LASTING = frozenset(("admin", "scripting"))
@@ -39,7 +39,7 @@ class Reusable:
             self.server.drop_clients()
             self.server.running().run(self.empty)
         spares.append(self)
-        del spares[:-SPARES_MAX]
+        del spares[:-POOL_MAX]
 
     def is_reusable(self) -> bool:
         member = self.server.running()

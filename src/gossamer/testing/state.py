@@ -75,7 +75,7 @@ def restore(inside: Server, execute: Execute, snapshot: Snapshot) -> None:
         pass
     loading.close()
     inside.engine.functions.load_all(loading.target.functions)
-    inside.engine.waiting.serve_ready()
+    inside.engine.blocking.serve_ready()
     persistence.resume_appending()
     while persistence.rewrites.in_progress():
         persistence.rewrites.cron()

@@ -36,7 +36,7 @@ class Topology(Startable):
         shared.allow_replication()
         self.options = {**options, **shared.directives, "users": shared.users}  # of every server with data
         self.world = World(TestClock(None if real_time else START_US), seed)
-        self.world.outside_ports = set()
+        self.world.external_ports = set()
         if real_time:
             self.world.clock.lag()
         del self.options["port"]
@@ -50,7 +50,7 @@ class Topology(Startable):
     def stop(self) -> None:
         """Stop all servers, close their connections and delete their directories."""
         self.world.close()
-        self.world.outside_ports = set()
+        self.world.external_ports = set()
         for node in self.nodes:
             node.forget()
 
@@ -105,8 +105,8 @@ class Topology(Startable):
     def open_ports(self) -> None:
         """Let clients of other processes connect, at the ports under which the servers know each other."""
         with self.world.lock:
-            if not self.world.outside_ports:
-                self.world.outside_ports = {node.port for node in self.nodes}
+            if not self.world.external_ports:
+                self.world.external_ports = {node.port for node in self.nodes}
                 for node in self.nodes:
                     if node.is_running:
                         self.open_port(node)

@@ -28,12 +28,12 @@ from gossamer.server.network.listener import printable_address
 from gossamer.server.process.system import resident_bytes
 from gossamer.server.server import Server
 from gossamer.testing.clock import TestClock
-from gossamer.testing.guest import Directory, GuestHost, GuestLog, InProcessConfigBackend, Killed
+from gossamer.testing.guest import Directory, InProcessConfigBackend, InProcessHost, Killed, MemoryLog
 from gossamer.testing.logins import ForeignLogins
 from gossamer.testing.network import Kernel, MemoryPoller, MemorySocket, Network
 from gossamer.testing.ports import LOCAL as LOCAL
 from gossamer.testing.ports import Ports, socket_pair
-from gossamer.testing.signals import Shield
+from gossamer.testing.signals import SignalDeferral
 
 if TYPE_CHECKING:
     from gossamer.server.sentinel.server import SentinelServer
@@ -56,14 +56,14 @@ class Member:
     def __init__(self, world: World, directory: Directory) -> None:
         self.world = world
         self.directory = directory
-        self.log = GuestLog(directory, world.clock.time)
+        self.log = MemoryLog(directory, world.clock.time)
         self.poller = MemoryPoller(world.find_kernel)
-        self.host = GuestHost(directory, self.log, self.poller, world, world.random.getrandbits(64))
+        self.host = InProcessHost(directory, self.log, self.poller, world, world.random.getrandbits(64))
         self.is_gone = False
         self.is_paused = False
         self.acts = False  # its loop runs now, and may be waiting for another server
         self.logins: ForeignLogins | None = None
-        self.shield = Shield(self.runs_script, self.abort_script)
+        self.shield = SignalDeferral(self.runs_script, self.abort_script)
         self.poller.while_busy = self.while_busy
         self.host.is_interrupted = lambda: self.shield.deliver() or world.is_closing
 
@@ -167,7 +167,7 @@ class Member:
         ours.peer, theirs.peer = theirs, ours
         self.poller.register_socket(theirs)
         peer, local = (printable_address(socket.AF_INET, end, None) for end in (theirs.remote, theirs.local))
-        self.run(lambda: self.server.reception.welcome(theirs, peer, local, False))
+        self.run(lambda: self.server.acceptor.accept_connection(theirs, peer, local, False))
 
 
 class DataMember(Member):
@@ -253,7 +253,7 @@ class World:
         self.random = random.Random(self.seed)
         self.members: list[Member] = []
         self.network = Network()
-        self.outside_ports: set[int] | None = None  # the ports that other processes may use; None: all
+        self.external_ports: set[int] | None = None  # the ports that other processes may use; None: all
         self.ports = Ports()
         self.lock = threading.RLock()
         self.arrived = threading.Condition(self.lock)
@@ -261,7 +261,7 @@ class World:
         self.kernel: Kernel | None = None
         self.thread: threading.Lock | None = None  # held while the thread runs
         self.alarm: tuple[socket.socket, socket.socket] | None = None  # wakes `thread`
-        self.outside_targets: set[tuple[str, int]] = set()  # servers elsewhere that ours may replicate
+        self.external_targets: set[tuple[str, int]] = set()  # servers elsewhere that ours may replicate
         self.is_sealed = False  # MIGRATE reaches no other server
         self.is_closing = False
         WORLDS.add(self)
@@ -422,7 +422,7 @@ class World:
 
     def reach(self, poller: MemoryPoller, host: str, port: int) -> socket.socket:
         """Connect one server to another."""
-        if (host, port) in self.outside_targets:
+        if (host, port) in self.external_targets:
             return Host().reach(host.encode(), port, b"")
         sock = self.network.connect(poller, (host, port))
         poller.register_socket(sock)
@@ -433,7 +433,7 @@ class World:
     ) -> list[socket.socket]:
         """Let a server listen for the others here, and at a port of the kernel that was reserved for it."""
         sockets: list[socket.socket] = []
-        if self.outside_ports is None or port in self.outside_ports:
+        if self.external_ports is None or port in self.external_ports:
             sockets += self.ports.listen(addresses, port, backlog)
         known = self.network.listeners.get((LOCAL, port))
         if known is None or known.poller is not poller:  # once, however many addresses `bind` has
@@ -505,7 +505,7 @@ class World:
             for member in members:
                 member.end()
             self.is_closing = False
-            self.outside_targets = set()
+            self.external_targets = set()
             if self.kernel is not None:
                 self.kernel.poller.close()
                 self.kernel = None

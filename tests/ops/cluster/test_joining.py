@@ -137,7 +137,7 @@ class ToyCluster:
             places = {member.address: member.node_id for member in members}
             absent = {node.node_id: 1e9 for member in members for node in member.known}
             state = State(members, places, absent_s=absent, has_lived=has_lived, is_balancing=is_balancing)
-            state.is_calm = True
+            state.is_stable = True
             step = next_step(state, wanted)
             if step is None:
                 return ""

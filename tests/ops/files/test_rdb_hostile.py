@@ -15,7 +15,7 @@ from gossamer.rdb.input import Input
 from gossamer.rdb.key_records import KeyRecords
 from gossamer.rdb.measure import Measurer
 from gossamer.rdb.memory_table import MemoryTable
-from gossamer.rdb.reader import Passer, Reader, Visitor
+from gossamer.rdb.reader import RawValueHandler, Reader, Visitor
 from gossamer.rdb.summary import Summary
 from gossamer.rdb.writer import Writer
 from rdb.content import DUMPS, LEGACY, read_data
@@ -33,7 +33,7 @@ def converter() -> Converter:
     return Converter(lambda database, key: writer, 10)
 
 
-PASSERS: dict[str, Callable[[], Passer]] = {
+PASSERS: dict[str, Callable[[], RawValueHandler]] = {
     "report": lambda: Measurer(Summary(0, b":", 5), False, False),
     "table": lambda: Measurer(MemoryTable(nothing, bytes, 0, 3), True, True),
     "json": lambda: ElementReader(JsonText(nothing)),
@@ -71,11 +71,11 @@ def test_damage_is_told_as_damage_whatever_is_asked(way: str) -> None:
     for sample in samples():
         for _ in range(ROUNDS):
             data = damaged(sample, chance)
-            passer = PASSERS[way]()
-            if not isinstance(passer, KeyRecords):
-                passer.is_valkey_file = data.startswith(b"VALKEY")  # type: ignore[attr-defined]
+            raw_handler = PASSERS[way]()
+            if not isinstance(raw_handler, KeyRecords):
+                raw_handler.is_valkey_file = data.startswith(b"VALKEY")  # type: ignore[attr-defined]
             try:
-                Reader(Input(data), Visitor(), Limits(), False, passer).read_all()
+                Reader(Input(data), Visitor(), Limits(), False, raw_handler).read_all()
             except CorruptError:
                 pass
 

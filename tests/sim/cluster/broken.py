@@ -194,14 +194,14 @@ def keeps_the_old_epoch(original: Original) -> Original:
 def fails_alone(original: Original) -> Original:
     """What one node does not reach has failed."""
 
-    def judge(core: Core, node: Node) -> None:
+    def update_failure_flags(core: Core, node: Node) -> None:
         if node.flags & PFAIL:
             failure.mark_failed(core, node)
             message = core.new_message(3)
             message.about = node.node_id
             core.broadcast(message)
 
-    return judge
+    return update_failure_flags
 
 
 def goes_on_in_minority(original: Original) -> Original:
@@ -435,9 +435,9 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "does not take over the current epoch": [(epochs, "observe", nothing)],
     "does not keep epochs": [(cluster_world, "file_text", forgets_epochs)],
     "wins with the old epoch": [(election, "replace_primary", keeps_the_old_epoch)],
-    "gives nodes up alone": [(failure, "judge", fails_alone)],
+    "gives nodes up alone": [(failure, "update_failure_flags", fails_alone)],
     "never suspects": [(failure, "watch", never_suspects)],
-    "never gives up": [(failure, "judge", nothing)],
+    "never gives up": [(failure, "update_failure_flags", nothing)],
     "never takes back": [(failure, "clear_failure", nothing)],
     "takes back at once": [(failure, "clear_failure", takes_back_at_once)],
     "believes reports for ever": [(failure, "report_ms", answers(1 << 50))],
@@ -525,8 +525,8 @@ def print_verdicts(detections: Iterable[Detection]) -> bool:
     by_world = by_scene = missed = 0
     for detection in detections:
         scene = STAGED.get(detection.name)
-        judge = f"scene {scene.__name__}" if scene else "random world"
-        print(f"{judge:<34}{detection.line()}", flush=True)
+        update_failure_flags = f"scene {scene.__name__}" if scene else "random world"
+        print(f"{update_failure_flags:<34}{detection.line()}", flush=True)
         if detection.seed < 0:
             missed += 1
         elif scene:

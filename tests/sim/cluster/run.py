@@ -163,9 +163,9 @@ class Run:
     def await_agreement(self) -> None:
         """All must agree within the promised time, and go on agreeing."""
         world, rules = self.world, self.rules
-        patience_ms = 12 * world.node_timeout_ms + 20_000
+        retry_timeout_ms = 12 * world.node_timeout_ms + 20_000
         problem = ""
-        while world.now - self.healed_ms < patience_ms and not rules.violations:
+        while world.now - self.healed_ms < retry_timeout_ms and not rules.violations:
             self.run_watching(world.now + LOOK_MS)
             problem = rules.unsettled(world)
             if problem:

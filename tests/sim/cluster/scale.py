@@ -121,7 +121,7 @@ class Member(ClusterBackend):
     def promote(self) -> None:
         self.promoted_ms = self.world.now
 
-    def follows_somebody(self) -> bool:
+    def has_primary(self) -> bool:
         return True
 
     def offset(self) -> int:

@@ -342,7 +342,7 @@ class WorldBackend(ClusterBackend):
         self.process.upstream = b""
         self.world.observer.on_promotion(self.process)
 
-    def follows_somebody(self) -> bool:
+    def has_primary(self) -> bool:
         return self.process.upstream != b""
 
     def offset(self) -> int:

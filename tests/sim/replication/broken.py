@@ -16,7 +16,7 @@ from gossamer.replication.incoming_snapshot import IncomingSnapshot
 from gossamer.replication.incoming_stream import IncomingStream
 from gossamer.replication.primary_link import PrimaryLink
 from gossamer.replication.replicas import Replicas
-from gossamer.replication.stream import Stream
+from gossamer.replication.stream import ReplicationStream
 from sim import simulation
 from sim.replication.run import Run
 from sim.simulation import Detection, Make, Patch, patched
@@ -39,17 +39,17 @@ def holds_too_much(self: Backlog, offset: int) -> bool:
     return self.first - 40 <= offset <= self.end + 1
 
 
-def any_offset(self: Stream, replication_id: bytes, offset: int) -> bool:
+def any_offset(self: ReplicationStream, replication_id: bytes, offset: int) -> bool:
     return replication_id in (self.replication_id, self.second_id)
 
 
-def keeps_its_id(self: Stream, replication_id: bytes) -> None:
+def keeps_its_id(self: ReplicationStream, replication_id: bytes) -> None:
     self.second_offset = self.offset() + 1
     self.database = -1
 
 
 def promotes_one_byte_late(original: Any) -> Any:
-    def promote(self: Stream, replication_id: bytes) -> None:
+    def promote(self: ReplicationStream, replication_id: bytes) -> None:
         original(self, replication_id)
         self.second_offset += 1 << 40
 
@@ -57,18 +57,18 @@ def promotes_one_byte_late(original: Any) -> Any:
 
 
 def forgets_to_select_after_promotion(original: Any) -> Any:
-    def promote(self: Stream, replication_id: bytes) -> None:
+    def promote(self: ReplicationStream, replication_id: bytes) -> None:
         original(self, replication_id)
         self.database = 0
 
     return promote
 
 
-def never_selects(self: Stream, db_index: int) -> None:
+def never_selects(self: ReplicationStream, db_index: int) -> None:
     self.database = db_index
 
 
-def tells_of_no_transaction(self: Stream) -> None:
+def tells_of_no_transaction(self: ReplicationStream) -> None:
     """MULTI is left out, EXEC is not."""
 
 
@@ -207,12 +207,12 @@ def gives_a_stream_without_one(original: Any) -> Any:
 VARIANTS: Final[dict[str, list[Patch]]] = {
     "the backlog loses a byte where it begins": [(Backlog, "read", skips_a_byte)],
     "+CONTINUE for bytes that are gone": [(Backlog, "holds", instead(holds_too_much))],
-    "vouches for any offset of the second id": [(Stream, "shares_history", instead(any_offset))],
-    "keeps its primary's id when promoted": [(Stream, "promote", instead(keeps_its_id))],
-    "the second id has no end": [(Stream, "promote", promotes_one_byte_late)],
-    "no SELECT after a promotion": [(Stream, "promote", forgets_to_select_after_promotion)],
-    "no SELECT at all": [(Stream, "select", instead(never_selects))],
-    "EXEC without MULTI": [(Stream, "begin", instead(tells_of_no_transaction))],
+    "vouches for any offset of the second id": [(ReplicationStream, "shares_history", instead(any_offset))],
+    "keeps its primary's id when promoted": [(ReplicationStream, "promote", instead(keeps_its_id))],
+    "the second id has no end": [(ReplicationStream, "promote", promotes_one_byte_late)],
+    "no SELECT after a promotion": [(ReplicationStream, "promote", forgets_to_select_after_promotion)],
+    "no SELECT at all": [(ReplicationStream, "select", instead(never_selects))],
+    "EXEC without MULTI": [(ReplicationStream, "begin", instead(tells_of_no_transaction))],
     "the id outlives the backlog": [
         (Replicas, "close_stream", instead(keeps_the_id_without_a_backlog)),
         (Replicas, "open_stream", instead(opens_under_the_old_id)),

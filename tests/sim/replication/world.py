@@ -28,13 +28,13 @@ from gossamer.engine.interfaces import EngineHooks
 from gossamer.engine.memory import MemoryAccount
 from gossamer.engine.server_flags import SERVER_LOADING
 from gossamer.persistence.persistence import Persistence
-from gossamer.replication.interfaces import Surroundings
+from gossamer.replication.interfaces import ReplicationEnvironment
 from gossamer.replication.primary_link import CONNECTED, PrimaryLink
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.replication import Replication
 from gossamer.resp.parser import RequestParser
 from gossamer.server.assembly import assemble_engine
-from gossamer.testing.guest import GuestPipe, GuestProcesses
+from gossamer.testing.guest import InlineProcesses, MemoryPipe
 from sim.replication.fingerprint import fingerprint
 from sim.simulation import Timeline
 from support.engines import BugsKept
@@ -127,7 +127,7 @@ class Pipe:
 class Wire(ClientTransport):
     """A connection of a replica to its primary; the primary's engine knows it as the backend of a client."""
 
-    def __init__(self, world: World, life: Life, handler: OutgoingHandler, primary: Node) -> None:
+    def __init__(self, world: World, life: Lifecycle, handler: OutgoingHandler, primary: Node) -> None:
         self.world = world
         self.life = life
         self.replica = life.node
@@ -200,7 +200,7 @@ class Wire(ClientTransport):
             handler.on_lost(why)
 
 
-class SlowPipe(GuestPipe):
+class SlowPipe(MemoryPipe):
     """The child's bytes come bit by bit."""
 
     def __init__(self, world: World) -> None:
@@ -214,7 +214,7 @@ class SlowPipe(GuestPipe):
         )
 
 
-class SlowProcesses(GuestProcesses):
+class SlowProcesses(InlineProcesses):
     """A child writes what there was when it began, and ends some time later."""
 
     def __init__(self, world: World) -> None:
@@ -257,7 +257,7 @@ class Story(BugsKept):
             self.node.world.tell(f"node {self.node.number}: {text}")
 
 
-class Life(Surroundings):
+class Lifecycle(ReplicationEnvironment):
     """A server from a start to its crash: whatever it still wants afterwards does not happen."""
 
     def __init__(self, node: Node) -> None:
@@ -365,7 +365,7 @@ class Node:
         self.lives = 0
         self.wires: list[Wire] = []  # of its replicas
         self.configured: Node | None = None  # replicaof in its file
-        self.life: Life
+        self.life: Lifecycle
         self.engine: Engine
         self.persistence: Persistence
         self.replication: Replication
@@ -390,7 +390,7 @@ class Node:
         """From its disk, as a replica where it was configured to be one."""
         world = self.world
         self.lives += 1
-        self.life = Life(self)
+        self.life = Lifecycle(self)
         self.hooks = Hooks(self)
         self.log = Story(self)
         self.engine = assemble_engine(world.clock, self.new_config(), Random64(1), self.hooks, self.log)

@@ -391,7 +391,7 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "demotes whoever says that it is a primary, at once": [(roles, "put_back", puts_back_at_once)],
     "tries a lost server again once per ping period": [(links, "retry_ms", once_per_ping_period)],
     "tells a deposed primary without asking anybody": [(deposing, "no_vote_since", always)],
-    "leaves replicas of the wrong primary alone": [(roles, "put_right", nothing)],
+    "leaves replicas of the wrong primary alone": [(roles, "fix_replica_config", nothing)],
     "turns the replicas to the old primary": [(roles, "order_replication", turns_to_old_primary)],
     "never gives a failover up": [(failover, "abort", waits_for_ever)],
 }

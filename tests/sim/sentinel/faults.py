@@ -39,7 +39,7 @@ class Faults:
             (1, self.reset_connections),
         ]
         self.next_restart_ms = 0
-        self.is_calm = False  # nothing happens for which a primary may be held for down
+        self.is_stable = False  # nothing happens for which a primary may be held for down
 
     def plan(self, start_ms: int, length_ms: int) -> None:
         """Most worlds have a few kinds of faults only, each world other ones: so each kind is seen at its worst."""
@@ -48,10 +48,10 @@ class Faults:
         if choose((True, True, False)):
             functions = [choose(functions) for _ in range(3)]
         kind = self.random.random()
-        self.is_calm = kind < 0.1
+        self.is_stable = kind < 0.1
         if kind < 0.05:
             functions = [self.restart_primary_quickly]
-        elif self.is_calm:
+        elif self.is_stable:
             functions = [self.jump_far]
             self.world.delay_ms = int(self.world.down_after_ms * 0.2)  # answers are awaited most of the time
         else:

@@ -56,7 +56,7 @@ class Rules(Observer):
         self.tries = 0
         self.switches = 0
         self.forced: set[SentinelNode] = set()
-        self.is_calm = False
+        self.is_stable = False
 
     def broken(self, rule: str, text: str) -> None:
         assert self.world is not None
@@ -96,7 +96,7 @@ class Rules(Observer):
             self.promoted[server.name] = max(self.promoted.get(server.name, (0, b"")), (epoch, server.ip))
 
     def record_down(self, node: SentinelNode, name: bytes, is_down: bool) -> None:
-        if is_down and self.is_calm:
+        if is_down and self.is_stable:
             self.broken("calm", f"sentinel {node.index} holds the primary for down")
         if is_down or self.down_until.get((name, node), (0, False))[1]:
             self.down_until[name, node] = (node.world.now, is_down)

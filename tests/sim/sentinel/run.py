@@ -52,7 +52,7 @@ class Run:
         else:
             length_ms = world.random.randrange(6000, 25_000)
             faults.plan(world.now, length_ms)
-            rules.is_calm = faults.is_calm
+            rules.is_stable = faults.is_stable
         self.run_watching(world.now + length_ms)
         faults.heal()
         self.healed_ms = world.now

@@ -8,7 +8,7 @@ target's port for clients. ExportLink sends the keys and writes.
     source: holds writes, has sent all, PAUSED -> target: once its replicas have all of it, REQUEST-FAILOVER
     source: FAILOVER-GRANTED -> target: takes the slots with a new epoch and tells everybody
     source: hears that, lets the writes go on (to the target), drops the keys
-    target: holds writes until the source has heard it (unheard.py)
+    target: holds writes until the source has heard it (unconfirmed.py)
 
 That is Valkey's protocol, whose pause ends by timeout. A Gossamer source also sends CAPA HANDOVER, and a Gossamer
 target then answers REQUEST-HANDOVER instead of REQUEST-PAUSE: handover.py takes over after PAUSED.
@@ -31,7 +31,7 @@ from gossamer.base.crc16 import SLOT_COUNT
 from gossamer.base.event_log import LOG_NOTICE, LOG_WARNING
 from gossamer.cluster import epochs, failure, gossip
 from gossamer.cluster.core import Core
-from gossamer.cluster.migration import arriving_writes, handover, unheard
+from gossamer.cluster.migration import arriving_writes, handover, unconfirmed
 from gossamer.cluster.migration.job import (
     CANCELLED,
     CONNECTING,
@@ -174,7 +174,7 @@ class SlotJobs:
                 job.pause_ends_ms = now_ms + PAUSE_MS
             elif not self.begin_handover(job):
                 return
-            self.judge_pause()
+            self.update_pause()
             link.send_syncslots(b"PAUSED")
             self.enter(job, PAUSED)
 
@@ -205,9 +205,9 @@ class SlotJobs:
         link.send_syncslots(b"FAILOVER-GRANTED")
         self.enter(job, GRANTED)
 
-    def judge_pause(self) -> None:
+    def update_pause(self) -> None:
         """Hold writes while slots change owner, and while more come than can be sent; else resume them."""
-        wanted: bool = self.core.state.unheard is not None and not self.core.state.is_in_doubt()
+        wanted: bool = self.core.state.unconfirmed is not None and not self.core.state.is_in_doubt()
         for job in self.active():
             waiting: i64 = job.link.unsent_bytes() if job.link is not None else i64(0)
             limit: i64 = SMALL_BYTES if self.holds_writes else i64(TOO_MUCH_BYTES)
@@ -322,7 +322,7 @@ class SlotJobs:
             self.accept_handover(job, client)
         elif word == b"paused" and job.state == WAITING_FOR_PAUSED and job.hands_over:
             if self.begin_handover(job):
-                self.judge_pause()
+                self.update_pause()
                 self.enter(job, REQUESTED)
                 handover.advance(self.core, False)
         elif word == b"paused" and job.state == WAITING_FOR_PAUSED and job.paused_ms == 0:
@@ -381,7 +381,7 @@ class SlotJobs:
         former_slots = state.myself.slots
         epochs.bump_without_consensus(core)
         state.assign_slots(state.myself, sorted(job.slots), b"")
-        unheard.record(core, without(state.myself.slots, former_slots), job.source, former_epoch)
+        unconfirmed.record(core, without(state.myself.slots, former_slots), job.source, former_epoch)
         if not core.save_now() and source is not None:
             state.assign_slots(source, sorted(job.slots), b"")
             self.fail(job, b"Cannot save the cluster configuration")
@@ -391,7 +391,7 @@ class SlotJobs:
         if source is not None and source.link is not None:
             gossip.send_heartbeat(core, source.link, PING)
         self.finish(job, SUCCESS, b"")
-        self.judge_pause()
+        self.update_pause()
 
     def notify_replicas(self, words: list[bytes]) -> None:
         """Replicas hide the keys as well, and drop them if they take over meanwhile."""
@@ -451,7 +451,7 @@ class SlotJobs:
         if job.client is not None:
             job.client.close_soon()
             job.client = None
-        self.judge_pause()
+        self.update_pause()
         if not job.is_import or job.awaits_source:
             return
         if core.state.myself.is_primary():
@@ -481,9 +481,9 @@ class SlotJobs:
                 else:
                     self.fail(job, b"The handover was aborted: the slots stay with the source")
         self.hide()
-        self.judge_pause()
+        self.update_pause()
 
-    def look_at_owners(self) -> None:
+    def check_owners(self) -> None:
         """End the jobs whose slots have got a new owner."""
         state = self.core.state
         for job in self.active():
@@ -496,7 +496,7 @@ class SlotJobs:
                 elif owner is state.my_primary():
                     self.finish(job, SUCCESS, b"")
             elif job.record is not None and state.myself.is_primary():
-                self.judge_pause()
+                self.update_pause()
             elif not state.myself.is_primary() and (owner_id != job.target or job.hands_over):
                 self.fail(job, b"This node is no primary any more")
             elif not job.is_import and owner_id == job.target:
@@ -513,14 +513,14 @@ class SlotJobs:
         """Ten times a second."""
         if not self.jobs:
             return
-        self.look_at_owners()
+        self.check_owners()
         over = [old for old in self.jobs if old.is_over()]
         for old in over[self.core.state.settings.kept_migrations :]:
             self.jobs.remove(old)
         for job in self.active():
             if job.state != ON_PRIMARY:
                 self.look_after(job)
-        self.judge_pause()
+        self.update_pause()
 
     def look_after(self, job: Job) -> None:
         now_ms: i64 = self.core.now_ms

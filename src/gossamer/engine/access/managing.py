@@ -41,7 +41,7 @@ def change_user(engine: Engine, draft: User) -> None:
         if client.user is user:
             client.act_as(user, client.authenticated)
             if not may_keep_subscriptions(client):
-                dismiss(engine, client)
+                disconnect_client(engine, client)
 
 
 def remove_user(engine: Engine, name: bytes) -> bool:
@@ -52,7 +52,7 @@ def remove_user(engine: Engine, name: bytes) -> bool:
     for client in list(engine.clients.values()):
         if client.user is user:
             client.act_as(engine.acl.default, False)
-            dismiss(engine, client)
+            disconnect_client(engine, client)
     return True
 
 
@@ -69,11 +69,11 @@ def replace_users(engine: Engine, users: dict[bytes, User]) -> None:
         user = users.get(client.user.name)
         if user is None or (user is not acl.default and not engine.limits.compat.acl_load_keeps_clients):
             client.act_as(acl.default, False)
-            dismiss(engine, client)
+            disconnect_client(engine, client)
             continue
         client.act_as(user, client.authenticated)
         if not may_keep_subscriptions(client):
-            dismiss(engine, client)
+            disconnect_client(engine, client)
 
 
 def may_keep_subscriptions(client: Client) -> bool:
@@ -90,7 +90,7 @@ def may_keep_subscriptions(client: Client) -> bool:
     return True
 
 
-def dismiss(engine: Engine, client: Client) -> None:
+def disconnect_client(engine: Engine, client: Client) -> None:
     """Close a connection; the one whose command runs gets its reply first."""
     if engine.loop_state.running is client:
         client.close_soon()

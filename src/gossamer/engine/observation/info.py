@@ -170,7 +170,9 @@ class EngineInfo:
         self.add_counters(info_fields)
         info_fields[b"connected_clients"] = len(engine.clients) - engine.backends.replication.count()
         info_fields[b"blocked_clients"] = (
-            len(engine.waiting.rooms.clients) + len(engine.pausing.clients) + len(engine.pausing.released)
+            len(engine.blocking.blocked_keys.clients)
+            + len(engine.pausing.clients)
+            + len(engine.pausing.released)
         )
         info_fields[b"client_recent_max_input_buffer"] = max(
             [int(statistics.input_buffer_peak), *statistics.input_buffer_peaks]
@@ -179,15 +181,15 @@ class EngineInfo:
             [int(statistics.output_buffer_peak), *statistics.output_buffer_peaks]
         )
         info_fields[b"clients_in_timeout_table"] = sum(
-            [1 for client in engine.waiting.rooms.clients.values() if client.blocked_until_ms]
+            [1 for client in engine.blocking.blocked_keys.clients.values() if client.blocked_until_ms]
         )
         info_fields[b"pubsub_clients"] = sum(
             [1 for client in engine.clients.values() if client.is_subscribed()]
         )
         info_fields[b"watching_clients"] = sum([1 for client in engine.clients.values() if client.watches])
-        info_fields[b"total_watched_keys"] = sum([len(room) for room in engine.watches.rooms])
-        info_fields[b"total_blocking_keys"] = engine.waiting.rooms.waiting_keys
-        info_fields[b"total_blocking_keys_on_nokey"] = engine.waiting.rooms.keys_blocked_on_deletion()
+        info_fields[b"total_watched_keys"] = sum([len(room) for room in engine.watches.blocked_keys])
+        info_fields[b"total_blocking_keys"] = engine.blocking.blocked_keys.waiting_keys
+        info_fields[b"total_blocking_keys_on_nokey"] = engine.blocking.blocked_keys.keys_blocked_on_deletion()
 
     def add_counters(self, info_fields: InfoFields) -> None:
         engine = self.engine

@@ -96,7 +96,7 @@ def opening(text: bytes) -> tuple[bytes, bytes] | None:
 
 
 @final
-class Judge:
+class SyntaxChecker:
     """Says what Lua 5.1 finds wrong in a text."""
 
     def __init__(self, max_bytes: int) -> None:

@@ -43,7 +43,7 @@ from gossamer.engine.scripts.lua import (
     ScriptError,
     lua_constants,
 )
-from gossamer.engine.scripts.lua_source import Judge, opening, respelled
+from gossamer.engine.scripts.lua_source import SyntaxChecker, opening, respelled
 from gossamer.engine.scripts.run import (
     ALLOW_OOM,
     COMPATIBLE,
@@ -249,7 +249,7 @@ class Scripts:
         self.evicted: i64 = 0
         self.running: ScriptRun | None = None
         self.made: LuaWorld | None = None
-        self.parser: Judge | None = None
+        self.parser: SyntaxChecker | None = None
         self.debugger: LuaDebugger | None = None  # while a client debugs
         self.load_until_us: i64 = 0  # while a library is loaded: the time at which that is given up
         self.client: Client = client  # through which the commands of scripts run
@@ -265,11 +265,11 @@ class Scripts:
             self.made = world
         return world
 
-    def judge(self) -> Judge:
+    def judge(self) -> SyntaxChecker:
         """The checker that tells whether a text is valid Lua 5.1, for scripts and functions."""
         judge = self.parser
         if judge is None:
-            judge = Judge(MEMORY_MAX_BYTES)
+            judge = SyntaxChecker(MEMORY_MAX_BYTES)
             self.parser = judge
         return judge
 
@@ -542,7 +542,7 @@ class Scripts:
             return 0
         if not running.is_slow:
             now_us: i64 = self.loop_state.clock.now_us()
-            self.backends.hooks.show_life(now_us)
+            self.backends.hooks.answer_cluster_pings(now_us)
             elapsed_us: i64 = now_us - running.started_us
             if self.real_clock is not None:
                 real_us: i64 = self.real_clock.now_us()

@@ -40,7 +40,7 @@ Replica = TypeVar("Replica", Server, Member)
 
 
 @dataclass(frozen=True)
-class Wish:
+class FailoverRequest:
     """What the user requested."""
 
     to: Address | None = None
@@ -48,7 +48,7 @@ class Wish:
     force: bool = False  # go on although the old primary does not answer
 
 
-def run_failover(session: Session, target: Target, wish: Wish) -> int:
+def run_failover(session: Session, target: Target, wish: FailoverRequest) -> int:
     if wish.steps_down and is_replica(session, target):
         session.print_line(f"[OK] {target.seeds[0]} is a replica: there is nothing to hand over.")
         return 0
@@ -118,7 +118,7 @@ def intact(replica: Replica) -> Replica:
     return replica
 
 
-def check_rejections(session: Session, heir: Server | Member, wish: Wish) -> None:
+def check_rejections(session: Session, heir: Server | Member, wish: FailoverRequest) -> None:
     """A primary that steps down is about to stop, and the same replica would then be promoted with less."""
     if reason := rejected_writes(heir):
         if not wish.force and not wish.steps_down:
@@ -141,7 +141,7 @@ def best_of(replicas: Sequence[Replica], primary: object) -> Replica:
     return intact(max(replicas, key=rank))
 
 
-def chosen(session: Session, opened: OpenSystem, shard: Shard, wish: Wish) -> Server:
+def chosen(session: Session, opened: OpenSystem, shard: Shard, wish: FailoverRequest) -> Server:
     """The named replica; else, of those that may become a primary, the one with most of the stream."""
     if wish.to is not None:
         found = opened.find(wish.to)
@@ -220,7 +220,7 @@ def write_down(session: Session, server: Server) -> None:
         )
 
 
-def without_primary(session: Session, target: Target, opened: OpenSystem, wish: Wish) -> int:
+def without_primary(session: Session, target: Target, opened: OpenSystem, wish: FailoverRequest) -> int:
     """Promote a replica without the old primary. Writes that the old one had not sent are lost."""
     name = primary_of(opened.servers[0])
     if not wish.force:
@@ -286,7 +286,7 @@ def misses_replicas(session: Session, target: Target, place: Address) -> bool:
         return bool(list(replicas_in(primary.info("replication"))))
 
 
-def chosen_in_sync(session: Session, opened: OpenSystem, wish: Wish) -> Server:
+def chosen_in_sync(session: Session, opened: OpenSystem, wish: FailoverRequest) -> Server:
     """The replica to promote, once it is in sync. Writes are not paused meanwhile."""
     shard = opened.system.shards[0]
     replica = chosen(session, opened, shard, wish)
@@ -297,7 +297,7 @@ def chosen_in_sync(session: Session, opened: OpenSystem, wish: Wish) -> Server:
     return replica
 
 
-def by_sentinels(session: Session, target: Target, wish: Wish) -> int:
+def by_sentinels(session: Session, target: Target, wish: FailoverRequest) -> int:
     name = target.sentinel_name
     with session.connect(target.seeds[0], target.access) as sentinel:
         before = primary_by(sentinel, name)
@@ -466,7 +466,7 @@ def primary_by(sentinel: Connection, name: str) -> Address:
 # -- a cluster ----------------------------------------------------------------------------------------------
 
 
-def in_cluster(session: Session, target: Target, wish: Wish) -> int:
+def in_cluster(session: Session, target: Target, wish: FailoverRequest) -> int:
     """The failover of one shard: that of the named server, or that of the target."""
     session.options.seeds, session.options.access = target.seeds, target.access
     with session.settled_view() as view:

@@ -95,7 +95,7 @@ class Write:
     names: list[Name]
 
 
-def is_doubtful(command: Sequence[Word], reply: Reply) -> bool:
+def suggests_divergence(command: Sequence[Word], reply: Reply) -> bool:
     """Whether a reply suggests that the target did not do what the source did."""
     if command[0] == b"PTTL":  # asked before a renewal: the key may have expired here, and been made anew
         return not isinstance(reply, int) or reply < 0
@@ -249,7 +249,11 @@ class Applier:
             commands, replies = request.commands, request.replies
             if replies and commands[0][0] == b"MULTI":
                 commands, replies = commands[1:-1], as_list(replies[-1])
-            if not replies or not self.stale.isdisjoint(names) or any(map(is_doubtful, commands, replies)):
+            if (
+                not replies
+                or not self.stale.isdisjoint(names)
+                or any(map(suggests_divergence, commands, replies))
+            ):
                 self.mark_stale(names)
         if any(request.problem for request, _ in pending):
             self.target.refresh()

@@ -38,8 +38,8 @@ from gossamer.ops.stores.stores import Store, StoreError
 ITERATION_S: Final = 0.1
 CONFIRM_S: Final = 1.0
 LATE_MS: Final = 1000  # the precision of a restore; writes that take longer to arrive are late
-PATIENCE_S: Final = 10.0  # for a stream to catch up, or to continue after a failover
-MIGRATION_PATIENCE_MS: Final = 3_600_000  # for an atomic migration whose end never shows in the stream
+WAIT_LIMIT_S: Final = 10.0  # for a stream to catch up, or to continue after a failover
+MIGRATION_TIMEOUT_MS: Final = 3_600_000  # for an atomic migration whose end never shows in the stream
 STALLED_S: Final = 3.0  # without storing anything, the archiver stops passing for a healthy replica
 HELD_BYTES: Final = 4 * SEGMENT_BYTES  # kept here while the store fails; the server keeps the rest
 RECENT_COUNTS: Final = 16
@@ -293,7 +293,7 @@ class Archiver:
             self.delay = ""
         except (Unreachable, Refused, BackupError) as error:
             if (
-                asked_ms - timeline.confirmed_ms > PATIENCE_S * 1000
+                asked_ms - timeline.confirmed_ms > WAIT_LIMIT_S * 1000
                 and self.warned_ms != timeline.confirmed_ms
             ):
                 self.warned_ms = timeline.confirmed_ms
@@ -328,8 +328,10 @@ class Archiver:
             raise
         goals = self.match(positions)
         with timeline.arrived:
-            patience_s = PATIENCE_S if self.problem is None else CONFIRM_S
-            if not timeline.arrived.wait_for(lambda: all(r.offset >= goal for r, goal in goals), patience_s):
+            wait_limit_s = WAIT_LIMIT_S if self.problem is None else CONFIRM_S
+            if not timeline.arrived.wait_for(
+                lambda: all(r.offset >= goal for r, goal in goals), wait_limit_s
+            ):
                 raise BackupError("the stream lags behind its primary")
             moves = timeline.moves
             if moves.is_ambiguous:
@@ -338,7 +340,7 @@ class Archiver:
             is_settled = not moves.migrations and moves.migration_ms <= asked_ms and positions.slots_agree
             if (moves.migrations or moves.migration_ms > timeline.confirmed_ms) and not is_settled:
                 error = BackupError("an atomic slot migration is running")
-                if asked_ms - moves.migration_ms > MIGRATION_PATIENCE_MS:
+                if asked_ms - moves.migration_ms > MIGRATION_TIMEOUT_MS:
                     self.problem = error
                 raise error
         for receiver, offset in goals:
@@ -353,7 +355,7 @@ class Archiver:
         error = BackupError("the cluster's shards have changed" if is_resized else "a primary was replaced")
         if not different:
             self.matched_s = time.monotonic()
-        elif time.monotonic() - self.matched_s > (CONFIRM_S if is_resized else PATIENCE_S):
+        elif time.monotonic() - self.matched_s > (CONFIRM_S if is_resized else WAIT_LIMIT_S):
             self.problem = self.problem or error
         if different - positions.empty:
             raise error

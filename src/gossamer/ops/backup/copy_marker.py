@@ -11,7 +11,7 @@ from typing import Final
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import MARKER, DataError
-from gossamer.ops.data.destination import Census
+from gossamer.ops.data.destination import InfoSnapshot
 from gossamer.ops.data.router import SystemRouter
 
 HEARTBEAT_S: Final = 0.5
@@ -47,16 +47,16 @@ class CopyMarker:
     @contextmanager
     def held(self, takes_over: bool) -> Iterator[None]:
         """The marker is removed if the block succeeds, or fails without having written a key."""
-        count = Census(self.router).key_count()
+        count = InfoSnapshot(self.router).key_count()
         if self.call("SET", self.text, *[b"NX"] * (not takes_over)) is None:
             raise DataError(f"{self.router.target}: another copy into it is running")
         try:
             with self.beating():
                 yield
         except Exception:
-            self.router.patience_s = 0  # the error to report is the first one
+            self.router.wait_limit_s = 0  # the error to report is the first one
             with suppress(DataError, Refused, Unreachable):
-                if not takes_over and Census(self.router).key_count() == count + 1:
+                if not takes_over and InfoSnapshot(self.router).key_count() == count + 1:
                     self.call("DEL")
             raise
         self.call("DEL")

@@ -29,7 +29,7 @@ from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.replica_feed import Gap, ReplicaFeed
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
-from gossamer.ops.data.router import PATIENCE_S, SystemRouter
+from gossamer.ops.data.router import WAIT_LIMIT_S, SystemRouter
 from gossamer.ops.data.server_info import info_of, number_in
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.data.write_stream import WriteStream, first_database
@@ -177,7 +177,7 @@ class SourceShards:
             behind = [copy.done_offset for copy, (_, offset) in goals.items() if copy.done_offset < offset]
             if behind != offsets:
                 offsets, moved_s = behind, time.monotonic()
-            elif time.monotonic() - moved_s > PATIENCE_S:
+            elif time.monotonic() - moved_s > WAIT_LIMIT_S:
                 raise DataError(f"the writes of {self.reading.target} no longer arrive")
 
     def survey(self) -> dict[ShardCopy, tuple[Shard, int]]:

@@ -31,7 +31,7 @@ from gossamer.ops.data.dataset import (
     Say,
     loss_lines,
 )
-from gossamer.ops.data.destination import Census, check_databases
+from gossamer.ops.data.destination import InfoSnapshot, check_databases
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import SystemRouter
 from gossamer.ops.data.sides import live_side
@@ -69,7 +69,7 @@ class LiveCopy:
                 return resources.enter_context(SystemRouter(target, self.connect))
 
             self.reading, self.writing = router(self.source), router(self.target)
-            self.census = Census(self.writing)
+            self.info_snapshot = InfoSnapshot(self.writing)
             marker = CopyMarker(router(self.target), max(self.scope.in_target().db, 0), self.source)
             is_restart = marker.finds_interrupted_copy()
             if not self.admit(is_restart):
@@ -87,8 +87,8 @@ class LiveCopy:
 
     def admit(self, is_restart: bool) -> bool:
         """Whether there is anything to do. Raises DataError and Refused for what would fail later."""
-        source = Census(self.reading)
-        if source.processes() & self.census.processes():
+        source = InfoSnapshot(self.reading)
+        if source.processes() & self.info_snapshot.processes():
             raise DataError(f"{self.source} and {self.target} are the same system")
         self.scope = self.scope.for_one_database(source.databases())
         if is_restart and not self.options.replaces:
@@ -122,7 +122,9 @@ class LiveCopy:
     def occupied(self) -> int:
         """How many keys the target has where the copy will write."""
         scope = self.scope.in_target()
-        count = sum(keys for db_index, keys in self.census.databases().items() if scope.covers_db(db_index))
+        count = sum(
+            keys for db_index, keys in self.info_snapshot.databases().items() if scope.covers_db(db_index)
+        )
         if not count or not scope.patterns:
             return count
         with live_side(self.target, scope, self.connect, self.print_line) as side:

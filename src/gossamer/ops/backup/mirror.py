@@ -21,10 +21,10 @@ from gossamer.ops.data.dataset import (
     label,
     library_name,
 )
-from gossamer.ops.data.destination import Census, carry_libraries
+from gossamer.ops.data.destination import InfoSnapshot, carry_libraries
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.live_source import is_forbidden
-from gossamer.ops.data.router import PATIENCE_S, Interrupted, Link, Request
+from gossamer.ops.data.router import WAIT_LIMIT_S, Interrupted, Link, Request
 from gossamer.ops.data.series_rules import RULES, linked_keys, recover_rules
 from gossamer.ops.data.server_info import libraries_of, search_indexes_of
 from gossamer.ops.data.shards import SlotsMoved, with_nodes
@@ -40,7 +40,7 @@ class Mirror:
         self.reading, self.writing = shards.reading, shards.writing
         self.applier, self.scope = shards.applier, shards.applier.scope
         self.print_line, self.report = shards.reporter.print_line, shards.reporter.report
-        self.census = Census(self.writing)
+        self.info_snapshot = InfoSnapshot(self.writing)
         self.libraries: set[bytes] = set()  # the names of those that were copied
 
     def synchronize(self) -> None:
@@ -62,10 +62,10 @@ class Mirror:
 
     def check_target(self) -> None:
         self.writing.refresh()
-        before, self.census = self.census, Census(self.writing)
-        self.applier.needs_repair |= not before.processes() <= self.census.processes()
-        self.applier.has_new_libraries |= before.processes() != self.census.processes()
-        if evictions := self.census.evictions_since(before):
+        before, self.info_snapshot = self.info_snapshot, InfoSnapshot(self.writing)
+        self.applier.needs_repair |= not before.processes() <= self.info_snapshot.processes()
+        self.applier.has_new_libraries |= before.processes() != self.info_snapshot.processes()
+        if evictions := self.info_snapshot.evictions_since(before):
             ledger = Ledger()
             ledger.losses.add("target out of memory", evictions.encode())
             self.report(ledger)
@@ -164,7 +164,7 @@ class Mirror:
                     on_failure.pop_all()
                     return comparison
             except (DataError, Unreachable) as error:
-                deadline_s = deadline_s or time.monotonic() + PATIENCE_S
+                deadline_s = deadline_s or time.monotonic() + WAIT_LIMIT_S
                 scans &= not isinstance(error, Interrupted)  # replication is not subject to client limits
                 waits_for_slots = isinstance(error, SlotsMoved) and not self.shards.stop.is_set()
                 if is_forbidden(error) or (time.monotonic() > deadline_s and not waits_for_slots):

@@ -21,7 +21,13 @@ from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, Target, without_passwords
 from gossamer.ops.data.dataset import MARKER, TIME_MAX_MS, DataError, Ledger, Part, Say, Scope, label, now_ms
-from gossamer.ops.data.destination import LOST_MISSING, Census, Destination, carry_libraries, check_databases
+from gossamer.ops.data.destination import (
+    LOST_MISSING,
+    Destination,
+    InfoSnapshot,
+    carry_libraries,
+    check_databases,
+)
 from gossamer.ops.data.digest import WITH_FIELD_EXPIRY, digest_of
 from gossamer.ops.data.indexes import carry_indexes
 from gossamer.ops.data.live_source import is_forbidden
@@ -167,7 +173,7 @@ class ServerRestore:
     def admit(self) -> bool:
         """Whether there is anything to do. Raises DataError if the target must not be written to."""
         options = self.options
-        databases = Census(self.router).databases()
+        databases = InfoSnapshot(self.router).databases()
         count = databases.total() if options.into_db < 0 else databases[options.into_db]
         marker = self.on_marker("GET")
         is_unfinished = False  # what --if-empty finds is half a restore, not data
@@ -252,7 +258,7 @@ class ServerRestore:
                 if not self.options.dry_run:
                     destination.reconcile()
             except Exception:
-                self.router.patience_s = 0  # the error to report is the first one
+                self.router.wait_limit_s = 0  # the error to report is the first one
                 with suppress(DataError, Unreachable, Refused):
                     if self.is_resumed or destination.writer.may_have_written:
                         self.mark(self.done)  # eviction may have taken the marker too

@@ -19,7 +19,7 @@ from gossamer.ops.common.progress import Progress, duration_text
 from gossamer.ops.common.targets import Access, Target, parse_target
 from gossamer.ops.data.compare import Comparison
 from gossamer.ops.data.dataset import DataError, Scope, key_text, loss_lines
-from gossamer.ops.data.destination import CLOCK_TOLERANCE_MS, Census
+from gossamer.ops.data.destination import CLOCK_TOLERANCE_MS, InfoSnapshot
 from gossamer.ops.data.sides import Side, common_shard, live_side
 from gossamer.ops.data.sources import is_server
 from gossamer.ops.stores.stores import StoreError
@@ -88,7 +88,7 @@ def run_compare(
         choice = replace(options, to_ms=NEWEST_SNAPSHOT) if words[0] in stores else options
         target = side(words[1], scope.in_target(), choice)
         if source.router and target.router and scope.db == scope.in_target().db:
-            if Census(source.router).processes() & Census(target.router).processes():
+            if InfoSnapshot(source.router).processes() & InfoSnapshot(target.router).processes():
                 print_error("warning: both sides are the same system, so it is compared with itself")
         if source.router:
             scope = scope.for_one_database({index for part in source.parts for index in part.databases or ()})

@@ -55,8 +55,8 @@ REASONS_SHOWN: Final = 3
 NAME: Final = "gossamer-join"
 T = TypeVar("T")
 TRANSLATED_S: Final = 20.0  # if nodes need longer to meet, they use addresses that we cannot check
-CALM_S: Final = 90.0  # longer than a pod takes from stepping down to its end
-ASTRAY_S: Final = 1.0
+STABLE_S: Final = 90.0  # longer than a pod takes from stepping down to its end
+STALE_ADDRESS_S: Final = 1.0
 WARN_AFTER_S: Final = 30.0  # nodes that are not connected after this time cannot reach each other
 
 
@@ -110,7 +110,7 @@ class Agent:
                 members[member.node_id] = member  # one node may have two addresses
         self.state.members = list(members.values())
         self.state.places = {place: member.node_id for place, member in self.members.items()}
-        self.state.with_keys = frozenset(m.node_id for m in members.values() if is_stranger_with_keys(m))
+        self.state.with_keys = frozenset(m.node_id for m in members.values() if is_foreign_with_keys(m))
         self.state.has_lived = self.state.has_lived or any(
             node.slots for m in members.values() for node in m.known
         )
@@ -122,13 +122,15 @@ class Agent:
         self.state.offsets = {i: int(fields.get("slave_repl_offset", 0)) for i, fields in links.items()}
         self.state.keys = {i: sum(members[i].databases().values()) for i in self.state.syncing}
         roles = frozenset((m.node_id, m.me.primary) for m in members.values())
-        self.state.is_calm = self.lasting("roles", [roles])[roles] > min(CALM_S, self.joining.wanted.grace_s)
-        astray = self.lasting(
-            "astray", [i for i in self.state.syncing if self.is_astray(members[i], links[i])]
+        self.state.is_stable = self.lasting("roles", [roles])[roles] > min(
+            STABLE_S, self.joining.wanted.grace_s
         )
-        self.state.astray = frozenset(node_id for node_id, for_s in astray.items() if for_s > ASTRAY_S)
+        astray = self.lasting(
+            "astray", [i for i in self.state.syncing if self.has_stale_primary_address(members[i], links[i])]
+        )
+        self.state.astray = frozenset(node_id for node_id, for_s in astray.items() if for_s > STALE_ADDRESS_S)
 
-    def is_astray(self, member: Member, fields: dict[str, str]) -> bool:
+    def has_stale_primary_address(self, member: Member, fields: dict[str, str]) -> bool:
         """Whether a replica looks for its primary at an address where the primary no longer is.
 
         Redis learns the new address by gossip, but does not pass it on to its own replication.
@@ -337,7 +339,7 @@ def reason_of(error: Exception) -> str:
     return refusal(error) if isinstance(error, Refused) else "invalid reply"
 
 
-def is_stranger_with_keys(member: Member) -> bool:
+def is_foreign_with_keys(member: Member) -> bool:
     """Whether a node belongs to no cluster but has keys: the agent must not add it on its own."""
     return len(member.known) == 1 and not member.me.slots and bool(member.databases())
 

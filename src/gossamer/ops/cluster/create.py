@@ -22,7 +22,7 @@ MEET_AGAIN_S: Final = 1
 MEETS_AT_ONCE: Final = 100
 SAME_HOST: Final = 1000  # the cost of a replica on the same host as its primary
 SAME_ZONE: Final = 100  # ... in the same zone as its primary
-SAME_HOST_AS_SISTER: Final = 10  # ... on the same host as another replica of this primary
+SAME_HOST_AS_SIBLING: Final = 10  # ... on the same host as another replica of this primary
 NOT_EMPTY: Final = (
     "is not empty. Either the node already knows other nodes (check with CLUSTER NODES) or contains some "
     "key in database 0."
@@ -170,7 +170,7 @@ def spread(
         zone = zones[replica.node_id]
         near += SAME_ZONE if zone and zone == zones[primary.node_id] else 0
         sisters = [r for i, (r, p) in enumerate(places) if p is primary and i != index]
-        return near + SAME_HOST_AS_SISTER * sum(sister.machine == host for sister in sisters)
+        return near + SAME_HOST_AS_SIBLING * sum(sister.machine == host for sister in sisters)
 
     for _ in range(len(places)):
         improved = False
@@ -288,7 +288,7 @@ def wait_to_join(
         if put is not None:
             put(".")
         if seconds % MEET_AGAIN_S == 0:
-            acquaint(newcomers, everybody)
+            meet_all(newcomers, everybody)
 
     def all_know_all() -> bool:
         for member in everybody:
@@ -302,7 +302,7 @@ def wait_to_join(
         )
 
 
-def acquaint(newcomers: Sequence[Member], everybody: Sequence[Member]) -> None:
+def meet_all(newcomers: Sequence[Member], everybody: Sequence[Member]) -> None:
     """Repeat CLUSTER MEET: nodes give up after a while, and refuse a node that they forgot for a minute."""
     pairs = [
         (new, member)

@@ -156,7 +156,7 @@ class Fixer:
             total = sum(keys[member.node_id] for member in strays)
             reason = f"{owner} owns the slot, and no node is set to give it away to one that expects it"
             if self.act(f"Case 2: Moving all the {total} slot keys to its owner {owner}", reason):
-                self.bring_home(
+                self.move_keys_to_owner(
                     slot, owner, [m for m in primaries if m is not owner and m in strays + importing]
                 )
                 self.stabilise(slot, [*migrating, *importing])
@@ -202,7 +202,7 @@ class Fixer:
             if member is not owner:
                 ignoring(member, "", "SETSLOT", slot, "NODE", owner.node_id)
 
-    def bring_home(self, slot: int, owner: Member, strays: Sequence[Member]) -> None:
+    def move_keys_to_owner(self, slot: int, owner: Member, strays: Sequence[Member]) -> None:
         """Move all keys of the slot from other nodes to its owner."""
         for stray in strays:
             KeyMover(self.session, stray, owner).return_to_owner(slot)
@@ -267,7 +267,7 @@ class Fixer:
             self.claim_slot(slot, owner)
             owner.me.slots.append((slot, slot))
             if strays:
-                self.bring_home(slot, owner, strays)
+                self.move_keys_to_owner(slot, owner, strays)
 
     def replace_lost(self, node: Node) -> None:
         """Promote a replica of a dead primary. This is the best way to cover the slots: it has the keys."""
@@ -307,7 +307,7 @@ class Fixer:
             )
             if not self.session.options.dry_run:
                 strays = [member for member in owners if member is not owner and keys[member.node_id]]
-                self.bring_home(slot, owner, strays)
+                self.move_keys_to_owner(slot, owner, strays)
 
 
 def lost_primaries(view: ClusterView) -> list[Node]:

@@ -21,7 +21,7 @@ from gossamer.ops.common.discovery import Node
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.server_info import libraries_of
 
-BANISHED_S: Final = 60.0  # how long nodes do not accept a forgotten node again
+BLACKLIST_S: Final = 60.0  # how long nodes do not accept a forgotten node again
 QUIET_S: Final = 2.0  # long enough for gossip that was already on its way
 WATCH_POLL_S: Final = 0.2
 
@@ -270,7 +270,7 @@ def stay_away(session: Session, view: ClusterView, node_ids: list[str]) -> bool:
     untold = [node for node in view.absent if node.node_id not in gone and "noaddr" not in node.flags]
     watch_s = session.options.watch_s
     if watch_s < 0:
-        watch_s = BANISHED_S + QUIET_S if untold else QUIET_S
+        watch_s = BLACKLIST_S + QUIET_S if untold else QUIET_S
     if untold and watch_s > QUIET_S:
         names = ", ".join(place(node.address) for node in untold)
         session.print_line(
@@ -289,7 +289,7 @@ def stay_away(session: Session, view: ClusterView, node_ids: list[str]) -> bool:
                         f"*** {member} heard of {node.node_id} again by gossip; repeating CLUSTER FORGET"
                     )
                     forget_everywhere(view, node.node_id)
-        if time.monotonic() > end_s + BANISHED_S:
+        if time.monotonic() > end_s + BLACKLIST_S:
             return False
         time.sleep(WATCH_POLL_S)
     return True

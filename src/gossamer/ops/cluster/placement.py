@@ -92,7 +92,7 @@ def roles_step(state: State, members: Sequence[Member], wanted: Wanted, all_answ
     if min(sizes) <= wanted.replicas < max(sizes) - 1:
         step = attach_apart(shards[sizes.index(max(sizes))][1], poorest)
     else:
-        step = vacate(members, kept, shards) or (spread_step(shards) if state.is_calm else None)
+        step = vacate(members, kept, shards) or (spread_step(shards) if state.is_stable else None)
     if step is not None and state.syncing:
         return Wait(f"{', '.join(str(m) for m in members if m.node_id in state.syncing)} is not in sync yet")
     return step

@@ -36,7 +36,7 @@ class State:
     is_balancing: bool = False  # slots were being moved
     astray: frozenset[str] = frozenset()  # ids of replicas that use an old address of their primary
     syncing: frozenset[str] = frozenset()  # ids of replicas without a working link to their primary
-    is_calm: bool = False  # no role has changed lately, so no pod is stepping down
+    is_stable: bool = False  # no role has changed lately, so no pod is stepping down
     absent_s: dict[str, float] = field(default_factory=dict)  # id of a node -> how long it has not answered
     keys: dict[str, int] = field(default_factory=dict)  # id of a replica without a link -> its number of keys
     offsets: dict[str, int] = field(default_factory=dict)  # id of a replica -> its replication offset

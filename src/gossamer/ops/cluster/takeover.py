@@ -60,13 +60,15 @@ def voters_of(view: ClusterView) -> list[Member]:
     return [member for member in view.primaries() if member.me.slots]
 
 
-def knows_role(voter: Member, heir: Member) -> bool:
-    return any(node.node_id == heir.node_id and node.primary == heir.me.primary for node in voter.known)
+def knows_role(voter: Member, successor: Member) -> bool:
+    return any(
+        node.node_id == successor.node_id and node.primary == successor.me.primary for node in voter.known
+    )
 
 
-def uninformed_voters(view: ClusterView, heir: Member) -> list[Member]:
+def uninformed_voters(view: ClusterView, successor: Member) -> list[Member]:
     """The primaries that would refuse their vote, because they have not heard whose replica the heir is."""
-    return [voter for voter in voters_of(view) if not knows_role(voter, heir)]
+    return [voter for voter in voters_of(view) if not knows_role(voter, successor)]
 
 
 def is_linked(member: Member, other: Member) -> bool:
@@ -76,59 +78,61 @@ def is_linked(member: Member, other: Member) -> bool:
     )
 
 
-def has_later_epoch(voter: Member, heir: Member) -> bool:
+def has_later_epoch(voter: Member, successor: Member) -> bool:
     try:
-        return voter.figure("cluster_current_epoch") > heir.figure("cluster_current_epoch")
+        return voter.figure("cluster_current_epoch") > successor.figure("cluster_current_epoch")
     except Refused:  # the user need not be allowed CLUSTER INFO
         return False
 
 
-def share_of_votes(view: ClusterView, heir: Member) -> float:
+def share_of_votes(view: ClusterView, successor: Member) -> float:
     """The share of the reachable primaries that would get the heir's request, grant it, and get their vote back."""
     voters = voters_of(view)
     willing = [
         voter
         for voter in voters
-        if knows_role(voter, heir)
-        and is_linked(heir, voter)
-        and is_linked(voter, heir)
-        and not has_later_epoch(voter, heir)
+        if knows_role(voter, successor)
+        and is_linked(successor, voter)
+        and is_linked(voter, successor)
+        and not has_later_epoch(voter, successor)
     ]
     return len(willing) / len(voters) if voters else 1.0
 
 
-def wait_for_voters(session: Session, view: ClusterView, heir: Member) -> None:
+def wait_for_voters(session: Session, view: ClusterView, successor: Member) -> None:
     """An attempt follows in any case: with `cluster-voters`, other nodes decide."""
-    if not wait_for(lambda: share_of_votes(view, heir) == 1, min(MANUAL_FAILOVER_S, session.options.wait_s)):
-        wait_for(lambda: share_of_votes(view, heir) > 0.5, session.options.wait_s - MANUAL_FAILOVER_S)
+    if not wait_for(
+        lambda: share_of_votes(view, successor) == 1, min(MANUAL_FAILOVER_S, session.options.wait_s)
+    ):
+        wait_for(lambda: share_of_votes(view, successor) > 0.5, session.options.wait_s - MANUAL_FAILOVER_S)
 
 
 # -- the heir's last election -------------------------------------------------------------------------------
 
 
-def election_delay_s(heir: Member) -> float:
+def election_delay_s(successor: Member) -> float:
     """How long after its last election, won or lost, a replica can begin another. 0 if it can at any time."""
-    product, version, _ = product_of(heir)
+    product, version, _ = product_of(successor)
     release = tuple(int(part) for part in version.split(".")[:2] if part.isdigit())
     if product == "gossamer" or (product == "valkey" and release >= (8, 1)):
         return 0.0
     timeout_s = DEFAULT_NODE_TIMEOUT_S
     with suppress(Refused):  # the user need not be allowed these commands
-        if not heir.figure("cluster_stats_messages_auth-req_sent"):
+        if not successor.figure("cluster_stats_messages_auth-req_sent"):
             return 0.0
-        match as_list(heir.call("CONFIG", "GET", "cluster-node-timeout")):
+        match as_list(successor.call("CONFIG", "GET", "cluster-node-timeout")):
             case [_, bytes(timeout_ms)]:
                 timeout_s = int(timeout_ms) / 1000
     return max(RETRY_TIMEOUTS * timeout_s, RETRY_MIN_S)
 
 
-def replica_for_s(heir: Member) -> int:
+def replica_for_s(successor: Member) -> int:
     """For how long a node has been a replica at least. No server reports when it was last elected."""
-    fields = heir.info("replication")
+    fields = successor.info("replication")
     if fields.get("master_link_status") != "up":
         return max(number_in(fields, "master_link_down_since_seconds") - 1, 0)
     with suppress(Refused):  # the user need not be allowed it
-        if age := re.search(r" age=(\d+) ", text_of(heir.call("CLIENT", "LIST", "TYPE", "master"))):
+        if age := re.search(r" age=(\d+) ", text_of(successor.call("CLIENT", "LIST", "TYPE", "master"))):
             return max(int(age[1]) - 1, 0)  # the difference of two whole seconds
     return 0
 
@@ -140,12 +144,12 @@ class Takeover:
     """The delays between elections have a time limit of their own, which is also --wait."""
 
     def __init__(
-        self, session: Session, view: ClusterView, member: Member, heir: Member, is_forced: bool
+        self, session: Session, view: ClusterView, member: Member, successor: Member, is_forced: bool
     ) -> None:
         self.session = session
         self.view = view
         self.member = member
-        self.heir = heir
+        self.successor = successor
         self.is_forced = is_forced
         self.problem = ""
         self.spare_s = session.options.wait_s  # what is left of the limit for delays
@@ -153,27 +157,27 @@ class Takeover:
     def run(self) -> None:
         # Redis keeps the votes of a won election for the first half of the delay. Asked then, it declares itself
         # the primary without a new epoch, and the writes that it takes are lost. A forced attempt pauses no writes.
-        delay_s = election_delay_s(self.heir) / (2 if self.is_forced else 1)
-        if delay_s and self.sit_out(delay_s - replica_for_s(self.heir)):
+        delay_s = election_delay_s(self.successor) / (2 if self.is_forced else 1)
+        if delay_s and self.wait_for_election(delay_s - replica_for_s(self.successor)):
             return
         if not self.is_forced:
-            wait_for_voters(self.session, self.view, self.heir)
+            wait_for_voters(self.session, self.view, self.successor)
         left_s = self.session.options.wait_s
         while True:
             begun_s = time.monotonic()
-            has_begun = not self.heir.is_primary and self.ask()
+            has_begun = not self.successor.is_primary and self.ask()
             if wait_for(self.is_done, min(MANUAL_FAILOVER_S if has_begun else ASK_AGAIN_S, left_s)):
                 return
-            if has_begun and left_s < MANUAL_FAILOVER_S and not self.heir.is_primary:
+            if has_begun and left_s < MANUAL_FAILOVER_S and not self.successor.is_primary:
                 raise self.failure("see its log. Its last attempt may still run for up to 5 s.")
             left_s -= time.monotonic() - begun_s
             if left_s <= 0:
                 raise self.failure(self.problem)
             if has_begun and not self.is_forced and self.is_pending():
-                if self.sit_out(election_delay_s(self.heir)):
+                if self.wait_for_election(election_delay_s(self.successor)):
                     return
 
-    def sit_out(self, delay_s: float) -> bool:
+    def wait_for_election(self, delay_s: float) -> bool:
         """Wait until the heir can begin an election. Returns whether it has taken over by itself meanwhile."""
         if delay_s <= 0:
             return False
@@ -181,13 +185,13 @@ class Takeover:
         if delay_s > self.spare_s:
             raise self.failure(f"{reason}. Try again then, or raise --wait.")
         self.spare_s -= delay_s
-        self.session.print_line(f"*** Waiting for {self.heir}: {reason}.")
+        self.session.print_line(f"*** Waiting for {self.successor}: {reason}.")
         return wait_for(self.is_done, delay_s)
 
     def ask(self) -> bool:
         """Whether the heir has begun an attempt."""
         try:
-            self.heir.cluster("FAILOVER", *(["FORCE"] if self.is_forced else []))
+            self.successor.cluster("FAILOVER", *(["FORCE"] if self.is_forced else []))
         except Refused as error:  # a replica that has just restarted has no link yet
             self.problem = refusal(error)
             return False
@@ -200,28 +204,28 @@ class Takeover:
         except Refused as error:  # a replica that loads a snapshot refuses other requests
             self.problem = refusal(error)
             return False
-        heir, member = self.heir, self.member
-        return heir.is_primary and (member is heir or not member.is_primary) and self.view.agrees()
+        successor, member = self.successor, self.member
+        return successor.is_primary and (member is successor or not member.is_primary) and self.view.agrees()
 
     def is_pending(self) -> bool:
         """Whether the heir is still a replica. False if it cannot say."""
         try:
-            self.heir.read()
+            self.successor.read()
         except Refused:
             return False
-        return not self.heir.is_primary
+        return not self.successor.is_primary
 
     def failure(self, problem: str) -> Stop:
-        if self.heir.is_primary:
-            return Stop(f"[ERR] {self.heir} is a primary now, but not all nodes confirm it: {problem}")
-        old = "its primary" if self.member is self.heir else self.member
-        return Stop(f"[ERR] {self.heir} did not take over from {old}: {problem}")
+        if self.successor.is_primary:
+            return Stop(f"[ERR] {self.successor} is a primary now, but not all nodes confirm it: {problem}")
+        old = "its primary" if self.member is self.successor else self.member
+        return Stop(f"[ERR] {self.successor} did not take over from {old}: {problem}")
 
 
 def hand_over(
-    session: Session, view: ClusterView, member: Member, heir: Member, without_primary: bool = False
+    session: Session, view: ClusterView, member: Member, successor: Member, without_primary: bool = False
 ) -> None:
     """Make a replica the primary. `without_primary`: what the old primary had not sent yet is lost."""
     if not without_primary:
-        refuse_diverged(heir)
-    Takeover(session, view, member, heir, without_primary).run()
+        refuse_diverged(successor)
+    Takeover(session, view, member, successor, without_primary).run()

@@ -56,7 +56,7 @@ def memory_needed(entry: Entry) -> int:
     return int(measurer.stats.memory_bytes) + len(entry.value) + KEY_OVERHEAD_BYTES
 
 
-class Census:
+class InfoSnapshot:
     """The INFO of every primary at one moment."""
 
     def __init__(self, router: Router) -> None:
@@ -75,7 +75,7 @@ class Census:
             if fields.get("role") != "slave"
         }
 
-    def evictions_since(self, before: Census) -> str:
+    def evictions_since(self, before: InfoSnapshot) -> str:
         """A sentence about the keys that were evicted meanwhile; empty if there are none."""
         found = []
         for address, fields in self.nodes.items():
@@ -140,7 +140,7 @@ class Destination:
         self.router = router
         self.ledger = ledger
         self.allows_loss = allows_loss
-        self.before = Census(router)
+        self.before = InfoSnapshot(router)
         self.stored = KeyTable()
         self.expected = self.before.databases()
         self.writer = KeyWriter(router, ledger, replaces, self.expect)
@@ -158,13 +158,13 @@ class Destination:
 
     def check_memory(self, entries: list[Entry]) -> None:
         """Stop after the first eviction; and before it, if the target has keys of its own to lose."""
-        census = Census(self.router)
-        if census.evictions_since(self.before):
+        info_snapshot = InfoSnapshot(self.router)
+        if info_snapshot.evictions_since(self.before):
             self.reconcile()
         needed: Counter[Address] = Counter()
         for entry in entries if self.before.key_count() > 1 else ():  # one key is the job's marker
             needed[self.router.owner_of(entry.key)] += memory_needed(entry)
-        for address, fields in census.nodes.items():
+        for address, fields in info_snapshot.nodes.items():
             used = number_in(fields, "used_memory") - number_in(fields, "mem_not_counted_for_evict")
             if (
                 may_evict(fields)
@@ -180,7 +180,7 @@ class Destination:
         """Record in the ledger what the target holds and what it lacks. Raises DataError after evictions."""
         self.writer.flush()
         self.router.refresh()
-        after = Census(self.router)
+        after = InfoSnapshot(self.router)
         self.ledger.held = after.key_count()
         self.has_failed_over = not self.before.processes() <= after.processes()
         evictions = after.evictions_since(self.before)

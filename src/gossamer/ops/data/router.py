@@ -22,7 +22,7 @@ from gossamer.ops.data.shards import check_coverage, data_shards, own_view, with
 from gossamer.resp.reply_reader import ErrorReply
 
 REPLY_TIMEOUT_S: Final = 120.0
-PATIENCE_S: Final = 45.0  # longer than a failover with the default settings of Cluster and Sentinel
+WAIT_LIMIT_S: Final = 45.0  # longer than a failover with the default settings of Cluster and Sentinel
 PAUSE_S: Final = 0.2
 DROPS_MAX: Final = 5  # a request that loses its connection this often is taken to be the cause
 TRANSIENT: Final = frozenset((b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING", b"BUSY", b"MASTERDOWN", b"READONLY"))
@@ -105,7 +105,7 @@ class NoDatabase(DataError):
 class Router:
     """Sends everything to one node. With `asks`, that includes keys of slots which the node is importing."""
 
-    patience_s = 5.0
+    wait_limit_s = 5.0
 
     def __init__(self, address: Address, access: Access, connect: Connect, asks: bool = False) -> None:
         self.access = access
@@ -135,7 +135,7 @@ class Router:
 
     def on_primaries(self, action: Callable[[Link], T]) -> dict[Address, T]:
         """Run a repeatable action on every primary; waits for a failover if one is down."""
-        deadline_s = time.monotonic() + self.patience_s
+        deadline_s = time.monotonic() + self.wait_limit_s
         while True:
             try:
                 return {address: action(self.link(address)) for address in self.addresses}
@@ -167,7 +167,7 @@ class Router:
             requests = [request for request in requests if request.problem]
             if not requests:
                 return
-            deadline_s = deadline_s or time.monotonic() + self.patience_s
+            deadline_s = deadline_s or time.monotonic() + self.wait_limit_s
             for request in requests:
                 is_begun = request.drops or not all(isinstance(r, ErrorReply) for r in request.replies)
                 if request.drops >= DROPS_MAX or (is_begun and not is_repeatable):
@@ -232,7 +232,7 @@ class Router:
 class SystemRouter(Router):
     """Sends to the primaries of a server, a replication group or a cluster."""
 
-    patience_s = PATIENCE_S
+    wait_limit_s = WAIT_LIMIT_S
 
     def __init__(self, target: Target, connect: Connect = Connection) -> None:
         super().__init__(target.seeds[0], target.access, connect)

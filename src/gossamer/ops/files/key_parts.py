@@ -16,7 +16,7 @@ from gossamer.ops.files.rdb_reading import Head, Selection, read_source
 from gossamer.rdb.entries import skip_value
 from gossamer.rdb.input import Input
 from gossamer.rdb.key_records import KeyRecords, Record, read_records
-from gossamer.rdb.reader import KeyAttributes, Passer
+from gossamer.rdb.reader import KeyAttributes, RawValueHandler
 
 PART_BYTES: Final = 4 << 20  # how much of a snapshot one part covers
 PARTS_MAX: Final = 4096
@@ -30,7 +30,7 @@ def parts_for(sources: Sequence[Source]) -> int:
     return min(max(sum(source.size_bytes for source in sources) // PART_BYTES, 1), PARTS_MAX)
 
 
-class Chosen(Passer):
+class Chosen(RawValueHandler):
     """Passes on only the keys that match a selection."""
 
     def __init__(self, records: KeyRecords, selection: Selection) -> None:
@@ -72,8 +72,8 @@ class KeyParts:
     ) -> None:
         """Add the records of a snapshot."""
         records = KeyRecords(self.write, self.parts, with_content, is_valkey)
-        passer: KeyRecords | Chosen = records if selection == Selection() else Chosen(records, selection)
-        read_source(source, passer, Head(passer), progress)
+        raw_handler: KeyRecords | Chosen = records if selection == Selection() else Chosen(records, selection)
+        read_source(source, raw_handler, Head(raw_handler), progress)
         records.end()
 
     def read(self, part: int) -> list[tuple[tuple[int, bytes], Record]]:

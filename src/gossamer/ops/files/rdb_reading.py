@@ -22,7 +22,7 @@ from gossamer.ops.data.sources import Source
 from gossamer.rdb.entries import skip_value
 from gossamer.rdb.input import Input
 from gossamer.rdb.measure import KeyFilter, KeyStatsVisitor, Measurer
-from gossamer.rdb.reader import KeyAttributes, Passer, Reader, Visitor
+from gossamer.rdb.reader import KeyAttributes, RawValueHandler, Reader, Visitor
 
 SERVERS: Final = ("auto", "redis", "valkey")  # whose memory sizes to report; auto: the writer's
 
@@ -53,7 +53,7 @@ class Selection:
         )
 
 
-class FormPasser(Protocol):
+class FormatAwareHandler(Protocol):
     """A passer that must know whether Valkey wrote the file."""
 
     is_valkey_file: bool
@@ -62,7 +62,7 @@ class FormPasser(Protocol):
 class Head(Visitor):
     """Collects what stands before the keys in a snapshot."""
 
-    def __init__(self, forms: FormPasser, on_writer: Callable[[bool], None] | None = None) -> None:
+    def __init__(self, forms: FormatAwareHandler, on_writer: Callable[[bool], None] | None = None) -> None:
         self.forms = forms
         self.on_writer = on_writer
         self.version = 0
@@ -97,25 +97,25 @@ class Head(Visitor):
         self.extras.add_module_record(data)
 
 
-class OneDatabase(Passer):
+class OneDatabase(RawValueHandler):
     """Passes on only the keys of the database that a server's address names."""
 
-    def __init__(self, passer: Passer, head: Head, db_index: int) -> None:
-        self.passer = passer
+    def __init__(self, raw_handler: RawValueHandler, head: Head, db_index: int) -> None:
+        self.raw_handler = raw_handler
         self.head = head
         self.db_index = db_index
 
     def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
         if attributes.db_index == self.db_index:
-            self.passer.take(source, key, attributes)
+            self.raw_handler.take(source, key, attributes)
         else:
             skip_value(source, attributes.value_type, self.head.is_valkey)
 
 
-def read_source(source: Source, passer: Passer, head: Head, progress: Progress) -> None:
+def read_source(source: Source, raw_handler: RawValueHandler, head: Head, progress: Progress) -> None:
     """Pass a whole snapshot through a passer. Raises ToolError for damage, SourceError if reading fails."""
     if source.database >= 0:
-        passer = OneDatabase(passer, head, source.database)
+        raw_handler = OneDatabase(raw_handler, head, source.database)
     progress.begin(os.path.basename(source.name), source.size_bytes)
     try:
         with source.open() as stream:
@@ -128,7 +128,7 @@ def read_source(source: Source, passer: Passer, head: Head, progress: Progress) 
                 told = stream.taken_bytes
                 return data
 
-            reader = Reader(Input(b"", read), head, Limits(), True, passer)
+            reader = Reader(Input(b"", read), head, Limits(), True, raw_handler)
             try:
                 reader.read_all()
                 if not source.is_live and (sequel := source.sequel or sequel_of(reader.source)):

@@ -19,7 +19,7 @@ from gossamer.rdb.summary import SEPARATOR, character_classes
 
 SECTIONS: Final = ("types", "databases", "prefixes", "expiry", "sizes", "slots", "largest")
 SHOWN_BY_DEFAULT: Final = ("types", "databases", "prefixes", "expiry", "largest")
-LIVES: Final = (
+TTL_GROUPS: Final = (
     "never", "expired already", "within an hour", "within a day", "within a week", "within 30 days",
     "within a year", "later",
 )  # fmt: skip
@@ -215,7 +215,7 @@ def section_lines(report: Report, section: str, limit: int) -> list[str]:
         ordered = sorted(rows.items(), key=lambda item: -item[1][MEMORY])[:limit]
     else:
         ordered = sorted(rows.items())
-    texts: dict[str, Callable[[int], str]] = {"expiry": lambda n: LIVES[n], "sizes": bucket_text}
+    texts: dict[str, Callable[[int], str]] = {"expiry": lambda n: TTL_GROUPS[n], "sizes": bucket_text}
     text = texts.get(section, str)
     title = {"databases": "database", "expiry": "expires", "sizes": "size of a key", "slots": "slot"}[section]
     return table([title, *counted], [[text(name), *cells([*row, 0, 0], whole)] for name, row in ordered])
@@ -253,7 +253,7 @@ def report_object(report: Report) -> dict[str, object]:
             {"prefix": utf8_of(n), **row_object(r)}
             for n, r in sorted(rows["prefixes"].items(), key=lambda item: (-item[1][MEMORY], item[0]))
         ],
-        "expiry": [{"expires": LIVES[n], **row_object(r)} for n, r in sorted(rows["expiry"].items())],
+        "expiry": [{"expires": TTL_GROUPS[n], **row_object(r)} for n, r in sorted(rows["expiry"].items())],
         "sizes": [{"below_bytes": 1 << (n + 1), **row_object(r)} for n, r in sorted(rows["sizes"].items())],
         "slots": [{"slot": n, **row_object(r)} for n, r in sorted(rows["slots"].items())],
         "largest": [

@@ -26,7 +26,7 @@ POLL_S: Final = 0.1
 
 
 @dataclass(frozen=True)
-class Wish:
+class ReportRequest:
     """What to summarise, and how."""
 
     selection: Selection = Selection()
@@ -69,14 +69,14 @@ def set_counter(done: Any) -> None:
     DONE[:] = [done]
 
 
-def sum_unit(unit: Unit, wish: Wish) -> dict[str, object]:
+def sum_unit(unit: Unit, wish: ReportRequest) -> dict[str, object]:
     return sum_source(
         file_source(unit.path), wish, SharedProgress(DONE[0], unit.shares), unit.share, unit.shares
     )
 
 
 def sum_source(
-    source: Source, wish: Wish, progress: Progress, share: int = 0, shares: int = 1
+    source: Source, wish: ReportRequest, progress: Progress, share: int = 0, shares: int = 1
 ) -> dict[str, object]:
     """The totals of one snapshot, or of a share of its keys."""
     summary = Summary(wish.now_ms or int(time.time() * 1000), wish.separators, wish.largest)
@@ -92,7 +92,7 @@ def units_of(sources: Sequence[Source], jobs: int) -> Iterator[Unit]:
             yield Unit(source.path, share, shares)
 
 
-def summarize(sources: Sequence[Source], wish: Wish, progress: Progress, jobs: int = 0) -> Report:
+def summarize(sources: Sequence[Source], wish: ReportRequest, progress: Progress, jobs: int = 0) -> Report:
     """The report over all snapshots."""
     report = Report(wish.largest, wish.separators)
     files = [source for source in sources if source.path]
@@ -106,7 +106,7 @@ def summarize(sources: Sequence[Source], wish: Wish, progress: Progress, jobs: i
 
 
 def add_in_parallel(
-    report: Report, units: list[Unit], total_bytes: int, wish: Wish, progress: Progress, jobs: int
+    report: Report, units: list[Unit], total_bytes: int, wish: ReportRequest, progress: Progress, jobs: int
 ) -> None:
     context = multiprocessing.get_context("fork")
     done = context.Value("q", 0)

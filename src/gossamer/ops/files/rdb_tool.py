@@ -28,7 +28,7 @@ from gossamer.ops.files.rdb_diff import (
 )
 from gossamer.ops.files.rdb_reading import Head, Selection, ToolError, measure_source, read_source
 from gossamer.ops.files.rdb_report import report_lines, report_object
-from gossamer.ops.files.rdb_summary import Wish, summarize
+from gossamer.ops.files.rdb_summary import ReportRequest, summarize
 from gossamer.ops.files.rdb_text import (
     DiffText,
     JsonText,
@@ -43,14 +43,14 @@ from gossamer.rdb.elements import ElementReader
 from gossamer.rdb.entries import skip_value
 from gossamer.rdb.input import Input
 from gossamer.rdb.memory_table import MemoryTable
-from gossamer.rdb.reader import KeyAttributes, Passer
+from gossamer.rdb.reader import KeyAttributes, RawValueHandler
 
 COMMANDS: Final = ("json", "diff", "justkeys", "justkeyvals", "memory", "protocol")
 BUFFER_BYTES: Final = 1 << 18
 
 
 @dataclass(frozen=True)
-class TextWish:
+class TextRequest:
     """Which of rdbtools' commands to run, and how."""
 
     command: str
@@ -105,7 +105,7 @@ class Output:
                 self.flush()
 
 
-class KeysPasser(Passer):
+class KeysOnlyHandler(RawValueHandler):
     """Passes only the keys to a text visitor, and skips the values."""
 
     def __init__(self, text: TextVisitor, selection: Selection) -> None:
@@ -119,7 +119,7 @@ class KeysPasser(Passer):
         skip_value(source, attributes.value_type, self.is_valkey_file)
 
 
-def write_text(sources: Sequence[Source], wish: TextWish, output: Output, progress: Progress) -> None:
+def write_text(sources: Sequence[Source], wish: TextRequest, output: Output, progress: Progress) -> None:
     """Write the keys of all snapshots in one of rdbtools' formats."""
     if wish.command == "memory":
         table = MemoryTable(
@@ -140,20 +140,20 @@ def write_text(sources: Sequence[Source], wish: TextWish, output: Output, progre
     text = texts[wish.command]()
     extras = Extras()
     for source in sources:
-        passer: KeysPasser | ElementReader
+        raw_handler: KeysOnlyHandler | ElementReader
         if wish.command == "justkeys":
-            passer = KeysPasser(text, wish.selection)
+            raw_handler = KeysOnlyHandler(text, wish.selection)
         else:
-            passer = ElementReader(text, wish.selection.key_filter())
-        head = Head(passer)
+            raw_handler = ElementReader(text, wish.selection.key_filter())
+        head = Head(raw_handler)
         head.extras = extras
-        read_source(source, passer, head, progress)
+        read_source(source, raw_handler, head, progress)
     text.finish()
     if isinstance(text, ProtocolText):
         write_extras(text, extras, wish)
 
 
-def write_extras(text: ProtocolText, extras: Extras, wish: TextWish) -> None:
+def write_extras(text: ProtocolText, extras: Extras, wish: TextRequest) -> None:
     """Libraries and search indexes become commands too, unless only some keys are exported."""
     is_whole = wish.selection == Selection()
     losses = Losses()
@@ -174,7 +174,7 @@ def write_extras(text: ProtocolText, extras: Extras, wish: TextWish) -> None:
 
 def report(
     sources: Sequence[Source],
-    wish: Wish,
+    wish: ReportRequest,
     sections: Sequence[str],
     as_json: bool,
     page: str,

@@ -47,7 +47,7 @@ class Cut:
     offset: float  # where the replica was in the replication stream
 
 
-class Watchman:
+class AlertEvaluator:
     """Finds the alerts of each sample. Samples must come in the order of time."""
 
     def __init__(self) -> None:
@@ -60,7 +60,7 @@ class Watchman:
         self.offsets: dict[str, float] = {}
         self.rejected: dict[str, float] = {}
 
-    def judge(self, sample: Sample, rows: list[Row]) -> list[Alert]:
+    def evaluate(self, sample: Sample, rows: list[Row]) -> list[Alert]:
         """All current alerts, the most severe first."""
         alerts = uncovered(sample) + self.two_primaries(sample)
         self.notice_failovers(sample)

@@ -14,7 +14,7 @@ from dataclasses import replace
 from typing import Final
 
 from gossamer.ops.admin.doctor import examine, gather
-from gossamer.ops.admin.failover import Wish, run_failover
+from gossamer.ops.admin.failover import FailoverRequest, run_failover
 from gossamer.ops.cluster.session import Options, Session, Stop
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.console import printable
@@ -88,7 +88,9 @@ def fail_over(monitor: Monitor, sample: Sample, address: str) -> str:
     target = replace(system.target, seeds=tuple(system.sentinels) or (place,))
     output = io.StringIO()
     try:
-        run_failover(Session(Options(yes=True, dry_run=is_dry_run()), output=output), target, Wish(place))
+        run_failover(
+            Session(Options(yes=True, dry_run=is_dry_run()), output=output), target, FailoverRequest(place)
+        )
     except (Stop, Unreachable, Refused) as error:
         raise ActionError(printable(str(error) or f"{address} does not answer")) from None
     return ("Dry run: " if is_dry_run() else "") + output.getvalue().strip()

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.common.client import key_count
-from gossamer.ops.monitor.alerts import Alert, Watchman
+from gossamer.ops.monitor.alerts import Alert, AlertEvaluator
 from gossamer.ops.monitor.command_costs import CommandCost, costliest
 from gossamer.ops.monitor.rows import Number, Row
 from gossamer.ops.monitor.samples import OWN, PRIMARY, REPLICA, SENTINEL, NodeSample, Sample, SystemSample
@@ -97,7 +97,7 @@ class Readings:
 
     def __init__(self) -> None:
         self.before: dict[str, NodeSample] = {}
-        self.watchman = Watchman()
+        self.alert_evaluator = AlertEvaluator()
 
     def add_sample(self, sample: Sample) -> Reading:
         rows = [self.row(node, sample) for node in sample.nodes]
@@ -110,7 +110,7 @@ class Readings:
         reading.commands = costliest(
             [(before, node, seconds_between(before, node)) for before, node in known]
         )
-        reading.alerts = self.watchman.judge(sample, rows)
+        reading.alerts = self.alert_evaluator.evaluate(sample, rows)
         for node in sample.nodes:
             if node.fields:
                 self.before[node.address] = node

@@ -95,8 +95,8 @@ class Bus:
     def wake(self) -> None:
         """Do what a packet left to be done."""
         self.machine.settle(self.now_ms())
-        if self.engine.waiting.slots_moved:
-            self.engine.waiting.redirect()
+        if self.engine.blocking.slots_moved:
+            self.engine.blocking.redirect()
 
     def deliver(self) -> int:
         """The command is over: act on what was kept. (This is a timer, and timers run between commands.)"""

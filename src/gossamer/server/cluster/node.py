@@ -36,9 +36,9 @@ from gossamer.server.cluster.slot_export import FLUSHING, SystemExportLinks
 from gossamer.server.host import Host
 from gossamer.server.log import Log
 from gossamer.server.loop import Loop
+from gossamer.server.network.acceptor import TLS_DIRECTIVES
 from gossamer.server.network.connection import TlsError
 from gossamer.server.network.listener import Listener
-from gossamer.server.network.reception import TLS_DIRECTIVES
 
 OPEN_SLOTS: Final = b"cluster-slot-states"  # fields of snapshots: this one Valkey knows as well
 IMPORTS: Final = b"cluster-slot-imports"
@@ -103,7 +103,7 @@ class SystemClusterBackend(ClusterBackend):
     def promote(self) -> None:
         self.node.engine.backends.role.promote()
 
-    def follows_somebody(self) -> bool:
+    def has_primary(self) -> bool:
         return not self.node.is_loaded or self.node.replication.state != NO_PRIMARY
 
     def offset(self) -> i64:
@@ -167,8 +167,8 @@ class SystemClusterBackend(ClusterBackend):
             self.node.engine.effects.add(0, [b"FLUSHALL"])  # else the AOF brings the keys back
 
     def slots_changed(self, slots: list[int]) -> None:
-        self.node.engine.waiting.slots_moved = True
-        self.node.router.slot_jobs.look_at_owners()
+        self.node.engine.blocking.slots_moved = True
+        self.node.router.slot_jobs.check_owners()
         self.node.engine.tracking.invalidate_slots(slots)
         self.node.leave_channels(slots)
         self.node.router.usage.reset(slots)
@@ -184,7 +184,7 @@ class SystemClusterBackend(ClusterBackend):
         self.node.engine.tracking.invalidate_slots([int(slot)])
 
     def state_changed(self, is_ok: bool) -> None:
-        self.node.engine.waiting.slots_moved = True
+        self.node.engine.blocking.slots_moved = True
 
     def publish(self, channel: bytes, message: bytes, is_sharded: bool) -> None:
         pubsub = self.node.engine.pubsub
@@ -304,7 +304,7 @@ class ClusterNode:
             self.config.on_change(name, self.load_certificates)
         binds = [os.fsdecode(address) for address in self.config.addresses()]
         for sock in self.loop.host.listen(binds, port, self.config.settings.tcp_backlog):
-            listener = Listener(sock, False, self.welcome)
+            listener = Listener(sock, False, self.accept_connection)
             self.listeners.append(listener)
             self.loop.add(listener.descriptor, listener)
         if self.is_new:
@@ -407,11 +407,11 @@ class ClusterNode:
         self.stream_watch.switch(bool(self.machine.core.left_slots))
         if self.file.is_behind and self.machine.ticks % TICKS_A_SECOND == 0:
             self.sync_file()
-        if self.engine.waiting.slots_moved:
-            self.engine.waiting.redirect()
+        if self.engine.blocking.slots_moved:
+            self.engine.blocking.redirect()
         return MISSED_TICKS_MS
 
-    def show_life(self, now_us: i64) -> None:
+    def answer_cluster_pings(self, now_us: i64) -> None:
         """Answer PINGs ten times a second while a script runs. Acting on packets waits until it is over."""
         if now_us - self.shown_us < MISSED_TICKS_MS * 1000:
             return
@@ -471,7 +471,7 @@ class ClusterNode:
         self.bus.connections[link] = connection
         return True
 
-    def welcome(self, sock: socket.socket, peer: bytes, local: bytes, over_tls: bool) -> None:
+    def accept_connection(self, sock: socket.socket, peer: bytes, local: bytes, over_tls: bool) -> None:
         """Another node has connected to the bus port."""
         sock.setblocking(False)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

@@ -20,18 +20,18 @@ class ListenError(GossamerError):
 
 
 class Listener(Endpoint):
-    """One listening socket; each accepted socket goes to `welcome(sock, peer, local, over_tls)`."""
+    """One listening socket; each accepted socket goes to `accept_connection(sock, peer, local, over_tls)`."""
 
     def __init__(
         self,
         sock: socket.socket,
         over_tls: bool,
-        welcome: Callable[[socket.socket, bytes, bytes, bool], None],
+        accept_connection: Callable[[socket.socket, bytes, bytes, bool], None],
     ) -> None:
         self.socket = sock
         self.descriptor = sock.fileno()
         self.over_tls = over_tls
-        self.welcome = welcome
+        self.accept_connection = accept_connection
 
     def on_readable(self) -> None:
         for _ in range(ACCEPTS_PER_ITERATION):
@@ -49,7 +49,7 @@ class Listener(Endpoint):
             except OSError:
                 accepted.close()
                 continue
-            self.welcome(
+            self.accept_connection(
                 accepted,
                 printable_address(family, peer, local),
                 printable_address(family, local, local),

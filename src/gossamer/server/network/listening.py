@@ -1,7 +1,7 @@
 """The listening sockets: those that `bind`, `port`, `tls-port` and `unixsocket` ask for, now and after CONFIG SET.
 
 Owns: the listeners, and how CONFIG SET moves them.
-Must not know: clients; an accepted socket goes to `welcome`.
+Must not know: clients; an accepted socket goes to `accept_connection`.
 Invariant: after a refused change the server listens on the old addresses again (Config applies the old values).
 """
 
@@ -22,11 +22,11 @@ Place = tuple[str, int, bool]  # address as `bind` spells it, port, whether over
 class Listening:
     """All listening sockets of a server; `listeners` keeps its identity."""
 
-    def __init__(self, config: Config, loop: Loop, log: Log, welcome: Welcome) -> None:
+    def __init__(self, config: Config, loop: Loop, log: Log, accept_connection: Welcome) -> None:
         self.config = config
         self.loop = loop
         self.log = log
-        self.welcome = welcome
+        self.accept_connection = accept_connection
         self.listeners: list[Listener] = []
         self.places: dict[Place, list[Listener]] = {}
         self.unix_path = ""
@@ -86,7 +86,7 @@ class Listening:
             self.places.setdefault(place, []).extend([self.add(sock, over_tls) for sock in sockets])
 
     def add(self, sock: socket.socket, over_tls: bool) -> Listener:
-        listener = Listener(sock, over_tls, self.welcome)
+        listener = Listener(sock, over_tls, self.accept_connection)
         self.listeners.append(listener)
         self.loop.add(listener.descriptor, listener)
         return listener

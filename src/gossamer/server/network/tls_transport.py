@@ -41,7 +41,7 @@ class TlsTransport(Transport):
         self.closed: bool = False
 
     def start(self) -> bytes:
-        self.shake_hands()
+        self.continue_handshake()
         return self.output()
 
     def is_established(self) -> bool:
@@ -53,7 +53,7 @@ class TlsTransport(Transport):
         Raises TlsError if the peer breaks the protocol or is refused.
         """
         self.put_ciphertext(ciphertext)
-        if not self.established and not self.shake_hands():
+        if not self.established and not self.continue_handshake():
             return b""
         pieces: list[bytes] = []
         size: i64 = min(max(len(ciphertext), 256), READ_CHUNK_BYTES)  # so much is allocated for each read
@@ -74,7 +74,7 @@ class TlsTransport(Transport):
             raise TlsError(reason_of(error)) from None
         return pieces[0] if len(pieces) == 1 else b"".join(pieces)
 
-    def shake_hands(self) -> bool:
+    def continue_handshake(self) -> bool:
         """Go on with the handshake as far as the bytes reach; True when it is over."""
         try:
             self.object.do_handshake()

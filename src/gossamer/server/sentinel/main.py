@@ -17,7 +17,7 @@ from gossamer.sentinel.instances import SentinelState
 from gossamer.server.log import Log
 from gossamer.server.main import announce, become_process, read_configuration, refuse_start
 from gossamer.server.network.listener import ListenError
-from gossamer.server.process.life import Life
+from gossamer.server.process.lifecycle import Lifecycle
 from gossamer.server.process.process import notify_supervisor, release_parent
 from gossamer.server.process.system import resident_bytes
 from gossamer.server.process.title import ProcessTitle
@@ -84,7 +84,7 @@ def watch(config: Config, lines: SentinelConfig, log: Log, supervisor: str) -> i
     """Run a Sentinel in this process, from its start to its end; return the exit status."""
     try:
         server = SentinelServer(config, lines, log)
-        server.reception.raise_descriptor_limit()
+        server.acceptor.raise_descriptor_limit()
         server.listen()
     except (ListenError, ConfigError, UsersRefused) as refusal:
         return refuse_start(refusal, config, log)
@@ -94,7 +94,7 @@ def watch(config: Config, lines: SentinelConfig, log: Log, supervisor: str) -> i
     server.memory.record_startup(resident_bytes())
     log.server_started()
     ProcessTitle(config).begin()
-    life = Life(
+    lifecycle = Lifecycle(
         "Sentinel",
         server.engine,
         server.loop,
@@ -111,7 +111,7 @@ def watch(config: Config, lines: SentinelConfig, log: Log, supervisor: str) -> i
         notify_supervisor(supervisor, "STATUS=Ready to accept connections\nREADY=1\n")
         server.run()
 
-    return life.run(watch_servers, why_state_is_lost)
+    return lifecycle.run(watch_servers, why_state_is_lost)
 
 
 def why_state_is_lost(error: Exception) -> str:

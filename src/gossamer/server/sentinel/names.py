@@ -17,7 +17,7 @@ from typing import Final
 
 NAMES_MAX: Final = 1024
 FRESH_S: Final = 1.0
-PATIENCE_S: Final = 0.1  # how long to wait for a name that was not found the last time
+WAIT_LIMIT_S: Final = 0.1  # how long to wait for a name that was not found the last time
 
 
 def look_up(name: str) -> str:
@@ -57,19 +57,19 @@ class Names:
             entry = self.known[name] = Name()
             self.look_again(name, entry, None)
         elif self.clock_s() - entry.asked_s >= FRESH_S:
-            self.look_again(name, entry, 0.0 if entry.address else PATIENCE_S)
+            self.look_again(name, entry, 0.0 if entry.address else WAIT_LIMIT_S)
         return entry.address
 
-    def look_again(self, name: str, entry: Name, patience_s: float | None) -> None:
-        """Let a thread look a name up, unless one does already; wait `patience_s` for it (None: no limit)."""
+    def look_again(self, name: str, entry: Name, wait_limit_s: float | None) -> None:
+        """Let a thread look a name up, unless one does already; wait `wait_limit_s` for it (None: no limit)."""
         thread = entry.thread
         if thread is None or not thread.is_alive():
             entry.asked_s = self.clock_s()
             thread = threading.Thread(target=self.answer, args=(name, entry), daemon=True)
             entry.thread = thread
             thread.start()
-        if patience_s != 0.0:
-            thread.join(patience_s)
+        if wait_limit_s != 0.0:
+            thread.join(wait_limit_s)
 
     def answer(self, name: str, entry: Name) -> None:
         """The look-up, in its thread."""

@@ -29,8 +29,8 @@ from gossamer.server.host import Host
 from gossamer.server.info import ProcessInfo
 from gossamer.server.log import Log
 from gossamer.server.loop import Loop, LoopHooks
+from gossamer.server.network.acceptor import Acceptor
 from gossamer.server.network.listening import Listening
-from gossamer.server.network.reception import Reception
 from gossamer.server.sentinel.backend import SystemSentinelBackend
 from gossamer.server.sentinel.commands import sentinel_commands
 from gossamer.server.sentinel.links import SentinelLinks
@@ -51,7 +51,7 @@ class SentinelLoopHooks(LoopHooks):
         self.server.log.warning(f"Client id={client.client_id} addr={client.address.decode()} {why}")
 
     def output_limit_reached(self, client: Client, pending_bytes: i64) -> bool:
-        return self.server.reception.output_limits.check_pending(client, pending_bytes)
+        return self.server.acceptor.output_limits.check_pending(client, pending_bytes)
 
 
 @final
@@ -96,9 +96,9 @@ class SentinelServer:
         self.memory: MemoryAccount = MemoryAccount(self.engine)
         self.cron: Cron = Cron(self.engine, config, self.memory)
         self.run_id: bytes = host.new_identity()
-        self.reception: Reception = Reception(self.engine, self.loop, config, log)
-        self.cron.is_over_output_limit = self.reception.output_limits.check_pending
-        self.listening: Listening = Listening(config, self.loop, log, self.reception.welcome)
+        self.acceptor: Acceptor = Acceptor(self.engine, self.loop, config, log)
+        self.cron.is_over_output_limit = self.acceptor.output_limits.check_pending
+        self.listening: Listening = Listening(config, self.loop, log, self.acceptor.accept_connection)
         self.links: SentinelLinks = SentinelLinks(self.loop, config, log, self.now_ms)
         self.scripts: SentinelScripts = SentinelScripts(lines.state.timings, self.announce, self.now_ms)
         self.backend: SystemSentinelBackend = SystemSentinelBackend(
@@ -111,7 +111,7 @@ class SentinelServer:
         self.engine.add_commands(sentinel_commands(self.engine, self.machine, self.now_ms))
         start_users(self.engine, config)
         rename_commands(self.engine, config)
-        self.reception.follow_config()
+        self.acceptor.follow_config()
 
     def announced_port(self) -> int:
         """The port for other Sentinels: they connect over TLS if this one does."""
@@ -172,7 +172,7 @@ class SentinelServer:
     def close(self) -> None:
         """Close every socket. Scripts that are running go on by themselves."""
         self.listening.close()
-        if self.machine.has_news:
+        if self.machine.has_unsaved_changes:
             self.machine.save()
         self.links.close_all()
         for client in list(self.engine.clients.values()):

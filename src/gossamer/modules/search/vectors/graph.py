@@ -69,7 +69,7 @@ class Graph(Table):
     def memory_bytes(self) -> int:
         return super().memory_bytes() + self.used * self.node_bytes
 
-    def is_worn(self) -> bool:
+    def needs_rebuild(self) -> bool:
         """Whether it has so many tombstones that it will be rebuilt."""
         return self.live * 3 < self.used * 2
 

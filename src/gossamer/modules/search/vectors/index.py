@@ -51,7 +51,7 @@ class VectorIndex:
         """What a rebuild is about to free. Evicting keys cannot free it, so counting it could evict them all."""
         total = 0
         for graph in (self.graph, self.retired):
-            if graph and graph.is_worn():
+            if graph and graph.needs_rebuild():
                 total += graph.memory_bytes() * (graph.used - graph.live) // graph.used
         return total
 
@@ -89,7 +89,7 @@ class VectorIndex:
         """Do one slice of graph construction. True if more is left."""
         if self.retired and not self.retired.live:
             self.retired = None
-        worn = self.graph and self.graph.is_worn()
+        worn = self.graph and self.graph.needs_rebuild()
         if worn and not self.retired:
             self.retired, self.graph = self.graph, None
             return True

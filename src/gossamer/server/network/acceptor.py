@@ -55,7 +55,7 @@ DENIED_BY_VALKEY: Final = (
 
 
 @final
-class Reception:
+class Acceptor:
     """Accepts the clients of one server. Call `follow_config()` once, before the first arrives."""
 
     def __init__(self, engine: Engine, loop: Loop, config: Config, log: Log) -> None:
@@ -124,7 +124,7 @@ class Reception:
 
     # -- sockets ------------------------------------------------------------------------------------------
 
-    def welcome(self, sock: socket.socket, peer: bytes, local: bytes, over_tls: bool) -> None:
+    def accept_connection(self, sock: socket.socket, peer: bytes, local: bytes, over_tls: bool) -> None:
         """Make a client of an accepted socket, or refuse it."""
         statistics = self.engine.statistics
         is_unix = sock.family == UNIX_FAMILY

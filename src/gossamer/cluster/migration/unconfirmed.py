@@ -2,7 +2,7 @@
 
 Only for sources that speak Valkey's protocol; Gossamer nodes use handover.py.
 
-Owns `State.unheard`. The target holds writes until the source has heard its claim. If it ends before that,
+Owns `State.unconfirmed`. The target holds writes until the source has heard its claim. If it ends before that,
 the source may go on with the slots, and a replica may be elected in the claim's epoch. So after a start the
 claim is in doubt: this node keeps the keys, is down, leaves the slots out of its packets, and asks all twice.
 
@@ -24,7 +24,7 @@ from mypy_extensions import i64
 from gossamer.base.event_log import LOG_WARNING
 from gossamer.cluster import gossip, quorum, roles
 from gossamer.cluster.core import Core
-from gossamer.cluster.nodes import Node, UnheardClaim, common, is_suspect
+from gossamer.cluster.nodes import Node, UnconfirmedClaim, common, is_suspect
 from gossamer.cluster.wire import HANDSHAKE, MYSELF, NO_ADDRESS, PING, Message, slots_of
 
 HOLD_MS: Final = 1000  # a source that has died must not stop the target's clients for longer
@@ -33,10 +33,10 @@ ELECTION_MS: Final = 1000  # after the start, for an election that is under way 
 
 def record(core: Core, slots: bytes, source: bytes, former_epoch: i64) -> None:
     """This node has taken slots, and is about to save that."""
-    claim = core.state.unheard
+    claim = core.state.unconfirmed
     if claim is None:
-        claim = UnheardClaim(former_epoch)
-        core.state.unheard = claim
+        claim = UnconfirmedClaim(former_epoch)
+        core.state.unconfirmed = claim
     merged = int.from_bytes(claim.slots, "little") | int.from_bytes(slots, "little")
     claim.slots = merged.to_bytes(len(slots), "little")
     claim.sources.add(source)
@@ -46,7 +46,7 @@ def record(core: Core, slots: bytes, source: bytes, former_epoch: i64) -> None:
 def on_answer(core: Core, message: Message, sender: Node) -> None:
     """A member has answered a PING."""
     myself = core.state.myself
-    claim = core.state.unheard
+    claim = core.state.unconfirmed
     if claim is None:
         return
     contested = common(claim.slots, message.slots)
@@ -61,7 +61,7 @@ def on_answer(core: Core, message: Message, sender: Node) -> None:
             end(core)
 
 
-def give_up(core: Core, claim: UnheardClaim, slots: list[int], owner: Node) -> None:
+def give_up(core: Core, claim: UnconfirmedClaim, slots: list[int], owner: Node) -> None:
     """Another primary still serves these slots."""
     state = core.state
     core.log(LOG_WARNING, b"Giving up %d imported slots: %b still serves them." % (len(slots), owner.node_id))
@@ -79,7 +79,7 @@ def give_up(core: Core, claim: UnheardClaim, slots: list[int], owner: Node) -> N
 def advance(core: Core) -> None:
     """At every tick."""
     state = core.state
-    claim = state.unheard
+    claim = state.unconfirmed
     if claim is None:
         return
     if not claim.in_doubt:
@@ -102,7 +102,7 @@ def advance(core: Core) -> None:
         gossip.announce(core)
 
 
-def ask_all(core: Core, claim: UnheardClaim) -> bool:
+def ask_all(core: Core, claim: UnconfirmedClaim) -> bool:
     """PING who has not answered. True once all in reach have, most voters, and the sources."""
     state = core.state
     answered = [state.myself]
@@ -118,7 +118,7 @@ def ask_all(core: Core, claim: UnheardClaim) -> bool:
     return is_complete and have_sources_answered(core, claim) and quorum.are_most(state, answered)
 
 
-def have_sources_answered(core: Core, claim: UnheardClaim) -> bool:
+def have_sources_answered(core: Core, claim: UnconfirmedClaim) -> bool:
     """Whether the primary of each source's shard has answered, even if it is out of reach."""
     for node_id in claim.sources:
         source = core.state.nodes.get(node_id)
@@ -134,7 +134,7 @@ def have_sources_answered(core: Core, claim: UnheardClaim) -> bool:
 
 def end(core: Core) -> None:
     """What is left of the claim stands, also after a crash."""
-    core.state.unheard = None
+    core.state.unconfirmed = None
     core.look_at_state = True
     core.save_now()
     core.backend.handovers_changed()

@@ -10,7 +10,7 @@ from gossamer.base.intrinsics import detached, lent, write_span
 from gossamer.datatypes.value import heap_bytes
 
 SLOT_BYTES: Final = 8
-OUTSIDE_BYTES: Final = 160  # of the object and its list
+OVERFLOW_BYTES: Final = 160  # of the object and its list
 
 
 def held_bytes(held: object) -> i64:
@@ -20,7 +20,7 @@ def held_bytes(held: object) -> i64:
 
 @final
 @mypyc_attr(acyclic=True)
-class Outside:
+class OverflowStore:
     """number -> object; numbers are used again."""
 
     def __init__(self) -> None:

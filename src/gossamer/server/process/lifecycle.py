@@ -15,7 +15,7 @@ from gossamer.server.process.process import Signals, remove_file, write_pid_file
 
 
 @final
-class Life:
+class Lifecycle:
     """`name` is what the log calls the process; `on_stop` gets the name of a signal that asks it to end."""
 
     def __init__(

@@ -8,7 +8,7 @@ from gossamer.base import build
 from gossamer.base.errors import ConfigError
 from gossamer.cluster import membership
 from gossamer.cluster.migration import jobs as slot_jobs
-from gossamer.cluster.migration import unheard
+from gossamer.cluster.migration import unconfirmed
 from gossamer.cluster.nodes_file import file_text, read_file
 from sim.cluster.exports import Exports
 from sim.cluster.moves import holds
@@ -140,7 +140,7 @@ def test_writes_wait_for_the_source_but_not_for_long(has_acknowledged: bool) -> 
     assert not move.target.serves(MOVED)
     move.wait(150)
     assert move.target.serves(MOVED) == has_acknowledged
-    move.wait(unheard.HOLD_MS + 50)
+    move.wait(unconfirmed.HOLD_MS + 50)
     assert move.target.serves(MOVED) and b"unheardClaim" not in move.target.disk
 
 

@@ -18,7 +18,7 @@ from gossamer.server.process.file_lock import is_free
 TITLE = re.compile(rb"(\S*/)?((redis|valkey)-server\b|gossamer(-server)? (\S*:\d|/))(?!.*\[sentinel\])")
 
 
-def occupant_of(path: str) -> str:
+def server_using(path: str) -> str:
     """A description of that server, or nothing. Without Linux's /proc, only one with a locked AOF is found."""
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):  # it has ended, or belongs to another user
