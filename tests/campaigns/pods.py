@@ -32,7 +32,7 @@ from typing import Final
 from gossamer.base import build
 from gossamer.base.crc16 import key_slot
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
-from gossamer.ops.common.discovery import Node, parse_nodes
+from gossamer.ops.common.discovery import DiscoveredNode, parse_nodes
 from gossamer.ops.common.targets import Access, Address
 from support import namespaces
 from support.machines import HostedServer
@@ -291,7 +291,7 @@ class Round:
         with self.client.inside():
             return Connection(Address(pod.machine.address, PORT), Access())
 
-    def nodes(self, pod: Pod) -> tuple[str, list[Node]]:
+    def nodes(self, pod: Pod) -> tuple[str, list[DiscoveredNode]]:
         with self.connect(pod) as connection:
             state = info_fields(text_of(connection.call("CLUSTER", "INFO")))["cluster_state"]
             return state, parse_nodes(text_of(connection.call("CLUSTER", "NODES")), connection.address)

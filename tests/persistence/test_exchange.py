@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from gossamer.ops.files.check_aof import Options
+from gossamer.ops.files.check_aof import CheckAofOptions
 from gossamer.ops.files.check_aof import run as check_aof
 from gossamer.ops.files.check_rdb import run as check_rdb
 from support.data_set import change, content, digest, fill
@@ -166,7 +166,7 @@ def manifest(directory: Path) -> Path:
 @pytest.mark.parametrize("form", FORMS)
 def test_their_append_only_file_starts_here(peer: str, form: str, tmp_path: Path) -> None:
     held = write_aof(peer, tmp_path, peer, FORMS[form])
-    assert check_aof(str(tmp_path), Options()) == 0
+    assert check_aof(str(tmp_path), CheckAofOptions()) == 0
     read_aof("gossamer", tmp_path, peer, held)
     approve("check-aof", manifest(tmp_path), peer)
 
@@ -174,7 +174,7 @@ def test_their_append_only_file_starts_here(peer: str, form: str, tmp_path: Path
 @pytest.mark.parametrize("form", [*FORMS, *OWN_FORMS])
 def test_our_append_only_file_starts_there(peer: str, form: str, tmp_path: Path) -> None:
     held = write_aof("gossamer", tmp_path, peer, {**FORMS, **OWN_FORMS}[form])
-    assert check_aof(str(tmp_path), Options()) == 0
+    assert check_aof(str(tmp_path), CheckAofOptions()) == 0
     approve("check-aof", manifest(tmp_path), peer)
     read_aof(peer, tmp_path, peer, held)
 
@@ -219,7 +219,7 @@ def test_several_increments_pass(peer: str, ours_first: bool, tmp_path: Path) ->
     writer, reader = pair(peer, ours_first)
     held = write_increments(writer, tmp_path, peer)
     assert manifest(tmp_path).read_bytes().count(b" type i") == 4
-    assert check_aof(str(tmp_path), Options()) == 0
+    assert check_aof(str(tmp_path), CheckAofOptions()) == 0
     if ours_first:
         approve("check-aof", manifest(tmp_path), peer)
     read_aof(reader, tmp_path, peer, held)
@@ -236,7 +236,7 @@ def test_an_old_single_file_starts_here_and_moves_into_the_directory(
     )
     (tmp_path / "appendonly.aof").write_bytes(b"".join(part.read_bytes() for part in parts))
     shutil.rmtree(tmp_path / DIRECTORY)
-    assert check_aof(str(tmp_path / "appendonly.aof"), Options()) == 0
+    assert check_aof(str(tmp_path / "appendonly.aof"), CheckAofOptions()) == 0
     read_aof("gossamer", tmp_path, peer, held)
     assert not (tmp_path / "appendonly.aof").exists()
     read_aof(peer, tmp_path, peer, held_now("gossamer", tmp_path, peer))
@@ -271,12 +271,12 @@ def test_fix_cuts_where_the_real_tool_cuts(damage: Callable[[bytes], bytes], tmp
     damaged = damage(increment.read_bytes())
     increment.write_bytes(damaged)
     assert subprocess.run([program, increment], capture_output=True, check=False).returncode == 1
-    assert check_aof(str(tmp_path), Options()) == 1
+    assert check_aof(str(tmp_path), CheckAofOptions()) == 1
     done = subprocess.run([program, "--fix", increment], input=b"y\n", capture_output=True, check=False)
     assert done.returncode == 0
     theirs = increment.read_bytes()
     increment.write_bytes(damaged)
-    assert check_aof(str(tmp_path), Options(fix=True, yes=True)) == 0
+    assert check_aof(str(tmp_path), CheckAofOptions(fix=True, yes=True)) == 0
     assert increment.read_bytes() == theirs
     assert len(theirs) < len(damaged)
 
@@ -294,11 +294,11 @@ def test_a_point_in_time_is_cut_where_the_real_tool_cuts(tmp_path: Path) -> None
         assert subprocess.run(line, capture_output=True, check=False).returncode == 0
         theirs = path.read_bytes()
         path.write_bytes(whole)
-        assert check_aof(str(path), Options(until_s=until_s, yes=True, backup=False)) == 0
+        assert check_aof(str(path), CheckAofOptions(until_s=until_s, yes=True, backup=False)) == 0
         assert path.read_bytes() == theirs
     for tool in (
         lambda: subprocess.run([program, "--truncate-to-timestamp", "999", path], check=False).returncode,
-        lambda: check_aof(str(path), Options(until_s=999, yes=True)),
+        lambda: check_aof(str(path), CheckAofOptions(until_s=999, yes=True)),
     ):
         path.write_bytes(whole)
         assert tool() == 1

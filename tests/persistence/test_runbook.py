@@ -4,7 +4,7 @@ import shutil
 import time
 from pathlib import Path
 
-from gossamer.ops.files.check_aof import Options
+from gossamer.ops.files.check_aof import CheckAofOptions
 from gossamer.ops.files.check_aof import run as check_aof
 from gossamer.ops.files.check_rdb import run as check_rdb
 from support.servers import ServerProcess, wait_until
@@ -60,7 +60,7 @@ def test_it_is_turned_on_in_a_running_server(tmp_path: Path) -> None:
         turn_on(client)
         client.call("SET", "after", 1)
         server.crash()
-    assert check_aof(str(tmp_path), Options()) == 0
+    assert check_aof(str(tmp_path), CheckAofOptions()) == 0
     with start(tmp_path, *ON) as server, server.client() as client:
         assert keys(client) == 501
         assert client.call("GET", "before:499").plain() == b"499"
@@ -90,7 +90,7 @@ def test_a_copy_of_a_running_server_is_a_backup(tmp_path: Path) -> None:
     data = increment.read_bytes()
     for torn in (0, 7):
         increment.write_bytes(data[: len(data) - torn])
-        assert check_aof(str(copy), Options()) == (1 if torn else 0)
+        assert check_aof(str(copy), CheckAofOptions()) == (1 if torn else 0)
         with start(copy, *ON) as server, server.client() as client:
             assert keys(client) == (299 if torn else 300)
 
@@ -120,7 +120,7 @@ def test_a_mistake_is_undone_by_a_cut_at_a_point_in_time(tmp_path: Path) -> None
         client.call("FLUSHALL")
         client.call("SET", "other", "v")
         server.terminate()
-    assert check_aof(str(tmp_path), Options(until_s=good_s, yes=True)) == 0
+    assert check_aof(str(tmp_path), CheckAofOptions(until_s=good_s, yes=True)) == 0
     with start(tmp_path, *arguments) as server, server.client() as client:
         assert keys(client) == 1
         assert client.call("GET", "k").plain() == b"v"
@@ -136,16 +136,16 @@ def test_check_sums_can_be_switched_in_a_running_server(tmp_path: Path) -> None:
     (increment,) = (tmp_path / "appendonlydir").glob("*.incr.aof")
     data = increment.read_bytes()
     assert data.count(b"#CRC64:") == 6
-    assert check_aof(str(tmp_path), Options()) == 0
+    assert check_aof(str(tmp_path), CheckAofOptions()) == 0
     with start(tmp_path, *ON, "--aof-checksum-enabled", "yes") as server, server.client() as client:
         assert keys(client) == 6
         client.call("SET", "further", 1)
         server.crash()
-    assert check_aof(str(tmp_path), Options()) == 0
+    assert check_aof(str(tmp_path), CheckAofOptions()) == 0
     damaged = bytearray(data)
     damaged[data.index(b"no:0")] ^= 1
     increment.write_bytes(damaged)
-    assert check_aof(str(tmp_path), Options()) == 1
+    assert check_aof(str(tmp_path), CheckAofOptions()) == 1
 
 
 def test_a_background_save_can_be_cancelled(tmp_path: Path) -> None:

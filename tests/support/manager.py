@@ -93,7 +93,9 @@ def run_until(words: Sequence[str], at: int) -> bool:
     """Run the tool and kill it at the `at`-th moment. Whether it lived to its end, and well."""
     killer = Killer(at)
     try:
-        with mock.patch.object(cluster_session.Session.__init__, "__defaults__", (killer.connect, None)):
+        with mock.patch.object(
+            cluster_session.ClusterSession.__init__, "__defaults__", (killer.connect, None)
+        ):
             status, output, errors = run(words)
     except Killed:
         return False

@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.monitor.stat import Options, open_feed
+from gossamer.ops.monitor.stat import StatOptions, open_feed
 from gossamer.web.monitor import Page, PageOptions
 from support.browser import Browser
 from support.servers import ServerProcess
@@ -48,7 +48,7 @@ def served(*servers: ServerProcess, keys: int = 0, **options: bool | str) -> Ite
         patch.setenv("GOSSAMER_STAT_PASSWORD", PASSWORD)
         page = Page(PageOptions(port=0, **options))  # type: ignore[arg-type]
         server = stack.enter_context(page.open())
-        wanted = Options(
+        wanted = StatOptions(
             [Target((Address("127.0.0.1", servers[0].port),))], interval_s=0.2, keys_per_second=keys
         )
         feed, monitor = open_feed(wanted, stack)

@@ -46,9 +46,9 @@ def failures() -> tuple[type[Exception], ...]:
 
 def take(arguments: Arguments) -> int:
     from gossamer.ops.backup import jobs
-    from gossamer.ops.backup.create import Options
+    from gossamer.ops.backup.create import BackupOptions
 
-    options = Options(
+    options = BackupOptions(
         key_of(arguments),
         arguments.keep,
         arguments.scan,
@@ -67,9 +67,11 @@ def check(arguments: Arguments) -> int:
 
 def follow(arguments: Arguments) -> int:
     from gossamer.ops.backup import jobs
-    from gossamer.ops.backup.create import Options
+    from gossamer.ops.backup.create import BackupOptions
 
-    options = Options(key_of(arguments), arguments.keep, False, arguments.system, arguments.allow_shrink)
+    options = BackupOptions(
+        key_of(arguments), arguments.keep, False, arguments.system, arguments.allow_shrink
+    )
     source = target_of(arguments, arguments.source)
     with event_on("SIGTERM", "SIGINT") as stop:
         return jobs.follow_until(
@@ -86,11 +88,13 @@ def list_backups(arguments: Arguments) -> int:
 
 def prune(arguments: Arguments) -> int:
     from gossamer.ops.backup import jobs
-    from gossamer.ops.backup.create import Options
+    from gossamer.ops.backup.create import BackupOptions
 
     if not arguments.keep:
         raise UsageError("--keep is required")
-    options = Options(key_of(arguments), arguments.keep, False, arguments.system, arguments.allow_shrink)
+    options = BackupOptions(
+        key_of(arguments), arguments.keep, False, arguments.system, arguments.allow_shrink
+    )
     return jobs.prune(arguments.store, options)
 
 

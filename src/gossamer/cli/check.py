@@ -20,7 +20,7 @@ def check_rdb(arguments: Arguments) -> int:
 def check_aof(arguments: Arguments) -> int:
     from gossamer.ops.files import check_aof as tool
 
-    options = tool.Options(
+    options = tool.CheckAofOptions(
         arguments.fix,
         arguments.truncate_to_timestamp,
         arguments.yes or arguments.dry_run,

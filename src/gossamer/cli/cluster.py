@@ -65,11 +65,11 @@ def forget(line: Line) -> Job:
 def join(line: Line) -> Job:
     from gossamer.ops.cluster.agent import Joining, run_join
     from gossamer.ops.cluster.dns_lookup import Lookup
-    from gossamer.ops.cluster.steps import Wanted
+    from gossamer.ops.cluster.steps import DesiredLayout
 
     line.exactly(0)
     options = line.options
-    wanted = Wanted(line.arguments.shards, options.replicas, options.scales_in, options.grace_s)
+    wanted = DesiredLayout(line.arguments.shards, options.replicas, options.scales_in, options.grace_s)
     once = options.once or options.dry_run
     joining = Joining(Lookup(options.dns, options.resolver), wanted, once, options.interval_s)
     if not once and threading.current_thread() is threading.main_thread():

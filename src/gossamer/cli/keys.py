@@ -12,7 +12,7 @@ from gossamer.cli.options import YES, Arguments, Option, UsageError, flag
 from gossamer.cli.session import JSON, WAIT, options_of, run_session
 from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import duration_s, number
-from gossamer.ops.admin.keys import Job, run_keys
+from gossamer.ops.admin.keys import KeysJob, run_keys
 from gossamer.ops.common.targets import with_database
 
 
@@ -31,7 +31,7 @@ def keys(action: str, arguments: Arguments) -> int:
         target = with_database(target, str(arguments.db))
     if arguments.all_databases and target.names_database:
         raise UsageError("--all-databases cannot be used with a database number")
-    job = Job(
+    job = KeysJob(
         action,
         os.fsencode(pattern),
         at_full_speed=arguments.full_speed,

@@ -22,7 +22,7 @@ from gossamer.cli.subcommand import Subcommand, Writes
 from gossamer.cli.values import moment_ms, number
 
 if TYPE_CHECKING:
-    from gossamer.ops.backup.restore import Options
+    from gossamer.ops.backup.restore import BackupRestoreOptions
 
 SOURCE_HELP: Final = "STORE, STORE/NAME, RDB files, or a live server or cluster"
 # Values that are too large for one RESTORE are built by the commands of their types.
@@ -52,11 +52,11 @@ def database_of(arguments: Arguments, place: str, chosen: int, option: str) -> i
     return target.database
 
 
-def options_of(arguments: Arguments, source: str, target: str) -> Options:
+def options_of(arguments: Arguments, source: str, target: str) -> BackupRestoreOptions:
     """What DATA_SET_OPTIONS, --ttl and the two addresses say."""
-    from gossamer.ops.backup.restore import Options
+    from gossamer.ops.backup.restore import BackupRestoreOptions
 
-    return Options(
+    return BackupRestoreOptions(
         key=key_of(arguments),
         to_ms=arguments.to,
         system=arguments.system,

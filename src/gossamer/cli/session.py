@@ -9,11 +9,11 @@ from typing import Final
 from gossamer.cli.options import Arguments, Option, flag
 from gossamer.cli.values import duration_s
 from gossamer.ops.cluster.plan import refusal
-from gossamer.ops.cluster.session import Options, Session, Stop
+from gossamer.ops.cluster.session import ClusterOptions, ClusterSession, Stop
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.guard import DryRunStop, ReadOnlyError
 
-Job = Callable[[Session], int]
+Job = Callable[[ClusterSession], int]
 
 JSON: Final = flag("--json", help="print one JSON document; other output goes to standard error")
 WAIT: Final = Option(
@@ -26,17 +26,21 @@ WAIT: Final = Option(
 )
 
 
-def options_of(arguments: Arguments) -> Options:
+def options_of(arguments: Arguments) -> ClusterOptions:
     """Each option sets the field of `Options` that its `dest` names."""
     values = vars(arguments)
-    return Options(
-        **{each.name: values[each.name] for each in fields(Options) if values.get(each.name) is not None}
+    return ClusterOptions(
+        **{
+            each.name: values[each.name]
+            for each in fields(ClusterOptions)
+            if values.get(each.name) is not None
+        }
     )
 
 
-def run_session(options: Options, job: Job) -> int:
+def run_session(options: ClusterOptions, job: Job) -> int:
     """Run the job and print its JSON document, however it ends. Returns the exit status."""
-    session = Session(options)
+    session = ClusterSession(options)
     try:
         return job(session)
     except Stop as stop:

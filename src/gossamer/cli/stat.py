@@ -17,7 +17,7 @@ from gossamer.ops.admin import failover
 from gossamer.ops.common.targets import TargetError
 
 if TYPE_CHECKING:
-    from gossamer.ops.monitor.stat import Options
+    from gossamer.ops.monitor.stat import StatOptions
 
 DEFAULT_PORT: Final = 63790
 NUMBER: Final = re.compile(f"{DECIMAL}|{DURATION_PART}")  # the interval, then the count
@@ -48,7 +48,7 @@ def stat(arguments: Arguments) -> int:
     return tool.guarded(lambda: show(arguments, options))
 
 
-def show(arguments: Arguments, options: Options) -> int:
+def show(arguments: Arguments, options: StatOptions) -> int:
     """Start the output mode that the options select."""
     from gossamer.ops.monitor import stat as tool
 
@@ -95,9 +95,9 @@ def failures() -> tuple[type[Exception], ...]:
     return PageError, RecordingError
 
 
-def options_of(arguments: Arguments) -> Options:
+def options_of(arguments: Arguments) -> StatOptions:
     """The tool's options, from the parsed arguments. Raises UsageError and TargetError."""
-    from gossamer.ops.monitor.stat import Options
+    from gossamer.ops.monitor.stat import StatOptions
 
     numbers = [duration_s(word) for word in arguments.words if NUMBER.fullmatch(word)]
     places = [word for word in arguments.words if not NUMBER.fullmatch(word)]
@@ -110,7 +110,7 @@ def options_of(arguments: Arguments) -> Options:
     if places and arguments.replay:
         arguments.warn("targets have no effect with --replay")
     targets = [target_of(arguments, place) for place in places or [DEFAULT_TARGET]]
-    return Options(
+    return StatOptions(
         targets,
         interval_s=numbers[0] if numbers else 2.0,
         count=int(numbers[1]) if len(numbers) > 1 else 0,

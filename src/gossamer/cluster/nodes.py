@@ -38,7 +38,7 @@ EDGES_MAX: Final = 200  # begins and ends of slot ranges; with more, looking at 
 
 
 @final
-class Settings:
+class ClusterSettings:
     """The cluster-* directives that decide something; the server keeps them up to date."""
 
     def __init__(self) -> None:
@@ -244,7 +244,7 @@ class State:
     """The cluster as this node sees it."""
 
     def __init__(self, myself: Node) -> None:
-        self.settings: Settings = Settings()
+        self.settings: ClusterSettings = ClusterSettings()
         self.unix_offset_ms: i64 = 0  # Unix time minus the machine's time
         self.myself: Node = myself
         self.nodes: dict[bytes, Node] = {}

@@ -87,7 +87,7 @@ class ReadOptions:
 
 @final
 @mypyc_attr(acyclic=True)
-class Wanted:
+class RequestedStream:
     """One stream of a request: its key, the stream and group found there, and the id beyond which to read."""
 
     def __init__(
@@ -177,9 +177,9 @@ def unbalanced(session: Session, grouped: bool) -> bytes:
     return text + b" or '" + symbol + b"' must be specified."
 
 
-def find_wanted(session: Session, argv: list[bytes], options: ReadOptions) -> list[Wanted]:
+def find_wanted(session: Session, argv: list[bytes], options: ReadOptions) -> list[RequestedStream]:
     """Look every stream and group up and parse its id; raises CommandError."""
-    wanted: list[Wanted] = []
+    wanted: list[RequestedStream] = []
     streams: dict[bytes, Stream] | None = {} if options.stream_count > 1 else None
     i: i64 = options.keys_at
     stop: i64 = options.keys_at + options.stream_count
@@ -196,7 +196,7 @@ def find_wanted(session: Session, argv: list[bytes], options: ReadOptions) -> li
                 later = options.argv_once_blocked or argv[:]
                 later[id_at] = format_id(stream_id)  # if the command waits, then for entries beyond this id
                 options.argv_once_blocked = later
-            wanted.append(Wanted(key, stream, group, stream_id))
+            wanted.append(RequestedStream(key, stream, group, stream_id))
             if session.ready_key is not None:
                 break  # Redis 7.0 waits only once for a key that is named twice
         i += 1
@@ -295,7 +295,7 @@ def has_new_entries(session: Session, stream: Stream, stream_id: bytes) -> bool:
     return stream.entry_count > 0 and stream.last_entry_id() > stream_id
 
 
-def serve(session: Session, each: Wanted, stream: Stream, options: ReadOptions) -> bytes | None:
+def serve(session: Session, each: RequestedStream, stream: Stream, options: ReadOptions) -> bytes | None:
     """The entries of one stream as a reply; None where it has none to give."""
     group = each.group
     entries = BytesWriter()
@@ -380,7 +380,7 @@ def write_with_delivery(
 
 def claim_entry(
     session: Session,
-    each: Wanted,
+    each: RequestedStream,
     consumer: Consumer,
     options: ReadOptions,
     stream_id: bytes,
@@ -430,7 +430,7 @@ def find_consumer(session: Session, key: bytes, group: ConsumerGroup, options: R
 
 def read_new_entries(
     session: Session,
-    each: Wanted,
+    each: RequestedStream,
     consumer: Consumer,
     options: ReadOptions,
     most: i64,

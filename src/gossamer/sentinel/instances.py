@@ -138,8 +138,8 @@ class Connection:
     opened it.
     """
 
-    def __init__(self, link: Link, instance: Instance, purpose: int, opened_ms: int) -> None:
-        self.link: Link = link
+    def __init__(self, link: InstanceLink, instance: Instance, purpose: int, opened_ms: int) -> None:
+        self.link: InstanceLink = link
         self.instance: Instance = instance
         self.purpose: int = purpose
         self.opened_ms: int = opened_ms
@@ -148,7 +148,7 @@ class Connection:
         self.handle: object | None = None
 
 
-class Link:
+class InstanceLink:
     """The two connections to one instance: commands, and for servers also messages (a subscription to hello).
 
     `disconnected` is true until all connections that are needed were opened, and again after one of them is
@@ -186,7 +186,7 @@ class Instance:
         self.run_id: bytes = b""  # empty: not known yet
         self.address: Address = address
         self.primary: Instance | None = primary  # None for a primary
-        self.link: Link = Link(now_ms)
+        self.link: InstanceLink = InstanceLink(now_ms)
         self.link.users.append(self)
         self.removed: bool = False  # no longer part of the state: its answers are dropped
         self.down_after_ms: int = DEFAULT_DOWN_AFTER_MS

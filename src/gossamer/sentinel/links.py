@@ -24,7 +24,7 @@ from gossamer.sentinel.instances import (
     SENTINEL,
     Connection,
     Instance,
-    Link,
+    InstanceLink,
     Request,
 )
 
@@ -196,7 +196,7 @@ def close(core: SentinelCore, connection: Connection | None) -> None:
         core.backend.close(connection)
 
 
-def close_link(core: SentinelCore, link: Link) -> None:
+def close_link(core: SentinelCore, link: InstanceLink) -> None:
     close(core, link.commands)
     close(core, link.messages)
 

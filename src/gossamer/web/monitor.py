@@ -46,7 +46,7 @@ from gossamer.ops.monitor.metrics import exposition
 from gossamer.ops.monitor.monitor import Monitor
 from gossamer.ops.monitor.node_actions import ActionError
 from gossamer.ops.monitor.readings import Reading
-from gossamer.ops.monitor.stat import Options, open_feed
+from gossamer.ops.monitor.stat import StatOptions, open_feed
 from gossamer.ops.monitor.stat import run as run_lines
 
 PASSWORD_VARIABLE: Final = "GOSSAMER_STAT_PASSWORD"
@@ -132,7 +132,7 @@ class Page:
             monitor.asks_commands = monitor.asks_slow_log = True
         threading.Thread(target=server.serve_forever, name="page", daemon=True).start()
 
-    def run(self, options: Options, is_daemon: bool) -> int:
+    def run(self, options: StatOptions, is_daemon: bool) -> int:
         """Serve the page. Also print lines, unless the process goes into the background."""
         if is_daemon:
             check_change("start the monitor in the background")
@@ -148,7 +148,7 @@ class Page:
                 return run_lines(options)
             return self.run_in_background(options)
 
-    def run_in_background(self, options: Options) -> int:
+    def run_in_background(self, options: StatOptions) -> int:
         with ExitStack() as stack:
             feed, monitor = open_feed(
                 options, stack

@@ -14,7 +14,7 @@ import pytest
 import redis
 import redis.sentinel
 
-from gossamer.ops.cluster.session import Session
+from gossamer.ops.cluster.session import ClusterSession
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.targets import Access, Address
 from support.clusters import ClusterOfProcesses
@@ -176,7 +176,7 @@ def test_a_server_that_stands_still_is_no_heir_and_no_change_goes_past_it(
     def impatient(address: Address, access: Access) -> Connection:
         return Connection(address, access, 1.0)
 
-    monkeypatch.setattr(Session.__init__, "__defaults__", (impatient, None))
+    monkeypatch.setattr(ClusterSession.__init__, "__defaults__", (impatient, None))
     first, second, third = group
     second.suspend()
     try:

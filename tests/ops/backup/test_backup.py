@@ -14,10 +14,10 @@ import pytest
 
 from gossamer.cli.main import main
 from gossamer.ops.backup import records as backup_records
-from gossamer.ops.backup.create import BackupError, Options, check_path, take_backup
+from gossamer.ops.backup.create import BackupError, BackupOptions, check_path, take_backup
 from gossamer.ops.backup.records import Manifest, backups_in, free_name
 from gossamer.ops.backup.restore import MARKER, restore
-from gossamer.ops.backup.restore import Options as RestoreOptions
+from gossamer.ops.backup.restore import BackupRestoreOptions as RestoreOptions
 from gossamer.ops.backup.verify import verify
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, parse_target
@@ -43,9 +43,9 @@ def quiet() -> Progress:
     return Progress(sys.stderr, False)
 
 
-def save(server: ServerProcess, place: Path | str, options: Options | None = None) -> Manifest:
+def save(server: ServerProcess, place: Path | str, options: BackupOptions | None = None) -> Manifest:
     target = parse_target(f"127.0.0.1:{server.port}")
-    return take_backup(target, open_place(str(place)), options or Options(), lambda line: None)
+    return take_backup(target, open_place(str(place)), options or BackupOptions(), lambda line: None)
 
 
 def bring(word: object, server: ServerProcess, **options: Any) -> Ledger | None:
@@ -108,7 +108,7 @@ def test_a_replica_as_the_target_is_told(tmp_path: Path, capfd: pytest.CaptureFi
 def test_a_server_comes_back_in_another_make(
     filled: ServerProcess, tmp_path: Path, key: bytes | None, scans: bool
 ) -> None:
-    manifest = save(filled, tmp_path, Options(key, scans=scans))
+    manifest = save(filled, tmp_path, BackupOptions(key, scans=scans))
     assert manifest.key_count() == len(data_of(filled))
     assert [each.name for each in backups_in(open_place(str(tmp_path)), key)] == [manifest.name]
     with ServerProcess("valkey-server") as other:
@@ -158,10 +158,10 @@ def test_where_nobody_may_replicate_keys_are_scanned_and_it_says_so(tmp_path: Pa
             fill(client)
         lines: list[str] = []
         target = parse_target(f"127.0.0.1:{server.port}")
-        manifest = take_backup(target, open_place(str(tmp_path)), Options(), lines.append)
+        manifest = take_backup(target, open_place(str(tmp_path)), BackupOptions(), lines.append)
         assert manifest.method == "scan" and "not a point-in-time" in lines[0]
         assert manifest.key_count() == len(data_of(server))
-        assert all(works for works, _ in check_path(target, open_place(str(tmp_path)), Options()))
+        assert all(works for works, _ in check_path(target, open_place(str(tmp_path)), BackupOptions()))
 
 
 @pytest.mark.peers
@@ -302,7 +302,7 @@ def test_whichever_request_fails_there_is_a_whole_backup_or_none(tmp_path: Path)
             store = FailingStore(str(place), fails_at)
             target = parse_target(f"127.0.0.1:{server.port}")
             try:
-                take_backup(target, store, Options(), lambda line: None)
+                take_backup(target, store, BackupOptions(), lambda line: None)
             except StoreError:
                 assert backups_in(open_place(str(place))) == []
                 continue
@@ -341,7 +341,7 @@ def test_a_sentinel_is_seed_enough(filled: ServerProcess, tmp_path: Path) -> Non
     with sentinel:
         sentinel.start()
         target = parse_target(f"sentinel://127.0.0.1:{sentinel.port}/orders")
-        manifest = take_backup(target, open_place(str(tmp_path)), Options(), lambda line: None)
+        manifest = take_backup(target, open_place(str(tmp_path)), BackupOptions(), lambda line: None)
     assert manifest.kind == "sentinel"
     assert manifest.key_count() == len(data_of(filled))
 

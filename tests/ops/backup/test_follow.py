@@ -22,10 +22,10 @@ from gossamer.ops.backup.archive import (
     frames_of,
     window_of,
 )
-from gossamer.ops.backup.create import Options
+from gossamer.ops.backup.create import BackupOptions
 from gossamer.ops.backup.follow import FollowOptions, follow
 from gossamer.ops.backup.records import backups_in
-from gossamer.ops.backup.restore import Options as RestoreOptions
+from gossamer.ops.backup.restore import BackupRestoreOptions as RestoreOptions
 from gossamer.ops.backup.restore import restore
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, parse_target
@@ -47,7 +47,7 @@ def following(port: int, place: Path, key: bytes | None = None, every_s: float =
     """`backup follow` while the block runs; its lines."""
     lines: list[str] = []
     stop = threading.Event()
-    options = FollowOptions(Options(key), every_s)
+    options = FollowOptions(BackupOptions(key), every_s)
     target = parse_target(f"127.0.0.1:{port}")
     problems: list[Exception] = []
 

@@ -12,8 +12,8 @@ import pytest
 
 from gossamer.ops.backup.copy_shards import ShardCopy
 from gossamer.ops.backup.live_copy import LiveCopy
-from gossamer.ops.backup.restore import MARKER, Options
-from gossamer.ops.common.discovery import Node
+from gossamer.ops.backup.restore import MARKER, BackupRestoreOptions
+from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Access, Address, parse_target
 from gossamer.ops.data.dataset import DataError
@@ -35,7 +35,11 @@ class Running:
         self.problem: Exception | None = None
         places = parse_target(f"127.0.0.1:{source}"), parse_target(f"127.0.0.1:{target}")
         self.copy = LiveCopy(
-            places[0], places[1], Progress(sys.stderr, False), self.lines.append, options=Options(**options)
+            places[0],
+            places[1],
+            Progress(sys.stderr, False),
+            self.lines.append,
+            options=BackupRestoreOptions(**options),
         )
         self.thread = threading.Thread(target=self.run)
         self.thread.start()
@@ -258,7 +262,7 @@ def test_slots_move_between_the_snapshots_of_two_shards(kind, monkeypatch):
 def test_resharding_does_not_wait_for_a_follower(kind):
     with ClusterOfProcesses([kind], 1, 1, AT_ONCE, compat="valkey:9.1") as cluster:
         primary = cluster.nodes[0]
-        feed = ReplicaFeed(lambda: [Node(Address("127.0.0.1", primary.port))], Access())
+        feed = ReplicaFeed(lambda: [DiscoveredNode(Address("127.0.0.1", primary.port))], Access())
         with closing(feed):
             snapshot = feed.begin()
             while snapshot.read(1 << 16):

@@ -12,6 +12,7 @@ from gossamer.ops.cluster.joining import next_step
 from gossamer.ops.cluster.steps import (
     Assign,
     Attach,
+    DesiredLayout,
     Forget,
     Meet,
     Migrate,
@@ -21,11 +22,10 @@ from gossamer.ops.cluster.steps import (
     Step,
     Succeed,
     Wait,
-    Wanted,
 )
 from gossamer.ops.cluster.view import Member, ranges_of
 from gossamer.ops.common.client import Connection
-from gossamer.ops.common.discovery import SLOTS, Node
+from gossamer.ops.common.discovery import SLOTS, DiscoveredNode
 from gossamer.ops.common.targets import Address
 
 ROUNDS = 400
@@ -86,10 +86,10 @@ class ToyCluster:
         self.rng.shuffle(found)
         return found
 
-    def seen(self, by: ToyNode, name: str, address: Address) -> Node:
+    def seen(self, by: ToyNode, name: str, address: Address) -> DiscoveredNode:
         other = self.nodes.get(name)
         reached = other is not None and other.address == address and by.name in other.known
-        node = Node(address, node_id=name, is_connected=reached or name == by.name)
+        node = DiscoveredNode(address, node_id=name, is_connected=reached or name == by.name)
         if other is not None:
             node.role = "replica" if other.primary else "primary"
             node.primary, node.slots = other.primary, self.ranges[name]
@@ -128,7 +128,7 @@ class ToyCluster:
     def cut(self, count: int) -> int:
         return self.rng.randint(0, count) if self.rng.random() < 0.3 else count
 
-    def settle(self, wanted: Wanted, has_lived: bool = False) -> str:
+    def settle(self, wanted: DesiredLayout, has_lived: bool = False) -> str:
         """Until there is nothing to do, or nothing can be done; what is waited for."""
         is_balancing = False
         for _ in range(ROUNDS):
@@ -165,53 +165,55 @@ def test_any_story_ends_in_one_cluster(seed: int) -> None:
     rng = random.Random(seed)
     world = ToyCluster(rng)
     world.add(5)
-    assert world.settle(Wanted(3, 1)) == "5 of 6 nodes answer"
+    assert world.settle(DesiredLayout(3, 1)) == "5 of 6 nodes answer"
     world.add(1)
-    assert world.settle(Wanted(3, 1)) == ""
+    assert world.settle(DesiredLayout(3, 1)) == ""
     world.check_whole()
     assert [replicas for _, replicas in world.shards()] == [1, 1, 1]
 
     world.renumber(list(world.nodes.values()))
     world.add(rng.randrange(4))
-    assert world.settle(Wanted(3, 1)) == ""
+    assert world.settle(DesiredLayout(3, 1)) == ""
     world.check_whole()
 
     world.add(max(0, 8 - len(world.nodes)))
-    assert world.settle(Wanted(4, 1)) == ""
+    assert world.settle(DesiredLayout(4, 1)) == ""
     world.check_whole()
     assert len(world.shards()) == 4 and world.shards()[0][0] >= SLOTS // 8
 
-    assert world.settle(Wanted(3, 1)) == "" and len(world.shards()) == 4, "nobody said that they may go"
-    assert world.settle(Wanted(3, 1, scales_in=True)) == ""
+    assert world.settle(DesiredLayout(3, 1)) == "" and len(world.shards()) == 4, (
+        "nobody said that they may go"
+    )
+    assert world.settle(DesiredLayout(3, 1, scales_in=True)) == ""
     world.check_whole()
     assert len(world.shards()) == 3
 
     spare = next(node for node in world.nodes.values() if node.primary)
     del world.nodes[spare.name]
-    assert world.settle(Wanted(3, 1)) == ""
+    assert world.settle(DesiredLayout(3, 1)) == ""
     world.check_whole()
 
 
 def test_there_is_no_second_cluster_where_a_first_one_may_live() -> None:
     world = ToyCluster(random.Random(1))
     world.add(6)
-    assert "does not answer" in world.settle(Wanted(3, 1), has_lived=True)
+    assert "does not answer" in world.settle(DesiredLayout(3, 1), has_lived=True)
     state = State(world.members(), silent=[Address("10.1.1.1")])
-    step = next_step(state, Wanted(3, 1))
+    step = next_step(state, DesiredLayout(3, 1))
     assert isinstance(step, Wait) and "may belong to a cluster" in step.why
 
 
 def test_two_clusters_are_left_alone() -> None:
     world = ToyCluster(random.Random(1))
     world.add(3)
-    assert world.settle(Wanted(3, 0)) == ""
+    assert world.settle(DesiredLayout(3, 0)) == ""
     first = set(world.nodes)
     other = ToyCluster(random.Random(2))
     other.hosts = 100
     other.add(3)
-    assert other.settle(Wanted(3, 0)) == ""
+    assert other.settle(DesiredLayout(3, 0)) == ""
     world.nodes |= other.nodes
-    assert "two clusters" in world.settle(Wanted(3, 0))
+    assert "two clusters" in world.settle(DesiredLayout(3, 0))
     assert all(set(world.nodes[name].known) == first for name in first)
 
 
@@ -219,7 +221,7 @@ def test_a_node_with_keys_of_its_own_is_not_taken_in() -> None:
     world = ToyCluster(random.Random(1))
     world.add(6)
     stranger = next(iter(world.nodes))
-    step = next_step(State(world.members(), with_keys=frozenset([stranger])), Wanted(3, 1))
+    step = next_step(State(world.members(), with_keys=frozenset([stranger])), DesiredLayout(3, 1))
     assert isinstance(step, Wait) and step.why == "5 of 6 nodes answer"
 
 
@@ -229,11 +231,11 @@ def test_a_scale_down_empties_the_highest_pods_and_spreads_the_rest(seed: int) -
     world = ToyCluster(rng)
     shards, replicas = rng.choice([(4, 1), (5, 1), (3, 2)])
     world.add(shards * (1 + replicas))
-    assert world.settle(Wanted(shards, replicas)) == ""
+    assert world.settle(DesiredLayout(shards, replicas)) == ""
     pods = rng.sample(list(world.nodes.values()), len(world.nodes))  # any pod may have any role by now
     for number, pod in enumerate(pods):
         pod.hostname, pod.machine = f"redis-{number}.redis-nodes", f"worker-{number % 3}"
-    assert world.settle(Wanted(3, 1, scales_in=True)) == ""
+    assert world.settle(DesiredLayout(3, 1, scales_in=True)) == ""
     world.check_whole()
     assert not any(pod.slots or pod.primary for pod in pods[6:])
     assert [count for _, count in world.shards()] == [1, 1, 1]
@@ -244,8 +246,8 @@ def test_a_scale_down_empties_the_highest_pods_and_spreads_the_rest(seed: int) -
 def pods_after_lost_volumes(lost: Sequence[int], away: Sequence[int] = ()) -> State:
     """Three shards of three pods, of which 0, 3 and 6 were primaries. `lost` came back as new nodes."""
 
-    def node(number: int, node_id: str) -> Node:
-        found = Node(
+    def node(number: int, node_id: str) -> DiscoveredNode:
+        found = DiscoveredNode(
             Address(f"10.0.{len(node_id)}.{number}"), node_id=node_id, hostname=f"redis-{number}.nodes"
         )
         if node_id.startswith("id") and number % 3:
@@ -263,20 +265,20 @@ def pods_after_lost_volumes(lost: Sequence[int], away: Sequence[int] = ()) -> St
 def test_the_fullest_replica_succeeds_a_primary_that_lost_its_volume() -> None:
     state = pods_after_lost_volumes([0])
     state.keys = {"id1": 0, "id2": 500}
-    step = next_step(state, Wanted(3, 2))
+    step = next_step(state, DesiredLayout(3, 2))
     assert isinstance(step, Succeed) and (step.replica, step.has_majority) == ("id2", True)
-    step = next_step(pods_after_lost_volumes([0, 3]), Wanted(3, 2))
+    step = next_step(pods_after_lost_volumes([0, 3]), DesiredLayout(3, 2))
     assert isinstance(step, Succeed) and not step.has_majority
 
 
 @pytest.mark.parametrize(("lost", "away"), [([], [0]), ([0], [2]), ([0], [3])])
 def test_no_replica_is_promoted_while_a_better_copy_or_a_voter_may_return(lost, away) -> None:
-    assert isinstance(next_step(pods_after_lost_volumes(lost, away), Wanted(3, 2)), Wait)
+    assert isinstance(next_step(pods_after_lost_volumes(lost, away), DesiredLayout(3, 2)), Wait)
 
 
 def test_a_replica_whose_pod_runs_another_node_is_forgotten_without_the_grace_time() -> None:
     state = pods_after_lost_volumes([1])
     state.members[-1].me.role, state.members[-1].me.primary = "replica", "id0"
-    step = next_step(state, Wanted(3, 2))
+    step = next_step(state, DesiredLayout(3, 2))
     assert isinstance(step, Forget) and step.node_id == "id1"
-    assert isinstance(next_step(pods_after_lost_volumes([], [1]), Wanted(3, 2)), Wait)
+    assert isinstance(next_step(pods_after_lost_volumes([], [1]), DesiredLayout(3, 2)), Wait)

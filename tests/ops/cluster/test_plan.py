@@ -15,13 +15,13 @@ from gossamer.ops.cluster.rebalance import Share, by_load, by_slots
 from gossamer.ops.cluster.reshard import choose_slots
 from gossamer.ops.cluster.view import Member, ranges_text
 from gossamer.ops.common.client import Connection
-from gossamer.ops.common.discovery import Node
+from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.targets import Address
 
 
 def member(name: str, host: str = "h", first: int = 0, last: int = -1) -> Member:
     address = Address(host, ord(name[0]))
-    node = Node(address, node_id=name, slots=[(first, last)] if last >= first else [])
+    node = DiscoveredNode(address, node_id=name, slots=[(first, last)] if last >= first else [])
     return Member(address, cast(Connection, SimpleNamespace()), node)
 
 

@@ -7,7 +7,7 @@ import pytest
 from gossamer.ops.admin.system_nodes import open_system
 from gossamer.ops.cluster.view import ClusterView, join_member
 from gossamer.ops.common.client import Connection
-from gossamer.ops.common.discovery import Node
+from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.targets import Access, parse_target
 from gossamer.ops.data.dataset import DataError
 from gossamer.ops.data.replica_feed import ReplicaFeed
@@ -56,7 +56,7 @@ def test_it_is_neither_backed_up_nor_configured_nor_promoted(servers, tmp_path):
 
 
 def test_it_is_not_read_when_a_sentinel_lists_it(servers):
-    primary, replica, other = (Node(address(server)) for server in servers)
+    primary, replica, other = (DiscoveredNode(address(server)) for server in servers)
     assert is_current(replica, primary, Access(), Connection)
     assert not is_current(other, primary, Access(), Connection)
     feed = ReplicaFeed(lambda: [other, primary], Access())

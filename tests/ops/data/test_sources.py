@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from gossamer.ops.data.sources import SourceError, Stream, sources_of
+from gossamer.ops.data.sources import SourceError, SourceStream, sources_of
 from gossamer.rdb.entries import EntryReader
 from support.clusters import ClusterOfProcesses
 from support.data_set import fill
@@ -20,7 +20,7 @@ from support.servers import ServerProcess, wait_until
 CONTENT = b"REDIS0010" + bytes(range(256)) * 3000
 
 
-def whole(stream: Stream) -> bytes:
+def whole(stream: SourceStream) -> bytes:
     with stream:
         return b"".join(iter(lambda: stream.read(70_000), b""))
 
@@ -115,7 +115,7 @@ def test_a_star_in_the_last_part_finds_all_objects_that_match(monkeypatch: pytes
         sources_of(["s3://bucket/x*"])
 
 
-def names_of(stream: Stream) -> set[tuple[int, bytes]]:
+def names_of(stream: SourceStream) -> set[tuple[int, bytes]]:
     with stream:
         reader = EntryReader(stream.read)
         return {(e.db_index, e.key) for batch in iter(lambda: reader.batch(1 << 16), []) for e in batch}

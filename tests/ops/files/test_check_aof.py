@@ -8,7 +8,7 @@ import pytest
 
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.files.aof_repair import CutRequest, cut_file
-from gossamer.ops.files.check_aof import Options, check, run
+from gossamer.ops.files.check_aof import CheckAofOptions, check, run
 from gossamer.ops.files.check_rdb import CheckError
 from gossamer.persistence.aof_format import ChecksumState
 from gossamer.persistence.manifest import ManifestError
@@ -52,7 +52,7 @@ class Case:
     def names(self) -> list[str]:
         return sorted(path.name for path in self.directory.iterdir())
 
-    def check(self, options: Options | None = None, path: str = MANIFEST) -> bool:
+    def check(self, options: CheckAofOptions | None = None, path: str = MANIFEST) -> bool:
         lines: list[str] = []
 
         def ask(question: str) -> str:
@@ -61,7 +61,7 @@ class Case:
 
         quiet = Progress(io.StringIO(), False)
         try:
-            return check(str(self.directory / path), options or Options(), quiet, lines.append, ask)
+            return check(str(self.directory / path), options or CheckAofOptions(), quiet, lines.append, ask)
         finally:
             self.said = "\n".join(lines)
 
@@ -73,8 +73,8 @@ def case(tmp_path: Path) -> Case:
     return Case(directory)
 
 
-FIX = Options(fix=True)
-FIX_YES = Options(fix=True, yes=True)
+FIX = CheckAofOptions(fix=True)
+FIX_YES = CheckAofOptions(fix=True, yes=True)
 
 
 # -- what a path stands for ---------------------------------------------------------------------------------
@@ -126,7 +126,7 @@ def test_a_manifest_that_no_server_follows_is_named(
     case.put(MANIFEST, text)
     with pytest.raises(ManifestError, match=reason):
         case.check()
-    assert run(str(case.directory / MANIFEST), Options()) == 1
+    assert run(str(case.directory / MANIFEST), CheckAofOptions()) == 1
     assert "manifest DAMAGED" in capsys.readouterr().out
 
 
@@ -193,7 +193,7 @@ def test_fix_cuts_a_torn_end_after_a_yes_and_keeps_a_copy(case: Case):
 def test_fix_asks_nobody_with_yes_and_keeps_no_copy_when_told_so(case: Case):
     case.put(LAST, SET * 2 + command(b"MULTI") + SET)
     before = case.names()
-    assert case.check(Options(fix=True, yes=True, backup=False))
+    assert case.check(CheckAofOptions(fix=True, yes=True, backup=False))
     assert case.read(LAST) == SET * 2
     assert case.names() == before and case.asked == []
 
@@ -285,7 +285,7 @@ def test_what_a_check_sum_puts_in_doubt_is_kept_on_demand(case: Case):
     damaged = bytearray(data)
     damaged[second + len(SET) - 3] ^= 1
     case.put(LAST, bytes(damaged))
-    assert case.check(Options(fix=True, yes=True, keep_unverified=True))
+    assert case.check(CheckAofOptions(fix=True, yes=True, keep_unverified=True))
     assert case.read(LAST) == bytes(damaged[: second + 3 * len(SET)])
 
 
@@ -318,8 +318,8 @@ def stamped() -> bytes:
 def test_a_point_in_time_is_reached_by_a_cut_of_the_last_file(case: Case):
     case.put(LAST, stamped())
     case.answers = ["n"]
-    assert not case.check(Options(until_s=1000)) and case.read(LAST) == stamped()
-    assert case.check(Options(until_s=1000, yes=True))
+    assert not case.check(CheckAofOptions(until_s=1000)) and case.read(LAST) == stamped()
+    assert case.check(CheckAofOptions(until_s=1000, yes=True))
     assert case.read(LAST) == timestamp(1000) + SET
     assert case.read(LAST + ".before-fix") == stamped()
     assert "1 command up to 1000 (1970-01-01 00:16:40 UTC) stay" in case.said
@@ -328,29 +328,29 @@ def test_a_point_in_time_is_reached_by_a_cut_of_the_last_file(case: Case):
 
 def test_nothing_is_cut_when_nothing_is_younger(case: Case):
     case.put(LAST, stamped())
-    assert case.check(Options(until_s=1001, yes=True))
+    assert case.check(CheckAofOptions(until_s=1001, yes=True))
     assert "nothing is younger" in case.said and case.read(LAST) == stamped()
     case.put(LAST, SET)
-    assert case.check(Options(until_s=1001, yes=True))
+    assert case.check(CheckAofOptions(until_s=1001, yes=True))
     assert "no time stamps" in case.said
 
 
 def test_a_time_before_the_last_file_is_refused(case: Case):
     case.put(LAST, stamped())
     with pytest.raises(CheckError, match="has nothing before timestamp 999"):
-        case.check(Options(until_s=999, yes=True))
+        case.check(CheckAofOptions(until_s=999, yes=True))
     case.put(FIRST, stamped())
     with pytest.raises(CheckError, match="is not the last file"):
-        case.check(Options(until_s=1000, yes=True))
+        case.check(CheckAofOptions(until_s=1000, yes=True))
     assert case.read(LAST) == case.read(FIRST) == stamped()
 
 
 def test_damage_before_the_point_in_time_is_refused_and_behind_it_is_cut_away(case: Case):
     case.put(LAST, timestamp(1000) + b"junk" + stamped())
     with pytest.raises(CheckError, match="damaged before"):
-        case.check(Options(until_s=1000, yes=True))
+        case.check(CheckAofOptions(until_s=1000, yes=True))
     case.put(LAST, stamped() + b"junk")
-    assert case.check(Options(until_s=1000, yes=True))
+    assert case.check(CheckAofOptions(until_s=1000, yes=True))
     assert case.read(LAST) == timestamp(1000) + SET
 
 
@@ -359,7 +359,7 @@ def test_damage_before_the_point_in_time_is_refused_and_behind_it_is_cut_away(ca
 
 def test_names_that_are_no_text_are_shown_escaped(case: Case, capsys: pytest.CaptureFixture[str]):
     case.put(MANIFEST, b'file "\\xff\\x1b[2J.aof" seq 1 type i\n')
-    assert run(str(case.directory), Options()) == 1
+    assert run(str(case.directory), CheckAofOptions()) == 1
     said = capsys.readouterr()
     assert "\\xff\\x1b[2J.aof: MISSING" in said.out
     assert "\x1b" not in said.out + said.err
@@ -382,7 +382,7 @@ def test_any_bytes_give_a_verdict_and_never_a_traceback(case: Case, capsys: pyte
         case.put(name, bytes(damaged[: chance.randrange(1, len(damaged) + 1)]))
         path = case.directory / chance.choice(("", name))
         until_s = chance.choice((-1, 1000))
-        assert run(str(path), Options(until_s < 0, until_s, True, False)) in (0, 1)
+        assert run(str(path), CheckAofOptions(until_s < 0, until_s, True, False)) in (0, 1)
         for other, content in whole.items():
             case.put(other, content)
     capsys.readouterr()
@@ -392,7 +392,7 @@ def test_the_file_of_a_running_server_is_not_cut(case: Case):
     with ServerProcess("gossamer", ["--appendonly", "yes"], directory=case.directory.parent):
         torn = SET + timestamp(200) + SET + SET[:9]
         case.put(LAST, torn)
-        for options in (FIX, FIX_YES, Options(until_s=100, yes=True)):
+        for options in (FIX, FIX_YES, CheckAofOptions(until_s=100, yes=True)):
             for path in (MANIFEST, LAST, ".."):
                 with pytest.raises(CheckError, match="in use by a running server"):
                     case.check(options, path)

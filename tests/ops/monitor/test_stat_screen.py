@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from gossamer.ops.common.targets import Address, Target
-from gossamer.ops.monitor.stat import Options
+from gossamer.ops.monitor.stat import StatOptions
 from support.servers import ServerProcess, wait_until
 
 pytest.importorskip("textual", reason="textual is not installed")
@@ -21,7 +21,7 @@ from gossamer.ops.monitor.stat_screen import StatScreen, TableScreen
 
 
 def use(
-    options: Options, story: Callable[[StatScreen, Any], Awaitable[None]], allows_actions: bool = False
+    options: StatOptions, story: Callable[[StatScreen, Any], Awaitable[None]], allows_actions: bool = False
 ) -> None:
     """Run the screen without a terminal, and a story with it."""
 
@@ -47,8 +47,8 @@ async def until(pilot: Any, condition: Callable[[], bool]) -> None:
     raise AssertionError("it did not come")
 
 
-def options_for(*servers: ServerProcess, **more: Any) -> Options:
-    return Options([Target((Address("127.0.0.1", s.port),)) for s in servers], interval_s=0.2, **more)
+def options_for(*servers: ServerProcess, **more: Any) -> StatOptions:
+    return StatOptions([Target((Address("127.0.0.1", s.port),)) for s in servers], interval_s=0.2, **more)
 
 
 def test_the_table_has_the_servers_and_the_filter_chooses() -> None:
@@ -122,7 +122,7 @@ def test_a_recording_is_shown_at_its_own_pace(tmp_path: Path) -> None:
         await pilot.press("l")  # there is nobody to ask
         await until(pilot, lambda: app.feed is not None and app.feed.number == 3)
 
-    use(Options([], replay=tmp_path / "a", speed=1.0), story)
+    use(StatOptions([], replay=tmp_path / "a", speed=1.0), story)
 
 
 def test_the_top_commands_and_the_findings_open_as_tables():

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from gossamer.base.compat import REDIS_72
 from gossamer.cluster.migration import jobs as slot_jobs
-from gossamer.cluster.migration.job import ExportLink, ExportLinks, Job
+from gossamer.cluster.migration.job import ExportLink, ExportLinks, MigrationJob
 from gossamer.cluster.migration.jobs import SlotJobs
 from gossamer.cluster.nodes import Node
 from gossamer.engine.replication_door import ReplicationBackend
@@ -69,7 +69,7 @@ class Replicas(ReplicationBackend):
 class Connection(ExportLink):
     """From the source to the target: the source's link, and the target's client."""
 
-    def __init__(self, exports: Exports, source: Process, job: Job, target_ip: bytes) -> None:
+    def __init__(self, exports: Exports, source: Process, job: MigrationJob, target_ip: bytes) -> None:
         self.exports = exports
         self.world = exports.world
         self.source, self.source_life, self.job = source, source.life, job
@@ -107,7 +107,7 @@ class Connection(ExportLink):
     # -- the target's client ------------------------------------------------------------------------------
 
     def establish(self) -> None:
-        arriving = Job(self.job.name, True, self.job.ranges, 0)
+        arriving = MigrationJob(self.job.name, True, self.job.ranges, 0)
         arriving.source = self.job.source
         self.exports.jobs[self.target].establish(self, arriving)  # type: ignore[arg-type]
         self.later(self.source, self.exports.jobs[self.source].on_established, self.job)
@@ -158,7 +158,7 @@ class Links(ExportLinks):
         self.exports = exports
         self.process = process
 
-    def open(self, job: Job, target: Node) -> ExportLink:
+    def open(self, job: MigrationJob, target: Node) -> ExportLink:
         connection = Connection(self.exports, self.process, job, target.ip)
         self.exports.connections.append(connection)
         return connection
@@ -227,7 +227,7 @@ class Exports:
         backend.handovers_changed = jobs.on_handovers_changed
         enter = jobs.enter
 
-        def watched(job: Job, state: bytes) -> None:
+        def watched(job: MigrationJob, state: bytes) -> None:
             enter(job, state)
             self.look(process, job, state)
 
@@ -237,7 +237,7 @@ class Exports:
         process.version = process.synced = Version(process.version, None, frozenset())
         self.markers.append((process.version, self.jobs[process].imports_text()))
 
-    def look(self, process: Process, job: Job, state: bytes) -> None:
+    def look(self, process: Process, job: MigrationJob, state: bytes) -> None:
         wanted, ends_other, back_after_ms = self.wanted
         if state != wanted or self.interrupted:
             return

@@ -8,7 +8,15 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64
-from gossamer.cluster.migration.job import CANCELLED, ENDED, FAILED, ON_PRIMARY, SUCCESS, Job, SlotRanges
+from gossamer.cluster.migration.job import (
+    CANCELLED,
+    ENDED,
+    FAILED,
+    ON_PRIMARY,
+    SUCCESS,
+    MigrationJob,
+    SlotRanges,
+)
 from gossamer.cluster.migration.jobs import SlotJobs
 from gossamer.cluster.migration.redis_commands import read_task
 from gossamer.cluster.nodes import Node
@@ -203,7 +211,7 @@ def establish(client: Caller, argv: list[bytes]) -> None:
         index += 2
     if not ranges or not name.isalnum() or not source:
         raise CommandError(SYNTAX)
-    job = Job(name, True, ranges, jobs.unix_ms())
+    job = MigrationJob(name, True, ranges, jobs.unix_ms())
     job.source = source
     if not is_told:
         if source not in state.nodes:
@@ -222,7 +230,7 @@ def establish(client: Caller, argv: list[bytes]) -> None:
     jobs.establish(client, job)
 
 
-def request_for(jobs: SlotJobs, job: Job) -> Job | None:
+def request_for(jobs: SlotJobs, job: MigrationJob) -> MigrationJob | None:
     """The CLUSTER MIGRATION IMPORT that a source responds to. Raises CommandError if it was cancelled meanwhile."""
     for other in jobs.jobs:
         if other.awaits_source and other.source == job.source and other.slots == job.slots:

@@ -52,17 +52,17 @@ class ExportLink:
 class ExportLinks:
     """Opens the connections of a source."""
 
-    def open(self, job: Job, target: Node) -> ExportLink:
+    def open(self, job: MigrationJob, target: Node) -> ExportLink:
         """Connect, log in, and send ESTABLISH. Then call SlotJobs.on_established() or fail()."""
         raise NotImplementedError
 
-    def request_export(self, job: Job, source: Node) -> None:
+    def request_export(self, job: MigrationJob, source: Node) -> None:
         """Send CLUSTER MIGRATESLOTS to the source of an import. If it refuses, call SlotJobs.fail()."""
         raise NotImplementedError
 
 
 @final
-class Job:
+class MigrationJob:
     """One migration, under way or over. It is large because it serves both ends, and two commands report it."""
 
     def __init__(self, name: bytes, is_import: bool, ranges: SlotRanges, unix_ms: i64) -> None:

@@ -48,7 +48,7 @@ from gossamer.cluster.migration.job import (
     WAITING_FOR_PAUSED,
     WAITING_TO_PAUSE,
     ExportLinks,
-    Job,
+    MigrationJob,
     SlotRanges,
 )
 from gossamer.cluster.migration.record import CONFIRMED, OFFERED, RELEASED
@@ -86,14 +86,14 @@ class SlotJobs:
         self.core: Core = core
         self.engine: Engine = engine
         self.links: ExportLinks = ExportLinks()
-        self.jobs: list[Job] = []
+        self.jobs: list[MigrationJob] = []
         self.imported_bytes: i64 = 0
         self.holds_writes: bool = False
 
     def unix_ms(self) -> i64:
         return self.engine.loop_state.unix_us() // 1000
 
-    def active(self) -> list[Job]:
+    def active(self) -> list[MigrationJob]:
         return [job for job in self.jobs if not job.is_over()]
 
     def is_moving(self, slot: int, is_import: bool) -> bool:
@@ -105,13 +105,13 @@ class SlotJobs:
         """Whether this node is about to take slots, and a new epoch with them."""
         return any([job.state == REQUESTED and not job.hands_over for job in self.jobs])
 
-    def enter(self, job: Job, state: bytes) -> None:
+    def enter(self, job: MigrationJob, state: bytes) -> None:
         text = b"Slot migration %b (%b) state transition: %b -> %b"
         self.core.log(LOG_NOTICE, text % (job.name, job.ranges_text(), job.state, state))
         job.state = state
         job.changed_ms = self.unix_ms()
 
-    def add(self, job: Job) -> None:
+    def add(self, job: MigrationJob) -> None:
         job.last_received_ms = job.ack_sent_ms = self.core.now_ms
         self.jobs.insert(0, job)
         self.core.left_slots.difference_update(job.slots)
@@ -120,13 +120,13 @@ class SlotJobs:
 
     def export(self, ranges: SlotRanges, target: Node) -> None:
         """Begin to give slots to a node."""
-        job = Job(self.core.backend.random_id(), False, ranges, self.unix_ms())
+        job = MigrationJob(self.core.backend.random_id(), False, ranges, self.unix_ms())
         job.source = self.core.state.myself.node_id
         job.target = target.node_id
         self.add(job)
         job.link = self.links.open(job, target)
 
-    def on_established(self, job: Job) -> None:
+    def on_established(self, job: MigrationJob) -> None:
         """The target waits for the keys."""
         link = job.link
         if link is not None:
@@ -136,13 +136,13 @@ class SlotJobs:
             self.enter(job, SNAPSHOTTING)
             link.send_keys()
 
-    def on_keys_sent(self, job: Job) -> None:
+    def on_keys_sent(self, job: MigrationJob) -> None:
         link = job.link
         if link is not None:
             link.send_syncslots(b"SNAPSHOT-EOF")
             self.enter(job, STREAMING)
 
-    def on_word(self, job: Job, word: bytes) -> None:
+    def on_word(self, job: MigrationJob, word: bytes) -> None:
         """The target has said CLUSTER SYNCSLOTS word."""
         job.last_received_ms = self.core.now_ms
         if word == b"ack":
@@ -159,7 +159,7 @@ class SlotJobs:
         else:
             self.fail(job, b"Unexpected state machine transition")
 
-    def try_pause(self, job: Job) -> None:
+    def try_pause(self, job: MigrationJob) -> None:
         """Hold the writes once little waits to be sent, or after DRAIN_MS, so that the rest gets sent."""
         link = job.link
         now_ms: i64 = self.core.now_ms
@@ -178,7 +178,7 @@ class SlotJobs:
             link.send_syncslots(b"PAUSED")
             self.enter(job, PAUSED)
 
-    def begin_handover(self, job: Job) -> bool:
+    def begin_handover(self, job: MigrationJob) -> bool:
         peer = self.core.state.nodes.get(job.source if job.is_import else job.target)
         if peer is None:
             self.fail(job, b"The other node was removed from the cluster")
@@ -187,12 +187,12 @@ class SlotJobs:
         job.record = handover.begin(self.core, job.name, sorted(job.slots), peer, not job.is_import)
         return True
 
-    def is_granted(self, job: Job) -> bool:
+    def is_granted(self, job: MigrationJob) -> bool:
         """Whether the target may take the slots without another word from this source."""
         record = job.record
         return job.state == GRANTED or (record is not None and record.stage != OFFERED)
 
-    def grant(self, job: Job) -> None:
+    def grant(self, job: MigrationJob) -> None:
         link = job.link
         assert link is not None
         job.grant_is_due = True
@@ -222,7 +222,7 @@ class SlotJobs:
             else:
                 self.engine.pausing.release_writes(BY_MIGRATION)
 
-    def cancel(self, chosen: list[Job]) -> int:
+    def cancel(self, chosen: list[MigrationJob]) -> int:
         """End these jobs, unless their slots are changing owner already. Returns how many were ended."""
         early = [job for job in chosen if not job.is_over() and not self.is_granted(job)]
         for job in early:
@@ -231,7 +231,7 @@ class SlotJobs:
 
     # -- the target ---------------------------------------------------------------------------------------
 
-    def establish(self, client: Client, job: Job) -> None:
+    def establish(self, client: Client, job: MigrationJob) -> None:
         """A source has sent ESTABLISH, or this replica's primary tells that a source did."""
         self.add(job)
         if client.brings_own_data:
@@ -297,7 +297,7 @@ class SlotJobs:
         elif command.full_name == b"exec" and self.engine.statistics.error_replies > errors:
             self.fail(job, NOT_PROCESSED + b"a command of a transaction failed")
 
-    def job_of(self, client: Client) -> Job | None:
+    def job_of(self, client: Client) -> MigrationJob | None:
         """The import under way whose source this is."""
         for job in self.jobs:
             if job.client is client:
@@ -336,7 +336,7 @@ class SlotJobs:
             self.fail(job, b"Unexpected state machine transition")
         return True
 
-    def accept_handover(self, job: Job, client: Client) -> None:
+    def accept_handover(self, job: MigrationJob, client: Client) -> None:
         job.hands_over = True
         replica = handover.missing_replica(self.core)
         if replica is not None:
@@ -345,7 +345,7 @@ class SlotJobs:
         elif job.task_id != job.name:
             self.answer(client, b"TASK:" + job.task_id)
 
-    def try_request(self, job: Job) -> None:
+    def try_request(self, job: MigrationJob) -> None:
         """Ask for the slots once the replicas have every write: one may soon have to replace this node."""
         replication = self.engine.backends.replication
         has_time: bool = self.core.now_ms - job.paused_ms < REPLICAS_MS
@@ -369,7 +369,7 @@ class SlotJobs:
         client.push_writer(True).raw(writer.out.getvalue())
         client.mark_pending()
 
-    def take_over(self, job: Job) -> None:
+    def take_over(self, job: MigrationJob) -> None:
         """Every write is here and the source holds new ones: take the slots."""
         core = self.core
         if core.now_ms >= job.take_by_ms:
@@ -417,17 +417,19 @@ class SlotJobs:
         """This replica's primary imports the slot ranges in `words`."""
         ranges = [word.partition(b"-") for word in words]
         if all([first.isdigit() and last.isdigit() and int(last) < SLOT_COUNT for first, _, last in ranges]):
-            job = Job(name, True, [(int(first), int(last)) for first, _, last in ranges], self.unix_ms())
+            job = MigrationJob(
+                name, True, [(int(first), int(last)) for first, _, last in ranges], self.unix_ms()
+            )
             job.state = ON_PRIMARY
             self.add(job)
             self.hide()
 
     # -- the end ------------------------------------------------------------------------------------------
 
-    def fail(self, job: Job, message: bytes) -> None:
+    def fail(self, job: MigrationJob, message: bytes) -> None:
         self.finish(job, FAILED, message)
 
-    def finish(self, job: Job, state: bytes, message: bytes) -> None:
+    def finish(self, job: MigrationJob, state: bytes, message: bytes) -> None:
         """A migration is over, one way or the other."""
         if job.is_over():
             return
@@ -522,7 +524,7 @@ class SlotJobs:
                 self.look_after(job)
         self.update_pause()
 
-    def look_after(self, job: Job) -> None:
+    def look_after(self, job: MigrationJob) -> None:
         now_ms: i64 = self.core.now_ms
         client = job.client
         if job.record is not None:

@@ -11,7 +11,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
-from gossamer.cluster.migration.job import CANCELLED, CONNECTING, FAILED, ON_PRIMARY, SUCCESS, Job
+from gossamer.cluster.migration.job import CANCELLED, CONNECTING, FAILED, ON_PRIMARY, SUCCESS, MigrationJob
 from gossamer.cluster.nodes import ranges_of
 from gossamer.cluster.replies import put_fields
 from gossamer.cluster.slot_commands import check_pairs, core_of, delete_slots, ranged_slots, router_of
@@ -55,7 +55,7 @@ def migration(client: Caller, argv: list[bytes]) -> None:
         put_fields(client.reply, status_of(job))
 
 
-def status_of(job: Job) -> list[tuple[bytes, bytes | int]]:
+def status_of(job: MigrationJob) -> list[tuple[bytes, bytes | int]]:
     return [
         (b"id", job.task_id),
         (b"slots", job.ranges_text()),
@@ -93,7 +93,7 @@ def begin_import(client: Caller, argv: list[bytes]) -> None:
             raise CommandError(b"ERR slots belong to different source nodes")
     if source is None or source is state.myself:
         raise CommandError(b"ERR this node is already the owner of the slot range")
-    job = Job(core.backend.random_id(), True, ranges_of(slots), jobs.unix_ms())
+    job = MigrationJob(core.backend.random_id(), True, ranges_of(slots), jobs.unix_ms())
     job.source = source.node_id
     job.target = state.myself.node_id
     job.state = CONNECTING

@@ -13,7 +13,7 @@ from gossamer.modules.search.replies import write_tree
 from gossamer.modules.search.request import Request
 from gossamer.modules.search.scoring import UNSCORED
 from gossamer.modules.search.sources import number_of
-from gossamer.modules.search.syntax import Node
+from gossamer.modules.search.syntax import QueryNode
 from gossamer.resp.writer import ReplyWriter
 
 _HEADS = {
@@ -45,7 +45,7 @@ def _block(head: bytes, lines: list[bytes]) -> list[bytes]:
     return [head, *[b"  " + line for line in lines], b"}"]
 
 
-def _lines(planner: Planner, node: Node, scope: Scope) -> list[bytes]:
+def _lines(planner: Planner, node: QueryNode, scope: Scope) -> list[bytes]:
     scope = planner.narrowed(scope, node.scope)
     label = b"@%b:" % (b"|".join(field.name for field in scope.fields) or b"NULL") if scope.flags else b""
     if node.kind == syntax.PHRASE:
@@ -77,7 +77,7 @@ def _lines(planner: Planner, node: Node, scope: Scope) -> list[bytes]:
     return lines
 
 
-def _leaf(node: Node) -> bytes:
+def _leaf(node: QueryNode) -> bytes:
     if node.kind == syntax.TERM:
         return node.text or b'""'
     if node.kind in PATTERN_NAMES:
@@ -98,7 +98,7 @@ def _leaf(node: Node) -> bytes:
     return b"<WILDCARD>" if node.kind == syntax.ALL else b"<empty>"
 
 
-def _vector(node: Node) -> bytes:
+def _vector(node: QueryNode) -> bytes:
     if node.kind == syntax.KNN:
         text = b"K=%d nearest vectors to" % node.count
     else:

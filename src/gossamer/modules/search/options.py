@@ -10,7 +10,7 @@ from gossamer.modules.search.arguments import Arguments, bad_argument
 from gossamer.modules.search.catalog import Catalog
 from gossamer.modules.search.schema import LANGUAGES
 from gossamer.modules.search.scoring import SCORERS
-from gossamer.modules.search.syntax import Node
+from gossamer.modules.search.syntax import QueryNode
 
 
 @final
@@ -32,7 +32,7 @@ class QueryOptions:
         self.in_order: bool = False
         self.in_fields: list[bytes] = []
         self.in_keys: list[bytes] | None = None
-        self.filters: list[Node] = []
+        self.filters: list[QueryNode] = []
         self.profiled: list[object] | None = catalog.profiled
 
     def parse(self, args: Arguments) -> bool:

@@ -13,7 +13,7 @@ from gossamer.base.numbers import parse_int64
 from gossamer.modules.search import syntax
 from gossamer.modules.search.arguments import number_or_nan
 from gossamer.modules.search.lexer import ARROW, END, FIELD, NUMBER, PARAMETER, PATTERN, QUOTED, WORD, Lexer
-from gossamer.modules.search.syntax import Node, circle_node, joined, range_node, wrapped
+from gossamer.modules.search.syntax import QueryNode, circle_node, joined, range_node, wrapped
 from gossamer.modules.search.tokenizer import fold, tokenize, unescape
 
 MAX_QUERY_BYTES: Final = 1024 * 1024
@@ -38,13 +38,13 @@ class Parser:
         self.in_field: bool = False
         self.knn_follows: bool = False
 
-    def parse(self) -> Node:
+    def parse(self) -> QueryNode:
         lexer = self.lexer
         if len(lexer.text) > MAX_QUERY_BYTES:
             raise CommandError(b"A query is limited to %d bytes" % MAX_QUERY_BYTES)
         lexer.advance()
         if lexer.accept(END):
-            return Node(syntax.EMPTY, b"")
+            return QueryNode(syntax.EMPTY, b"")
         node = self.expression()
         if self.knn_follows:
             node = self.knn(node)
@@ -94,19 +94,19 @@ class Parser:
             or kind == PARAMETER
         )
 
-    def expression(self) -> Node:
+    def expression(self) -> QueryNode:
         return self.intersection(END) if self.legacy else self.union()
 
-    def union(self) -> Node:
-        node = Node(syntax.EMPTY, b"")
+    def union(self) -> QueryNode:
+        node = QueryNode(syntax.EMPTY, b"")
         while True:
             node = joined(syntax.OR, node, self.operand() if self.legacy else self.intersection(END))
             if not self.lexer.accept(ord("|")):
                 return node
 
-    def intersection(self, sign: i64) -> Node:
+    def intersection(self, sign: i64) -> QueryNode:
         """`sign` is the `-` or `~` of dialect 1 that it is the operand of, or END."""
-        node = Node(syntax.EMPTY, b"")
+        node = QueryNode(syntax.EMPTY, b"")
         while True:
             node = joined(syntax.AND, node, self.union() if self.legacy else self.operand())
             kind: i64 = self.lexer.kind
@@ -115,14 +115,14 @@ class Parser:
             if sign == ord("-") and (kind == ord("~") or kind == QUOTED):
                 return node
 
-    def bound_operand(self) -> Node:
+    def bound_operand(self) -> QueryNode:
         """What a sign or a field applies to in dialect 2."""
         node = self.operand()
         while self.at_attached():
             node = joined(syntax.AND, node, self.operand())
         return node
 
-    def operand(self) -> Node:
+    def operand(self) -> QueryNode:
         lexer = self.lexer
         self.count_terms(1)
         self.depth += 1
@@ -145,14 +145,14 @@ class Parser:
             if self.depth > 1:
                 self.require_dialect_2(b"`*` inside an expression")
             lexer.advance()
-            node = Node(syntax.ALL, b"")
+            node = QueryNode(syntax.ALL, b"")
         else:
             node = self.text()
         self.depth -= 1
         self.attributes(node)
         return node
 
-    def attributes(self, node: Node) -> None:
+    def attributes(self, node: QueryNode) -> None:
         lexer = self.lexer
         while lexer.accept(ARROW):
             if lexer.kind == ord("["):
@@ -169,25 +169,25 @@ class Parser:
                     raise lexer.error(b"an attribute has the form `$name: value`")
             lexer.advance()
 
-    def term(self) -> Node:
+    def term(self) -> QueryNode:
         """A word or pattern in its original case."""
         lexer = self.lexer
         kind: i64 = lexer.kind
         if kind == PATTERN and not lexer.has_star():
             self.require_dialect_2(b"a wildcard pattern")
-            node = Node(syntax.WILDCARD, self.resolved(lexer.value))
+            node = QueryNode(syntax.WILDCARD, self.resolved(lexer.value))
         elif WORD <= kind <= QUOTED:
             text = self.parameter(lexer.value) if kind == PARAMETER else unescape(lexer.value, False)
             if lexer.star_before:
-                node = Node(syntax.INFIX if lexer.star_after else syntax.SUFFIX, text)
+                node = QueryNode(syntax.INFIX if lexer.star_after else syntax.SUFFIX, text)
             else:
-                node = Node(syntax.PREFIX if lexer.star_after else syntax.TERM, text)
+                node = QueryNode(syntax.PREFIX if lexer.star_after else syntax.TERM, text)
         else:
             raise lexer.unexpected()
         lexer.advance()
         return node
 
-    def text(self) -> Node:
+    def text(self) -> QueryNode:
         lexer = self.lexer
         if lexer.kind == ord("%"):
             return self.fuzzy()
@@ -202,7 +202,7 @@ class Parser:
                 node = joined(syntax.AND, node, self.word())
         return node
 
-    def word(self) -> Node:
+    def word(self) -> QueryNode:
         """A stop word is left out, unless it is a parameter: then `@user:$name` would stop filtering."""
         is_literal = self.lexer.kind != PARAMETER
         node = self.term()
@@ -212,41 +212,41 @@ class Parser:
             node.kind = syntax.EMPTY
         return node
 
-    def fuzzy(self) -> Node:
+    def fuzzy(self) -> QueryNode:
         distance: i64 = 0
         while distance < 3 and self.lexer.accept(ord("%")):
             distance += 1
         if not self.at_word():
             raise self.lexer.unexpected()
-        node = Node(syntax.FUZZY, fold(self.term().text))
+        node = QueryNode(syntax.FUZZY, fold(self.term().text))
         node.count = distance
         for _ in range(distance):
             self.lexer.expect(ord("%"))
         return node
 
-    def phrase(self) -> Node:
+    def phrase(self) -> QueryNode:
         text = self.lexer.value
         if not text:
             self.require_dialect_2(b"an empty string")
             return self.term()
         words = tokenize(text)
         self.count_terms(len(words))
-        node = Node(syntax.PHRASE, b"")
-        node.children = [Node(syntax.TERM, word) for word in words if word not in self.stopwords]
+        node = QueryNode(syntax.PHRASE, b"")
+        node.children = [QueryNode(syntax.TERM, word) for word in words if word not in self.stopwords]
         self.lexer.advance()
         return node
 
-    def missing(self) -> Node:
+    def missing(self) -> QueryNode:
         lexer = self.lexer
         self.require_dialect_2(b"ismissing()")
         lexer.advance()
         lexer.expect(ord("("))
-        node = Node(syntax.MISSING, unescape(lexer.value, False))
+        node = QueryNode(syntax.MISSING, unescape(lexer.value, False))
         lexer.expect(FIELD)
         lexer.expect(ord(")"))
         return node
 
-    def predicate(self) -> Node:
+    def predicate(self) -> QueryNode:
         lexer = self.lexer
         if self.in_field and not self.legacy:
             raise lexer.error(b"a field cannot be named inside another")
@@ -275,8 +275,8 @@ class Parser:
         node.scope = names if inner is None else list(set(names) & set(inner))
         return node
 
-    def tags(self, field: bytes) -> Node:
-        node = Node(syntax.TAGS, field)
+    def tags(self, field: bytes) -> QueryNode:
+        node = QueryNode(syntax.TAGS, field)
         while True:
             self.count_terms(1)
             tag = self.term()
@@ -302,7 +302,7 @@ class Parser:
             raise self.lexer.error(b"expected a number")
         return (signs + self.parameter(name)).replace(b"--", b"").replace(b"-+", b"-").replace(b"+", b"")
 
-    def comparison(self, field: bytes, operator: bytes) -> Node:
+    def comparison(self, field: bytes, operator: bytes) -> QueryNode:
         self.require_dialect_2(b"a comparison")
         value = self.number(self.lexer.run_of(b"$+-.", True))
         if operator == b"==" or operator == b"!=":
@@ -316,7 +316,7 @@ class Parser:
         self.lexer.advance()
         return wrapped(syntax.NOT, node) if operator == b"!=" else node
 
-    def brackets(self, field: bytes, content: bytes) -> Node:
+    def brackets(self, field: bytes, content: bytes) -> QueryNode:
         words = content.replace(b",", b" ").replace(b"( ", b"(").split()
         if len(words) == 4:
             return circle_node(field, [self.number(word) for word in words[:3]] + [self.resolved(words[3])])
@@ -328,7 +328,7 @@ class Parser:
                 raise CommandError(b"Error parsing vector similarity query: invalid radius " + radius[:64])
             return node
         if len(words) == 2 and words[1].startswith(b"$") and words[0].isalpha() and fold(words[0]) != b"inf":
-            node = Node(syntax.SHAPE, field)
+            node = QueryNode(syntax.SHAPE, field)
             node.words = [words[0].upper(), self.resolved(words[1])]
             return node
         if len(words) == 1 and not words[0].startswith(b"("):
@@ -337,15 +337,15 @@ class Parser:
             raise self.lexer.error(b"expected a numeric range, a circle, a shape or VECTOR_RANGE")
         return range_node(field, self.number(words[0]), self.number(words[-1]))
 
-    def vector(self, kind: i64, field: bytes, operand: bytes) -> Node:
+    def vector(self, kind: i64, field: bytes, operand: bytes) -> QueryNode:
         self.require_dialect_2(b"a vector query")
         if not operand.startswith(b"$"):
             raise self.lexer.error(b"the vector must be a parameter")
-        node = Node(kind, field)
+        node = QueryNode(kind, field)
         node.words = [operand, self.resolved(operand)]
         return node
 
-    def knn(self, candidates: Node) -> Node:
+    def knn(self, candidates: QueryNode) -> QueryNode:
         lexer = self.lexer
         words = lexer.enclosed(b"]").split()
         if len(words) < 4 or len(words) % 2 or words[0].upper() != b"KNN" or not words[2].startswith(b"@"):

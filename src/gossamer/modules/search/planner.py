@@ -26,7 +26,7 @@ from gossamer.modules.search.options import QueryOptions
 from gossamer.modules.search.postings import InvertedIndex, Postings
 from gossamer.modules.search.scoring import Scorer
 from gossamer.modules.search.stemming import stem
-from gossamer.modules.search.syntax import Node
+from gossamer.modules.search.syntax import QueryNode
 from gossamer.modules.search.tokenizer import fold, split_ideographs
 from gossamer.modules.search.vocabulary import Budget
 
@@ -81,7 +81,7 @@ class Planner:
         searchable = {name for name in names if self.part(name, schema.TEXT) is not None}
         return Scope([field for field in scope.fields if field.name in searchable], True)
 
-    def plan(self, node: Node, scope: Scope, weight: float) -> Operator:
+    def plan(self, node: QueryNode, scope: Scope, weight: float) -> Operator:
         kind: i64 = node.kind
         scope = self.narrowed(scope, node.scope)
         weight *= node.weight
@@ -105,7 +105,7 @@ class Planner:
             return self.shape(node)
         return self.vector_range(node) if kind == syntax.VECTOR_RANGE else self.nothing()
 
-    def combined(self, node: Node, children: list[Operator]) -> Operator:
+    def combined(self, node: QueryNode, children: list[Operator]) -> Operator:
         if node.kind == syntax.OR:
             return self.union(children)
         if node.kind != syntax.AND:
@@ -138,7 +138,7 @@ class Planner:
             term.has_positions = True
         return term
 
-    def expansions(self, node: Node, scope: Scope) -> list[tuple[bytes, bool]]:
+    def expansions(self, node: QueryNode, scope: Scope) -> list[tuple[bytes, bool]]:
         """The other terms that a word is sought as, and whether each is a derived one."""
         word = node.text
         terms: list[tuple[bytes, bool]] = []
@@ -159,7 +159,7 @@ class Planner:
                 terms.append((root, False))
         return terms
 
-    def word(self, node: Node, scope: Scope, weight: float) -> Operator:
+    def word(self, node: QueryNode, scope: Scope, weight: float) -> Operator:
         if not node.text and not any(field.index_empty for field in scope.fields):
             raise CommandError(_NEEDS_INDEXEMPTY)
         if self.language == b"chinese" and not node.text.isascii():
@@ -180,7 +180,7 @@ class Planner:
             [self.term(text, text.terms.get(word), scope, weight) for word in words], 0, True
         )
 
-    def matching_words(self, node: Node, text: bytes, inverted: InvertedIndex) -> list[bytes]:
+    def matching_words(self, node: QueryNode, text: bytes, inverted: InvertedIndex) -> list[bytes]:
         vocabulary = inverted.vocabulary
         if node.kind == syntax.FUZZY:
             return [word for word in vocabulary.similar(text, node.count, self.budget) if word]
@@ -206,7 +206,7 @@ class Planner:
         return [word for chunk in vocabulary.chunks for word in chunk if word.find(text) >= 0]
 
     def pattern(
-        self, node: Node, text: bytes, inverted: InvertedIndex, scope: Scope, weight: float
+        self, node: QueryNode, text: bytes, inverted: InvertedIndex, scope: Scope, weight: float
     ) -> Operator:
         if scope.bits == 0:
             return self.nothing()
@@ -217,7 +217,7 @@ class Planner:
         terms = [self.term(inverted, inverted.terms[word], scope, weight) for word in words]
         return Union(self.scorer, self.budget, terms, PATTERN_NAMES[node.kind] + b" - " + text)
 
-    def tags(self, node: Node, weight: float) -> Operator:
+    def tags(self, node: QueryNode, weight: float) -> Operator:
         part = self.part(node.text, schema.TAG)
         if part is None or part.tags is None:
             return self.nothing()
@@ -232,7 +232,7 @@ class Planner:
                 raise CommandError(_NEEDS_INDEXEMPTY)
         return self.union(children)
 
-    def ranges(self, node: Node, weight: float) -> Operator:
+    def ranges(self, node: QueryNode, weight: float) -> Operator:
         part = self.part(node.text, schema.NUMERIC if node.kind == syntax.RANGE else schema.GEO)
         if part is None or part.numbers is None:
             return self.nothing()
@@ -249,7 +249,7 @@ class Planner:
         cells = list({(low, cover.highs[at] - 1.0) for at, low in enumerate(cover.lows)})
         return Ranges(self.scorer, self.budget, part.numbers, cells, circle, weight)
 
-    def missing(self, node: Node) -> Operator:
+    def missing(self, node: QueryNode) -> Operator:
         part = self.part(node.text, b"")
         if part is None:
             return self.nothing()
@@ -259,7 +259,7 @@ class Planner:
             )
         return Listed(self.scorer, self.budget, b"MISSING", part.missing)
 
-    def shape(self, node: Node) -> Operator:
+    def shape(self, node: QueryNode) -> Operator:
         part = self.part(node.text, schema.GEOSHAPE)
         if part is None:
             return self.nothing()
@@ -268,7 +268,7 @@ class Planner:
             self.scorer, self.budget, b"GEOSHAPE", set(part.plugin.matching(node.words[0], node.words[1]))
         )
 
-    def vector_range(self, node: Node) -> Operator:
+    def vector_range(self, node: QueryNode) -> Operator:
         part = self.part(node.text, schema.VECTOR)
         docs: list[int] = []
         distances: list[float] = []
@@ -278,7 +278,7 @@ class Planner:
         self.yield_distances(node, docs, distances)
         return Listed(self.scorer, self.budget, b"VECTOR", set(docs))
 
-    def yield_distances(self, node: Node, docs: list[int], distances: list[float]) -> None:
+    def yield_distances(self, node: QueryNode, docs: list[int], distances: list[float]) -> None:
         if node.alias in self.index.schema.by_name:
             raise CommandError(b"Property `" + node.alias + b"` already exists in schema")
         if node.alias in self.distances:

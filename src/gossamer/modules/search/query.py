@@ -15,7 +15,7 @@ from gossamer.modules.search.parser import Parser
 from gossamer.modules.search.planner import Planner
 from gossamer.modules.search.schema import VECTOR
 from gossamer.modules.search.scoring import HAMMING, SCORERS, UNSCORED, hamming
-from gossamer.modules.search.syntax import Node
+from gossamer.modules.search.syntax import QueryNode
 
 __all__: Final = ["QueryOptions", "Result", "parse_query", "run_query"]
 
@@ -49,12 +49,12 @@ class Result:
         return docs, [self.score(documents.place_in(hits, doc)) for doc in docs]
 
 
-def parse_query(index: Index, text: bytes, options: QueryOptions) -> Node:
+def parse_query(index: Index, text: bytes, options: QueryOptions) -> QueryNode:
     stopwords: set[bytes] = set() if options.no_stopwords else index.schema.stopwords
     return Parser(text, options.dialect, options.params, stopwords).parse()
 
 
-def _plan(planner: Planner, node: Node) -> Operator:
+def _plan(planner: Planner, node: QueryNode) -> Operator:
     options = planner.options
     scope = planner.whole_scope()
     operators = [planner.plan(node, scope, 1.0)]
@@ -67,7 +67,7 @@ def _plan(planner: Planner, node: Node) -> Operator:
     return planner.intersection(operators, -1, False)
 
 
-def _nearest(planner: Planner, node: Node, root: Operator, now_ms: i64) -> Hits:
+def _nearest(planner: Planner, node: QueryNode, root: Operator, now_ms: i64) -> Hits:
     documents = root.documents
     part = planner.part(node.text, VECTOR)
     docs: list[int] = []

@@ -11,7 +11,7 @@ from gossamer.modules.search.operators import Scope
 from gossamer.modules.search.planner import Planner
 from gossamer.modules.search.query import QueryOptions, parse_query
 from gossamer.modules.search.scoring import UNSCORED
-from gossamer.modules.search.syntax import TAGS, TERM, Node
+from gossamer.modules.search.syntax import TAGS, TERM, QueryNode
 from gossamer.modules.search.tokenizer import fold
 from gossamer.modules.search.vocabulary import Vocabulary
 from gossamer.resp.writer import ReplyWriter
@@ -43,7 +43,7 @@ def _parse(session: Session, args: Arguments, options: QueryOptions) -> tuple[in
     return distance, set().union(*chosen[b"INCLUDE"].values()), set().union(*chosen[b"EXCLUDE"].values())
 
 
-def _words(planner: Planner, node: Node, scope: Scope) -> Iterator[tuple[bytes, Scope]]:
+def _words(planner: Planner, node: QueryNode, scope: Scope) -> Iterator[tuple[bytes, Scope]]:
     """The plain words of a query, each with the fields that it is sought in."""
     scope = planner.narrowed(scope, node.scope)
     if node.kind == TERM:

@@ -35,11 +35,11 @@ METRES: Final = {b"m": 1.0, b"km": 1000.0, b"mi": 1609.34, b"ft": 0.3048}
 
 
 @final
-class Node:
+class QueryNode:
     def __init__(self, kind: i64, text: bytes) -> None:
         self.kind: i64 = kind
         self.text: bytes = text  # a word or pattern; from TAGS on, the name of a field
-        self.children: list[Node] = []
+        self.children: list[QueryNode] = []
         self.scope: list[bytes] | None = None  # the TEXT fields that it is restricted to
         self.numbers: list[
             float
@@ -95,7 +95,7 @@ class Node:
                 child.set_phonetic(enabled)
 
 
-def joined(kind: i64, left: Node, right: Node) -> Node:
+def joined(kind: i64, left: QueryNode, right: QueryNode) -> QueryNode:
     """The intersection or union of two nodes."""
     if left.kind == EMPTY:
         return right
@@ -106,10 +106,10 @@ def joined(kind: i64, left: Node, right: Node) -> Node:
     return node
 
 
-def wrapped(kind: i64, child: Node) -> Node:
+def wrapped(kind: i64, child: QueryNode) -> QueryNode:
     if child.kind == EMPTY:
         return child
-    node = Node(kind, b"")
+    node = QueryNode(kind, b"")
     node.children.append(child)
     return node
 
@@ -124,8 +124,8 @@ def _bound(text: bytes, inward: float, complaint: bytes) -> float:
     return math.nan if value == inward else math.nextafter(value, inward)
 
 
-def range_node(field: bytes, low: bytes, high: bytes) -> Node:
-    node = Node(RANGE, field)
+def range_node(field: bytes, low: bytes, high: bytes) -> QueryNode:
+    node = QueryNode(RANGE, field)
     node.words = [low, high]
     node.numbers = [
         _bound(low, math.inf, b"Bad lower range: "),
@@ -138,9 +138,9 @@ def is_place(longitude: float, latitude: float) -> bool:
     return abs(longitude) <= LONGITUDE_MAX and abs(latitude) <= LATITUDE_MAX
 
 
-def circle_node(field: bytes, words: list[bytes]) -> Node:
+def circle_node(field: bytes, words: list[bytes]) -> QueryNode:
     """From longitude, latitude, radius and unit."""
-    node = Node(CIRCLE, field)
+    node = QueryNode(CIRCLE, field)
     node.numbers = [number_or_nan(word) for word in words[:3]]
     node.words = [words[3].lower()]
     if node.words[0] not in METRES:

@@ -13,8 +13,8 @@ from typing import Final
 
 from gossamer.base.quoting import quote
 from gossamer.ops.admin.replication_login import stale_logins
-from gossamer.ops.admin.system_nodes import OpenSystem, Server, open_system
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.admin.system_nodes import InspectedServer, OpenSystem, open_system
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import wait_for
 from gossamer.ops.common.client import Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.targets import Target
@@ -34,7 +34,7 @@ UNITS: Final = {"": 1, "b": 1, "k": 1000, "kb": 1 << 10, "m": 10**6, "mb": 1 << 
 Settings = dict[str, str]
 
 
-def settings_of(server: Server, pattern: str = "*") -> Settings:
+def settings_of(server: InspectedServer, pattern: str = "*") -> Settings:
     """The reply to CONFIG GET, by name. Raises Refused."""
     return {name: text_of(value) for name, value in pairs(server.call("CONFIG", "GET", pattern)).items()}
 
@@ -61,7 +61,7 @@ def differences(settings: dict[str, Settings], with_own: bool = False) -> dict[s
     return found
 
 
-def run_get(session: Session, target: Target, patterns: Sequence[str]) -> int:
+def run_get(session: ClusterSession, target: Target, patterns: Sequence[str]) -> int:
     with open_system(target, session.connect) as opened:
         report_absent(session, opened)
         settings: dict[str, Settings] = {}
@@ -87,7 +87,7 @@ def run_get(session: Session, target: Target, patterns: Sequence[str]) -> int:
         return 1 if opened.absent else 0
 
 
-def report_values(session: Session, name: str, values: dict[str, list[str]]) -> None:
+def report_values(session: ClusterSession, name: str, values: dict[str, list[str]]) -> None:
     session.print_line(f"{name}:")
     for value, servers in values.items():
         session.print_line(f"  {shown(name, value)}  {', '.join(servers)}")
@@ -100,12 +100,12 @@ def amount(text: str) -> int | str:
     return int(number) * factor if factor and number.isascii() and number.isdigit() else text
 
 
-def report_absent(session: Session, opened: OpenSystem) -> None:
+def report_absent(session: ClusterSession, opened: OpenSystem) -> None:
     for node, reason in opened.absent:
         session.print_error(f"{node.address} does not answer: {reason}")
 
 
-def run_diff(session: Session, targets: Sequence[Target], with_own: bool) -> int:
+def run_diff(session: ClusterSession, targets: Sequence[Target], with_own: bool) -> int:
     """Print the differences between the servers of one or several systems."""
     settings: dict[str, Settings] = {}
     is_whole = True
@@ -129,7 +129,7 @@ def run_diff(session: Session, targets: Sequence[Target], with_own: bool) -> int
 # -- a change -----------------------------------------------------------------------------------------------
 
 
-def run_set(session: Session, target: Target, wanted: Settings) -> int:
+def run_set(session: ClusterSession, target: Target, wanted: Settings) -> int:
     with open_system(target, session.connect) as opened:
         opened.refuse_absent()
         before = {str(server): current(server, wanted) for server in opened.servers}
@@ -154,7 +154,9 @@ def run_set(session: Session, target: Target, wanted: Settings) -> int:
         return 1 if unsaved else 0
 
 
-def warn_of_stale_logins(session: Session, opened: OpenSystem, target: Target, wanted: Settings) -> None:
+def warn_of_stale_logins(
+    session: ClusterSession, opened: OpenSystem, target: Target, wanted: Settings
+) -> None:
     settings = {str(server): settings_of(server) for server in opened.servers}
     warnings = [
         f"{stale} Run `gossamer config set TARGET masterauth ...`."
@@ -168,7 +170,7 @@ def warn_of_stale_logins(session: Session, opened: OpenSystem, target: Target, w
         session.print_line(f"[WARNING] {warning}")
 
 
-def current(server: Server, wanted: Settings) -> Settings:
+def current(server: InspectedServer, wanted: Settings) -> Settings:
     known: Settings = {}
     for name in wanted:
         found = settings_of(server, name)
@@ -178,7 +180,9 @@ def current(server: Server, wanted: Settings) -> Settings:
     return known
 
 
-def report_change(session: Session, server: Server, before: dict[str, Settings], wanted: Settings) -> bool:
+def report_change(
+    session: ClusterSession, server: InspectedServer, before: dict[str, Settings], wanted: Settings
+) -> bool:
     known = before[str(server)]
     parts = [
         f"{name} {shown(name, known[name])} -> {shown(name, value)}"
@@ -191,10 +195,10 @@ def report_change(session: Session, server: Server, before: dict[str, Settings],
 
 
 def change_all(
-    session: Session, servers: Sequence[Server], before: dict[str, Settings], wanted: Settings
+    session: ClusterSession, servers: Sequence[InspectedServer], before: dict[str, Settings], wanted: Settings
 ) -> None:
     """Change all servers. If one refuses, undo the change on the others."""
-    touched: list[Server] = []
+    touched: list[InspectedServer] = []
     for server in servers:
         touched.append(server)
         try:
@@ -206,7 +210,7 @@ def change_all(
             ) from None
 
 
-def set_together(server: Server, settings: Settings) -> None:
+def set_together(server: InspectedServer, settings: Settings) -> None:
     """One CONFIG SET: a certificate and its key are valid only together."""
     try:
         server.call("CONFIG", "SET", *(word for pair in settings.items() for word in pair))
@@ -217,7 +221,7 @@ def set_together(server: Server, settings: Settings) -> None:
             server.call("CONFIG", "SET", name, value)
 
 
-def undo(session: Session, server: Server, before: Settings) -> bool:
+def undo(session: ClusterSession, server: InspectedServer, before: Settings) -> bool:
     try:
         if current(server, before) != before:
             set_together(server, before)
@@ -227,7 +231,7 @@ def undo(session: Session, server: Server, before: Settings) -> bool:
     return True
 
 
-def write_file(session: Session, server: Server, wanted: Settings) -> int:
+def write_file(session: ClusterSession, server: InspectedServer, wanted: Settings) -> int:
     """Write the change to the configuration file, for the next start. Returns 1 if that fails, else 0."""
     if wanted.get("appendonly", "").lower() == "yes":
         wait_for_append_only_file(session, server)
@@ -241,7 +245,7 @@ def write_file(session: Session, server: Server, wanted: Settings) -> int:
     return 0
 
 
-def wait_for_append_only_file(session: Session, server: Server) -> None:
+def wait_for_append_only_file(session: ClusterSession, server: InspectedServer) -> None:
     """Wait until the file holds all keys. Raises Stop if it is not written: the server would start empty."""
     fields = server.info("persistence")
 

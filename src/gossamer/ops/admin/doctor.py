@@ -14,7 +14,7 @@ from typing import Final
 
 from gossamer.ops.admin.config import differences
 from gossamer.ops.admin.replication_login import StaleLogin, stale_logins
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import ranges_text
 from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
 from gossamer.ops.common.discovery import Connect, SeveralPrimaries, System, parse_nodes
@@ -76,7 +76,7 @@ class Evidence:
 
 
 def run_doctor(
-    session: Session, targets: list[Target], ignored: Iterable[str] = (), quiet: bool = False
+    session: ClusterSession, targets: list[Target], ignored: Iterable[str] = (), quiet: bool = False
 ) -> int:
     try:
         evidence = gather(targets, session.connect)

@@ -17,12 +17,25 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import Final, TypeVar
 
-from gossamer.ops.admin.system_nodes import OpenSystem, Server, address_named, find_system, open_system
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.admin.system_nodes import (
+    InspectedServer,
+    OpenSystem,
+    address_named,
+    find_system,
+    open_system,
+)
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.takeover import hand_over, rejected_writes
 from gossamer.ops.cluster.view import Member, wait_for
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, pairs, text_of
-from gossamer.ops.common.discovery import Node, Shard, address_in, as_list, divergence_in, replicas_in
+from gossamer.ops.common.discovery import (
+    DiscoveredNode,
+    Shard,
+    address_in,
+    as_list,
+    divergence_in,
+    replicas_in,
+)
 from gossamer.ops.common.targets import Address, Target
 
 HELLO_CHANNEL: Final = "__sentinel__:hello"
@@ -36,7 +49,7 @@ ATTEMPTS: Final = 5
 CATCH_UP_S: Final = 10.0
 NOT_YET: Final = ("NOGOODSLAVE", "INPROG")  # after a failover, Sentinels first check the replicas again
 
-Replica = TypeVar("Replica", Server, Member)
+Replica = TypeVar("Replica", InspectedServer, Member)
 
 
 @dataclass(frozen=True)
@@ -48,7 +61,7 @@ class FailoverRequest:
     force: bool = False  # go on although the old primary does not answer
 
 
-def run_failover(session: Session, target: Target, wish: FailoverRequest) -> int:
+def run_failover(session: ClusterSession, target: Target, wish: FailoverRequest) -> int:
     if wish.steps_down and is_replica(session, target):
         session.print_line(f"[OK] {target.seeds[0]} is a replica: there is nothing to hand over.")
         return 0
@@ -81,30 +94,30 @@ def run_failover(session: Session, target: Target, wish: FailoverRequest) -> int
         return by_hand(session, opened, primary, heir)
 
 
-def is_replica(session: Session, target: Target) -> bool:
+def is_replica(session: ClusterSession, target: Target) -> bool:
     with session.connect(target.seeds[0], target.access) as connection:
         return info_fields(text_of(connection.call("INFO", "replication"))).get("role") == "slave"
 
 
-def agreed(session: Session, plan: str) -> bool:
+def agreed(session: ClusterSession, plan: str) -> bool:
     """Show the plan. Returns whether the user agrees; always False in a dry run."""
     session.print_line(f">>> {plan}")
     session.document["plan"] = plan
     return not session.options.dry_run and session.agreed("Proceed? (type 'yes' to accept): ")
 
 
-def declined(session: Session) -> int:
+def declined(session: ClusterSession) -> int:
     return 0 if session.options.dry_run else 1
 
 
 # -- a primary and its replicas -----------------------------------------------------------------------------
 
 
-def offset_of(replica: Server | Member) -> int:
+def offset_of(replica: InspectedServer | Member) -> int:
     return int(replica.info("replication").get("slave_repl_offset", 0))
 
 
-def is_in_sync(replica: Server | Member) -> bool:
+def is_in_sync(replica: InspectedServer | Member) -> bool:
     fields = replica.info("replication")
     return fields.get("master_link_status") == "up" and not divergence_in(fields)
 
@@ -118,7 +131,7 @@ def intact(replica: Replica) -> Replica:
     return replica
 
 
-def check_rejections(session: Session, heir: Server | Member, wish: FailoverRequest) -> None:
+def check_rejections(session: ClusterSession, heir: InspectedServer | Member, wish: FailoverRequest) -> None:
     """A primary that steps down is about to stop, and the same replica would then be promoted with less."""
     if reason := rejected_writes(heir):
         if not wish.force and not wish.steps_down:
@@ -141,7 +154,9 @@ def best_of(replicas: Sequence[Replica], primary: object) -> Replica:
     return intact(max(replicas, key=rank))
 
 
-def chosen(session: Session, opened: OpenSystem, shard: Shard, wish: FailoverRequest) -> Server:
+def chosen(
+    session: ClusterSession, opened: OpenSystem, shard: Shard, wish: FailoverRequest
+) -> InspectedServer:
     """The named replica; else, of those that may become a primary, the one with most of the stream."""
     if wish.to is not None:
         found = opened.find(wish.to)
@@ -160,7 +175,9 @@ def chosen(session: Session, opened: OpenSystem, shard: Shard, wish: FailoverReq
     return heir
 
 
-def by_hand(session: Session, opened: OpenSystem, primary: Server, heir: Server) -> int:
+def by_hand(
+    session: ClusterSession, opened: OpenSystem, primary: InspectedServer, heir: InspectedServer
+) -> int:
     """Let the primary wait until the new one has all data, and then hand over."""
     at = str(primary.node.address)  # replicas of replicas keep their primary
     others = [server for server in opened.servers if server.node.primary == at and server is not heir]
@@ -192,7 +209,7 @@ def by_hand(session: Session, opened: OpenSystem, primary: Server, heir: Server)
     return 0
 
 
-def follow(session: Session, heir: Server, others: list[Server]) -> None:
+def follow(session: ClusterSession, heir: InspectedServer, others: list[InspectedServer]) -> None:
     """Make all others replicas of the new primary. Each server then writes its role to its file."""
     place = heir.node.address
     for other in others:
@@ -210,7 +227,7 @@ def follow(session: Session, heir: Server, others: list[Server]) -> None:
         session.print_line(f"[OK] {', '.join(map(str, others))} follow{'s' if len(others) == 1 else ''} it.")
 
 
-def write_down(session: Session, server: Server) -> None:
+def write_down(session: ClusterSession, server: InspectedServer) -> None:
     """Write the new role to the configuration file, if there is one, so that it survives a restart."""
     try:
         server.call("CONFIG", "REWRITE")
@@ -220,7 +237,9 @@ def write_down(session: Session, server: Server) -> None:
         )
 
 
-def without_primary(session: Session, target: Target, opened: OpenSystem, wish: FailoverRequest) -> int:
+def without_primary(
+    session: ClusterSession, target: Target, opened: OpenSystem, wish: FailoverRequest
+) -> int:
     """Promote a replica without the old primary. Writes that the old one had not sent are lost."""
     name = primary_of(opened.servers[0])
     if not wish.force:
@@ -231,7 +250,9 @@ def without_primary(session: Session, target: Target, opened: OpenSystem, wish: 
     for seed in target.seeds:  # a replica does not know the other replicas
         if opened.find(seed) is None:
             with suppress(Unreachable, Refused):
-                server = Server(Node(seed, "replica", primary=name), session.connect(seed, target.access))
+                server = InspectedServer(
+                    DiscoveredNode(seed, "replica", primary=name), session.connect(seed, target.access)
+                )
                 opened.servers.append(server)
                 if primary_of(server) == name:
                     orphans.append(server)
@@ -248,7 +269,7 @@ def without_primary(session: Session, target: Target, opened: OpenSystem, wish: 
     return 0
 
 
-def primary_of(replica: Server) -> str:
+def primary_of(replica: InspectedServer) -> str:
     fields = replica.info("replication")
     return f"{fields.get('master_host')}:{fields.get('master_port')}"
 
@@ -256,7 +277,7 @@ def primary_of(replica: Server) -> str:
 # -- Sentinels ----------------------------------------------------------------------------------------------
 
 
-def sentinel_of(session: Session, target: Target, primary: Server) -> Target | None:
+def sentinel_of(session: ClusterSession, target: Target, primary: InspectedServer) -> Target | None:
     """A Sentinel that watches the primary, found by its hello messages; None if none is connected."""
     try:
         if " name=sentinel-" not in text_of(primary.call("CLIENT", "LIST")):
@@ -277,7 +298,7 @@ def sentinel_of(session: Session, target: Target, primary: Server) -> Target | N
     return replace(target, seeds=(Address(host, int(port)),), sentinel_name=name)
 
 
-def misses_replicas(session: Session, target: Target, place: Address) -> bool:
+def misses_replicas(session: ClusterSession, target: Target, place: Address) -> bool:
     """Whether the Sentinel knows none of the primary's replicas yet: it asks for them only every ten seconds."""
     with open_system(target, session.connect) as opened:
         primary = opened.find(place)
@@ -286,7 +307,7 @@ def misses_replicas(session: Session, target: Target, place: Address) -> bool:
         return bool(list(replicas_in(primary.info("replication"))))
 
 
-def chosen_in_sync(session: Session, opened: OpenSystem, wish: FailoverRequest) -> Server:
+def chosen_in_sync(session: ClusterSession, opened: OpenSystem, wish: FailoverRequest) -> InspectedServer:
     """The replica to promote, once it is in sync. Writes are not paused meanwhile."""
     shard = opened.system.shards[0]
     replica = chosen(session, opened, shard, wish)
@@ -297,7 +318,7 @@ def chosen_in_sync(session: Session, opened: OpenSystem, wish: FailoverRequest) 
     return replica
 
 
-def by_sentinels(session: Session, target: Target, wish: FailoverRequest) -> int:
+def by_sentinels(session: ClusterSession, target: Target, wish: FailoverRequest) -> int:
     name = target.sentinel_name
     with session.connect(target.seeds[0], target.access) as sentinel:
         before = primary_by(sentinel, name)
@@ -351,7 +372,7 @@ def by_sentinels(session: Session, target: Target, wish: FailoverRequest) -> int
 
 @contextmanager
 def preferred(
-    session: Session,
+    session: ClusterSession,
     target: Target,
     sentinel: Connection,
     priorities: dict[Address, int],
@@ -392,7 +413,7 @@ def preferred(
         yield
 
 
-def switch(session: Session, target: Target, sentinel: Connection, before: Address) -> Address:
+def switch(session: ClusterSession, target: Target, sentinel: Connection, before: Address) -> Address:
     """Let the Sentinels do the failover while writes are paused. Returns the new primary."""
     name = target.sentinel_name
     end_s = time.monotonic() + session.options.wait_s
@@ -420,7 +441,7 @@ def switch(session: Session, target: Target, sentinel: Connection, before: Addre
 
 
 @contextmanager
-def writes_held(session: Session, target: Target, place: Address) -> Iterator[None]:
+def writes_held(session: ClusterSession, target: Target, place: Address) -> Iterator[None]:
     """Pause writes, and wait until the replicas that are in sync have all data: Sentinels do not do this."""
     with open_system(target, session.connect) as opened:
         primary = opened.find(place)
@@ -444,7 +465,7 @@ def writes_held(session: Session, target: Target, place: Address) -> Iterator[No
             send_with_retry(session, target, place, "CLIENT", "UNPAUSE")
 
 
-def send_with_retry(session: Session, target: Target, place: Address, *words: str | int) -> None:
+def send_with_retry(session: ClusterSession, target: Target, place: Address, *words: str | int) -> None:
     """Send a command on a new connection, again if that is lost: a Sentinel may close all of them at any moment."""
     for attempt in range(1, ATTEMPTS + 1):
         try:
@@ -466,7 +487,7 @@ def primary_by(sentinel: Connection, name: str) -> Address:
 # -- a cluster ----------------------------------------------------------------------------------------------
 
 
-def in_cluster(session: Session, target: Target, wish: FailoverRequest) -> int:
+def in_cluster(session: ClusterSession, target: Target, wish: FailoverRequest) -> int:
     """The failover of one shard: that of the named server, or that of the target."""
     session.options.seeds, session.options.access = target.seeds, target.access
     with session.settled_view() as view:

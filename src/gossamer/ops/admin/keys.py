@@ -12,8 +12,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from gossamer.ops.admin.system_nodes import OpenSystem, Server, open_system
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.admin.system_nodes import InspectedServer, OpenSystem, open_system
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.common.client import Refused, Reply, databases_in
 from gossamer.ops.common.targets import Target
 from gossamer.ops.shell.key_sampling import key_text, scan
@@ -27,7 +27,7 @@ REPORT_EVERY_S: Final = 5.0
 
 
 @dataclass(frozen=True)
-class Job:
+class KeysJob:
     """What to do with which keys: `count`, `delete` or `expire`."""
 
     verb: str
@@ -45,7 +45,7 @@ class Found:
     examples: list[str] = field(default_factory=list)
 
 
-def run_keys(session: Session, target: Target, job: Job) -> int:
+def run_keys(session: ClusterSession, target: Target, job: KeysJob) -> int:
     with open_system(target, session.connect, only_primaries=True) as opened:
         opened.refuse_absent()
         if not opened.servers:
@@ -69,7 +69,9 @@ def run_keys(session: Session, target: Target, job: Job) -> int:
         return change(session, opened, job, databases)
 
 
-def report_others(session: Session, opened: OpenSystem, job: Job, databases: Sequence[int]) -> None:
+def report_others(
+    session: ClusterSession, opened: OpenSystem, job: KeysJob, databases: Sequence[int]
+) -> None:
     """Report matches in the databases that the job leaves out."""
     others = {}
     for database in databases:
@@ -85,14 +87,14 @@ def report_others(session: Session, opened: OpenSystem, job: Job, databases: Seq
     session.document["other_databases"] = others
 
 
-def batches(server: Server, job: Job, databases: Sequence[int]) -> Iterator[list[bytes]]:
+def batches(server: InspectedServer, job: KeysJob, databases: Sequence[int]) -> Iterator[list[bytes]]:
     """The matching keys. While a batch is handled, its database is selected."""
     for database in databases:
         server.select(database)
         yield from paced_scan(server, job)
 
 
-def paced_scan(server: Server, job: Job) -> Iterator[list[bytes]]:
+def paced_scan(server: InspectedServer, job: KeysJob) -> Iterator[list[bytes]]:
     """The keys in batches, with rests in between. The longer a server worked, the longer the rest."""
     begun_s = time.monotonic()
     for keys in scan(server.connection, job.pattern, SCAN_COUNT):
@@ -103,7 +105,7 @@ def paced_scan(server: Server, job: Job) -> Iterator[list[bytes]]:
         begun_s = time.monotonic()
 
 
-def count(opened: OpenSystem, job: Job, databases: Sequence[int]) -> Found:
+def count(opened: OpenSystem, job: KeysJob, databases: Sequence[int]) -> Found:
     found = Found()
     for server in opened.servers:
         seen = 0
@@ -116,7 +118,7 @@ def count(opened: OpenSystem, job: Job, databases: Sequence[int]) -> Found:
     return found
 
 
-def report(session: Session, found: Found, job: Job) -> None:
+def report(session: ClusterSession, found: Found, job: KeysJob) -> None:
     pattern = key_text(job.pattern)
     for server, keys in found.by_server.items():
         session.print_line(f"{server}: {keys} keys")
@@ -125,7 +127,7 @@ def report(session: Session, found: Found, job: Job) -> None:
         session.print_line(f"    For example: {', '.join(found.examples)}")
 
 
-def apply(server: Server, job: Job, keys: list[bytes]) -> list[Reply]:
+def apply(server: InspectedServer, job: KeysJob, keys: list[bytes]) -> list[Reply]:
     """Change a batch. Returns 1 for each changed key, and the errors."""
     call_each = server.connection.call_each
     if job.verb == "delete":
@@ -147,7 +149,7 @@ def apply(server: Server, job: Job, keys: list[bytes]) -> list[Reply]:
     ]
 
 
-def change(session: Session, opened: OpenSystem, job: Job, databases: Sequence[int]) -> int:
+def change(session: ClusterSession, opened: OpenSystem, job: KeysJob, databases: Sequence[int]) -> int:
     """Change each key. Returns 1 if a server refused some, else 0."""
     seen, done, refused = 0, 0, dict[str, int]()
     reported_s = time.monotonic()

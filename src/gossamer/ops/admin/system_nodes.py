@@ -25,7 +25,7 @@ from gossamer.ops.common.client import (
 from gossamer.ops.common.discovery import (
     OTHER_SERVER,
     Connect,
-    Node,
+    DiscoveredNode,
     SeveralPrimaries,
     System,
     discover,
@@ -37,10 +37,10 @@ from gossamer.ops.common.targets import Address, Target
 
 
 @dataclass
-class Server:
+class InspectedServer:
     """A server that answers, with its connection."""
 
-    node: Node
+    node: DiscoveredNode
     connection: Connection
     database: int = 0
 
@@ -68,8 +68,8 @@ class OpenSystem:
     """A system with open connections. Close it, or use it in a `with`."""
 
     system: System
-    servers: list[Server] = field(default_factory=list)
-    absent: list[tuple[Node, str]] = field(default_factory=list)  # with the reason for each
+    servers: list[InspectedServer] = field(default_factory=list)
+    absent: list[tuple[DiscoveredNode, str]] = field(default_factory=list)  # with the reason for each
 
     def __enter__(self) -> OpenSystem:
         return self
@@ -80,10 +80,10 @@ class OpenSystem:
         for server in self.servers:
             server.connection.close()
 
-    def primaries(self) -> list[Server]:
+    def primaries(self) -> list[InspectedServer]:
         return [server for server in self.servers if server.is_primary]
 
-    def find(self, address: Address) -> Server | None:
+    def find(self, address: Address) -> InspectedServer | None:
         found = address_named(address, [server.node.address for server in self.servers])
         return next((server for server in self.servers if server.node.address == found), None)
 
@@ -126,7 +126,7 @@ def open_system(target: Target, connect: Connect = Connection, only_primaries: b
             if only_primaries and node.role != "primary":
                 continue
             try:
-                server = Server(node, connect(node.address, target.access))
+                server = InspectedServer(node, connect(node.address, target.access))
                 opened.servers.append(server)
                 fields = server.info("replication")  # even a server that hangs accepts connections
                 if node.node_id:

@@ -21,7 +21,7 @@ from gossamer.ops.backup.records import Manifest, ShardRecord, free_name, read_c
 from gossamer.ops.backup.retention import apply_retention, is_baseline, remove_backup
 from gossamer.ops.backup.systems import identify
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
-from gossamer.ops.common.discovery import Connect, Node, Shard, System
+from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System
 from gossamer.ops.common.progress import size_text
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, Readable, key_text
@@ -51,7 +51,7 @@ class BackupError(Exception):
 
 
 @dataclass
-class Options:
+class BackupOptions:
     key: bytes | None = None
     keep: dict[str, int] = field(default_factory=dict)
     scans: bool = False  # use SCAN and DUMP even if replication is allowed
@@ -118,7 +118,7 @@ def store_snapshot(
     shard.sha256 = writer.sha256()
 
 
-def check_omitted(snapshot: Snapshot, options: Options, print_line: Say) -> None:
+def check_omitted(snapshot: Snapshot, options: BackupOptions, print_line: Say) -> None:
     if isinstance(snapshot, ScanSnapshot) and snapshot.may_have_dictionaries:
         print_line(
             f"warning: if {snapshot.node.address} has search dictionaries (FT.DICTADD), SCAN cannot read them"
@@ -154,7 +154,7 @@ class Backup:
     """One backup that is being made."""
 
     def __init__(
-        self, target: Target, store: Store, options: Options, print_line: Say, connect: Connect
+        self, target: Target, store: Store, options: BackupOptions, print_line: Say, connect: Connect
     ) -> None:
         self.target = target
         self.store = store
@@ -196,7 +196,7 @@ class Backup:
             self.print_line(shard_line(index, len(self.shards), record))
         self.source.layout.check_unchanged()
 
-    def save(self, index: int, node: Node, snapshot: Readable) -> ShardRecord:
+    def save(self, index: int, node: DiscoveredNode, snapshot: Readable) -> ShardRecord:
         record = self.record_of(index)
         record.node, record.role, record.taken_ms = str(node.address), node.role, int(time.time() * 1000)
         if isinstance(snapshot, ReplicaSnapshot):
@@ -209,7 +209,7 @@ class Backup:
         self.check_record(record, node, self.source.info)
         return record
 
-    def check_record(self, record: ShardRecord, node: Node, before: dict[str, str]) -> None:
+    def check_record(self, record: ShardRecord, node: DiscoveredNode, before: dict[str, str]) -> None:
         """Compare the number of stored keys with the node's INFO from before the snapshot and from now."""
         with self.connect(node.address, self.target.access) as connection:
             self.manifest.server = server_name(connection)
@@ -236,7 +236,7 @@ class Backup:
 
 
 def take_backup(
-    target: Target, store: Store, options: Options, print_line: Say, connect: Connect = Connection
+    target: Target, store: Store, options: BackupOptions, print_line: Say, connect: Connect = Connection
 ) -> Manifest:
     """Make a backup and apply retention. If slots move meanwhile, it starts over."""
     for attempt in range(1, ATTEMPTS + 1):
@@ -281,7 +281,7 @@ def summary_line(manifest: Manifest) -> str:
 
 
 def check_path(
-    target: Target, store: Store, options: Options, connect: Connect = Connection
+    target: Target, store: Store, options: BackupOptions, connect: Connect = Connection
 ) -> Iterator[tuple[bool, str]]:
     """Try each step of a backup without making one. Gives, for each step, whether it works and a line."""
     try:
@@ -299,7 +299,7 @@ def check_path(
     yield try_store(store, options.key)
 
 
-def try_snapshot(options: Options, node: Node, snapshot: Readable) -> str:
+def try_snapshot(options: BackupOptions, node: DiscoveredNode, snapshot: Readable) -> str:
     """Read the first keys of a snapshot. Returns a line about it."""
     line = f"{node.address} ({node.role}) gives a snapshot"
     if isinstance(snapshot, ScanSnapshot):

@@ -19,7 +19,7 @@ from gossamer.ops.backup.archiver import ITERATION_S, Archiver
 from gossamer.ops.backup.create import (
     Backup,
     BackupError,
-    Options,
+    BackupOptions,
     Say,
     summary_line,
 )
@@ -37,7 +37,7 @@ FAILURES: Final = (Unreachable, Refused, SnapshotRefused, StoreError, CorruptErr
 
 @dataclass
 class FollowOptions:
-    backup: Options
+    backup: BackupOptions
     segment_s: float = 1.0
     base_s: float = 86400.0
 

@@ -15,7 +15,7 @@ from typing import Final
 from gossamer.base.errors import CorruptError
 from gossamer.ops.backup.create import (
     BackupError,
-    Options,
+    BackupOptions,
     check_path,
     shards_to_save,
     take_backup,
@@ -46,7 +46,7 @@ FAILURES: Final = (
 )  # fmt: skip
 
 
-def take(source: Target, store: str, options: Options) -> int:
+def take(source: Target, store: str, options: BackupOptions) -> int:
     try:
         if is_dry_run():
             return show_plan(source, open_place(store), options)
@@ -57,7 +57,7 @@ def take(source: Target, store: str, options: Options) -> int:
     return 0
 
 
-def show_plan(source: Target, store: Store, options: Options, follows: bool = False) -> int:
+def show_plan(source: Target, store: Store, options: BackupOptions, follows: bool = False) -> int:
     """Print what a backup would save and remove, judged by the servers' present key counts."""
     system = discover(source, Connection)
     manifest = Manifest("", str(source), system.kind, "", int(time.time() * 1000), follows=follows)
@@ -78,7 +78,7 @@ def show_plan(source: Target, store: Store, options: Options, follows: bool = Fa
 def check(source: Target, store: str, key: bytes | None) -> int:
     """Try every step, and print a line for each."""
     status = 0
-    for works, line in check_path(source, open_place(store), Options(key)):
+    for works, line in check_path(source, open_place(store), BackupOptions(key)):
         print_line(f"{'ok' if works else 'NO'}  {line}")
         status = status if works else UNHEALTHY
     return status
@@ -94,7 +94,7 @@ def follow_until(
     stop: threading.Event,
     source: Target,
     store: str,
-    options: Options,
+    options: BackupOptions,
     every_s: float | None,
     backup_every_s: float,
 ) -> int:
@@ -111,7 +111,7 @@ def list_all(place: str, key: bytes | None, max_age_s: float | None, form: str, 
     return 0 if list_backups(open_place(place), key, system, max_age_s, form) else UNHEALTHY
 
 
-def prune(place: str, options: Options) -> int:
+def prune(place: str, options: BackupOptions) -> int:
     """Apply retention without making a backup."""
     store, now = open_place(place), datetime.now(UTC)
     backups = [each for each in backups_in(store, options.key, options.system) if each.begun() <= now]

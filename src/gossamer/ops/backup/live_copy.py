@@ -17,7 +17,7 @@ from gossamer.ops.backup.applier import Applier
 from gossamer.ops.backup.copy_marker import CopyMarker
 from gossamer.ops.backup.copy_shards import ITERATION_S, SURVEY_S, Reporter, SourceShards
 from gossamer.ops.backup.mirror import Mirror
-from gossamer.ops.backup.restore import Options
+from gossamer.ops.backup.restore import BackupRestoreOptions
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.progress import Progress
@@ -50,14 +50,14 @@ class LiveCopy:
         progress: Progress,
         print_line: Say,
         connect: Connect = Connection,
-        options: Options | None = None,
+        options: BackupRestoreOptions | None = None,
     ) -> None:
         self.source = source
         self.target = target
         self.progress = progress
         self.print_line = print_line
         self.connect = connect
-        self.options = options or Options()
+        self.options = options or BackupRestoreOptions()
         self.scope = self.options.scope()
 
     def run(self, stop: threading.Event, switch: threading.Event) -> None:

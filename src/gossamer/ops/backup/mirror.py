@@ -24,7 +24,7 @@ from gossamer.ops.data.dataset import (
 from gossamer.ops.data.destination import InfoSnapshot, carry_libraries
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.live_source import is_forbidden
-from gossamer.ops.data.router import WAIT_LIMIT_S, Interrupted, Link, Request
+from gossamer.ops.data.router import WAIT_LIMIT_S, Interrupted, Request, RouterLink
 from gossamer.ops.data.series_rules import RULES, linked_keys, recover_rules
 from gossamer.ops.data.server_info import libraries_of, search_indexes_of
 from gossamer.ops.data.shards import SlotsMoved, with_nodes
@@ -116,7 +116,7 @@ class Mirror:
         self.report(ledger)
         deleted, self.libraries = self.libraries - set(libraries), set(libraries)
 
-        def delete(link: Link) -> None:
+        def delete(link: RouterLink) -> None:
             for name in deleted.intersection(map(library_name, libraries_of(link))):
                 link.call("FUNCTION", "DELETE", name)
 

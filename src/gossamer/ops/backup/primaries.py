@@ -16,7 +16,7 @@ from gossamer.ops.backup.create import BackupError, shards_to_save
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
 from gossamer.ops.common.discovery import (
     Connect,
-    Node,
+    DiscoveredNode,
     Shard,
     System,
     discover,
@@ -41,7 +41,7 @@ class ShardNodes:
         self.known = {node.address for node in shard.nodes()}
         self.is_first = True
 
-    def __call__(self) -> Sequence[Node]:
+    def __call__(self) -> Sequence[DiscoveredNode]:
         if self.is_first:
             self.is_first = False
             return self.nodes

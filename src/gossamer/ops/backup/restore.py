@@ -46,7 +46,7 @@ FIELDS_EXPIRED: Final = (
 
 
 @dataclass
-class Options(Choice):
+class BackupRestoreOptions(Choice):
     keys: tuple[bytes, ...] = ()  # patterns as for KEYS; none: all keys
     db: int = -1  # only this database
     into_db: int = -1
@@ -102,7 +102,9 @@ def timed_entries(reader: DataReader, ttl: str) -> Generator[Entry]:
             yield entry
 
 
-def restore_to_file(parts: Sequence[Part], path: str, options: Options, progress: Progress) -> Ledger:
+def restore_to_file(
+    parts: Sequence[Part], path: str, options: BackupRestoreOptions, progress: Progress
+) -> Ledger:
     """Write all parts into one RDB file, in the version of the first part that has keys."""
     ledger = Ledger()
     reader = DataReader(parts, options.scope(), ledger, progress)
@@ -130,7 +132,7 @@ class ServerRestore:
         self,
         parts: Sequence[Part],
         router: SystemRouter,
-        options: Options,
+        options: BackupRestoreOptions,
         progress: Progress,
         print_line: Say,
     ) -> None:
@@ -309,7 +311,7 @@ def restore(
     word: str,
     destination: Target | str,
     access: Access,
-    options: Options,
+    options: BackupRestoreOptions,
     progress: Progress,
     print_line: Say,
     connect: Connect = Connection,

@@ -11,7 +11,7 @@ from dataclasses import replace
 from gossamer.ops.backup.jobs import UNHEALTHY
 from gossamer.ops.backup.origins import NEWEST_SNAPSHOT, Choice, may_be_store, parts_of
 from gossamer.ops.backup.records import backups_at
-from gossamer.ops.backup.restore import Options, restore
+from gossamer.ops.backup.restore import BackupRestoreOptions, restore
 from gossamer.ops.backup.verify import verify
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.console import print_error, print_line
@@ -51,7 +51,7 @@ def run_verify(word: str, choice: Choice, show_progress: bool | None) -> int:
 
 
 def run_restore(
-    word: str, destination: Target | str, access: Access, options: Options, progress: Progress
+    word: str, destination: Target | str, access: Access, options: BackupRestoreOptions, progress: Progress
 ) -> int:
     ledger = restore(word, destination, access, options, progress, print_line)
     if ledger is None:
@@ -66,7 +66,12 @@ def run_restore(
 
 
 def run_compare(
-    words: tuple[str, str], access: Access, options: Options, rounds: int, as_json: bool, progress: Progress
+    words: tuple[str, str],
+    access: Access,
+    options: BackupRestoreOptions,
+    rounds: int,
+    as_json: bool,
+    progress: Progress,
 ) -> int:
     stores = [word for word in words if may_be_store(word)]
     if not stores and (options.key or options.system or options.to_ms != NEWEST_SNAPSHOT):

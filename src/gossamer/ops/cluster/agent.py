@@ -25,11 +25,12 @@ from gossamer.ops.cluster.joining import absent_nodes, next_step
 from gossamer.ops.cluster.members import forget_everywhere
 from gossamer.ops.cluster.placement import are_numbered, staying
 from gossamer.ops.cluster.plan import refusal
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.steps import (
     Assign,
     Attach,
+    DesiredLayout,
     Forget,
     Meet,
     Migrate,
@@ -39,7 +40,6 @@ from gossamer.ops.cluster.steps import (
     Step,
     Succeed,
     Wait,
-    Wanted,
 )
 from gossamer.ops.cluster.takeover import MANUAL_FAILOVER_S, hand_over, refuse_rejecting
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, wait_for
@@ -65,7 +65,7 @@ class Joining:
     """The options of the agent."""
 
     lookup: Lookup
-    wanted: Wanted
+    wanted: DesiredLayout
     once: bool = False
     interval_s: float = 2.0
 
@@ -73,7 +73,7 @@ class Joining:
 class Agent:
     """Holds everything that is remembered between rounds."""
 
-    def __init__(self, session: Session, joining: Joining) -> None:
+    def __init__(self, session: ClusterSession, joining: Joining) -> None:
         self.session = session
         self.joining = joining
         self.token = secrets.token_hex(8)
@@ -344,7 +344,7 @@ def is_foreign_with_keys(member: Member) -> bool:
     return len(member.known) == 1 and not member.me.slots and bool(member.databases())
 
 
-def run_join(session: Session, joining: Joining) -> int:
+def run_join(session: ClusterSession, joining: Joining) -> int:
     """Run rounds until everything is as wanted, or for ever."""
     agent = Agent(session, joining)
     end_s = time.monotonic() + session.options.wait_s

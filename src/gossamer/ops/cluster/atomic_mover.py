@@ -6,7 +6,7 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_of
 from gossamer.ops.common.client import pairs, text_of
 from gossamer.ops.common.discovery import as_list
@@ -19,7 +19,7 @@ TRANSIENT: Final = ("cluster bus", "handover was aborted", "does not agree")
 HANDOVER: Final = "slot handover"
 
 
-def uses_atomic(session: Session, view: ClusterView, source: Member, target: Member) -> bool:
+def uses_atomic(session: ClusterSession, view: ClusterView, source: Member, target: Member) -> bool:
     """By default only if every node of both shards fences its slots. Others resume writes after a timeout."""
     wanted = session.options.atomic
     if wanted is False or (wanted is None and session.options.pipeline):
@@ -59,7 +59,7 @@ def has_migrateslots(member: Member) -> bool:
     return isinstance(member.connection.call_each([["CLUSTER", "GETSLOTMIGRATIONS"]])[0], list)
 
 
-def move_atomically(session: Session, slots: Sequence[int], source: Member, target: Member) -> None:
+def move_atomically(session: ClusterSession, slots: Sequence[int], source: Member, target: Member) -> None:
     """Raises Stop unless the migration succeeds."""
     bounds = [bound for pair in ranges_of(slots) for bound in pair]
     for attempt in range(1, ATTEMPTS + 1):
@@ -86,7 +86,7 @@ def activity(member: Member) -> str:
     return HANDOVER if member.fenced_slots() else ", ".join(sorted(running))
 
 
-def wait_until_idle(session: Session, *members: Member) -> None:
+def wait_until_idle(session: ClusterSession, *members: Member) -> None:
     """The servers end a stalled transfer after repl-timeout. A handover has no timeout, so it gets --timeout here."""
     for member in members:
         reported_s = transferred_s = time.monotonic()

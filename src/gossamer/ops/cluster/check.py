@@ -10,10 +10,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from gossamer.ops.cluster.session import Session
+from gossamer.ops.cluster.session import ClusterSession
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_of, ranges_text, slots_of
 from gossamer.ops.common.client import Refused
-from gossamer.ops.common.discovery import SLOTS, Node
+from gossamer.ops.common.discovery import SLOTS, DiscoveredNode
 
 SKEW_S: Final = 1.0  # a larger difference between clocks is reported
 
@@ -29,7 +29,7 @@ class Findings:
         return not self.errors
 
 
-def run_check(session: Session) -> int:
+def run_check(session: ClusterSession) -> int:
     with session.view() as view:
         report_keys(session, view)
         findings = check(session, view)
@@ -45,14 +45,14 @@ def run_check(session: Session) -> int:
         return 0 if findings.is_healthy() else 1
 
 
-def run_info(session: Session) -> int:
+def run_info(session: ClusterSession) -> int:
     with session.view() as view:
         session.document["keys"] = report_keys(session, view)
         session.document["nodes"] = [node_json(view, member) for member in view.members]
         return 0
 
 
-def report_keys(session: Session, view: ClusterView) -> int:
+def report_keys(session: ClusterSession, view: ClusterView) -> int:
     """Print a line for each primary, and the sum. Returns the number of keys."""
     for member in view.members:
         if not member.is_primary and all(member.me.primary != other.node_id for other in view.members):
@@ -102,7 +102,7 @@ def node_json(view: ClusterView, member: Member) -> dict[str, object]:
     }
 
 
-def check(session: Session, view: ClusterView, quiet: bool = False) -> Findings:
+def check(session: ClusterSession, view: ClusterView, quiet: bool = False) -> Findings:
     """Run the whole check. `quiet` omits the list of nodes."""
     findings = Findings()
     session.print_line(f">>> Performing Cluster Check (using node {view.members[0]})")
@@ -128,12 +128,12 @@ def check(session: Session, view: ClusterView, quiet: bool = False) -> Findings:
     return findings
 
 
-def error(session: Session, findings: Findings, text: str) -> None:
+def error(session: ClusterSession, findings: Findings, text: str) -> None:
     findings.errors.append(text)
     session.print_line(f"[ERR] {text}")
 
 
-def report_open_slots(session: Session, view: ClusterView, findings: Findings) -> None:
+def report_open_slots(session: ClusterSession, view: ClusterView, findings: Findings) -> None:
     for member in view.members:
         for state, slots in (("migrating", member.me.migrating), ("importing", member.me.importing)):
             if slots:
@@ -150,7 +150,7 @@ def report_open_slots(session: Session, view: ClusterView, findings: Findings) -
         session.print_line(f"[WARNING] {text}")
 
 
-def report_multiple_owners(session: Session, view: ClusterView, findings: Findings) -> None:
+def report_multiple_owners(session: ClusterSession, view: ClusterView, findings: Findings) -> None:
     session.print_line(">>> Check for multiple slot owners...")
     several = {slot: owners for slot, owners in view.owners().items() if len(owners) > 1}
     for slot, owners in several.items():
@@ -208,7 +208,7 @@ def listing(names: Sequence[str]) -> str:
 def member_differences(view: ClusterView) -> list[str]:
     """Nodes that do not know another node, or see it as failed or in another role."""
     lines: list[str] = []
-    everybody: dict[str, Node] = {}
+    everybody: dict[str, DiscoveredNode] = {}
     for member in view.members:
         for node in member.known:
             if "handshake" not in node.flags:

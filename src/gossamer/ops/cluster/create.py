@@ -12,7 +12,7 @@ from typing import Final
 
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal, refusal
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, place, wait_for
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import SLOTS
@@ -37,7 +37,7 @@ class Design:
         self.primary_of: dict[str, str] = {}  # the primary's id, by the replica's id
 
 
-def run_create(session: Session) -> int:
+def run_create(session: ClusterSession) -> int:
     options = session.options
     journal = Journal("create", [*map(str, options.seeds), str(options.replicas)], options.journal)
     with ClusterView([], options.access, session.connect) as view:
@@ -72,7 +72,7 @@ def run_create(session: Session) -> int:
         return 0 if check(session, view).is_healthy() else 1
 
 
-def connect_node(session: Session, view: ClusterView, place_of: str, index: int) -> Member:
+def connect_node(session: ClusterSession, view: ClusterView, place_of: str, index: int) -> Member:
     """Connect to one of the nodes on the command line, and add it to the view."""
     address = session.options.seeds[index]
     try:
@@ -108,7 +108,7 @@ def design_of(begun: dict[str, object], view: ClusterView) -> Design | None:
 # -- the design ---------------------------------------------------------------------------------------------
 
 
-def design_cluster(session: Session, view: ClusterView) -> Design:
+def design_cluster(session: ClusterSession, view: ClusterView) -> Design:
     """Choose primaries on as many hosts as possible, and replicas on other hosts than their primaries."""
     replicas = session.options.replicas
     count = len(view.members) // (replicas + 1)
@@ -147,7 +147,7 @@ def over_hosts(members: Sequence[Member]) -> list[Member]:
     return [nodes[i] for i in range(rounds) for nodes in hosts.values() if i < len(nodes)]
 
 
-def zone_of(session: Session, member: Member) -> str:
+def zone_of(session: ClusterSession, member: Member) -> str:
     """The zone of a node, from --zones, or from a Valkey server's own configuration."""
     zones = session.options.zones
     return (
@@ -188,7 +188,7 @@ def spread(
     return places
 
 
-def report_spread(session: Session, attached: Sequence[tuple[Member, Member]]) -> None:
+def report_spread(session: ClusterSession, attached: Sequence[tuple[Member, Member]]) -> None:
     if not attached:
         return
     beside = sum(replica.machine == primary.machine for replica, primary in attached)
@@ -206,7 +206,7 @@ def report_spread(session: Session, attached: Sequence[tuple[Member, Member]]) -
         )
 
 
-def report_design(session: Session, view: ClusterView, design: Design) -> None:
+def report_design(session: ClusterSession, view: ClusterView, design: Design) -> None:
     plan = []
     for member in view.members:
         node_id = member.node_id
@@ -225,7 +225,7 @@ def report_design(session: Session, view: ClusterView, design: Design) -> None:
 # -- the building -------------------------------------------------------------------------------------------
 
 
-def build(session: Session, view: ClusterView, design: Design) -> None:
+def build(session: ClusterSession, view: ClusterView, design: Design) -> None:
     """Carry out the design. An earlier run may already have taken any of the steps."""
     try:
         for node_id, (first, last) in design.slots.items():
@@ -262,7 +262,7 @@ def replicas_known(member: Member) -> int:
 
 
 def introduce(
-    session: Session, first: Member, others: Sequence[Member], all_members: Sequence[Member]
+    session: ClusterSession, first: Member, others: Sequence[Member], all_members: Sequence[Member]
 ) -> None:
     """Introduce the other nodes to the first one, and wait. Raises Stop with the pairs that cannot meet."""
     session.print_line(">>> Sending CLUSTER MEET messages to join the cluster")
@@ -274,7 +274,7 @@ def introduce(
 
 
 def wait_to_join(
-    session: Session,
+    session: ClusterSession,
     newcomers: Sequence[Member],
     everybody: Sequence[Member],
     put: Callable[[str], None] | None = None,
@@ -337,7 +337,7 @@ def strangers(members: Sequence[Member]) -> list[str]:
     return lines
 
 
-def replicate(session: Session, replica: Member, primary_id: str) -> None:
+def replicate(session: ClusterSession, replica: Member, primary_id: str) -> None:
     """Make a node the replica of another one, as soon as it knows that one."""
     problem: list[Refused] = []
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from gossamer.base.crc16 import key_slot
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import refusal
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, place
 from gossamer.ops.common.client import Refused, Reply, Unreachable, text_of
 from gossamer.ops.common.whole_file import WholeFile
@@ -27,7 +27,7 @@ READ_BYTES = 1 << 18
 # -- call and set-timeout -----------------------------------------------------------------------------------
 
 
-def run_call(session: Session, words: Sequence[str]) -> int:
+def run_call(session: ClusterSession, words: Sequence[str]) -> int:
     """Run a command on all nodes. An error counts as an answer too."""
     with session.view() as view:
         session.print_line(f">>> Calling {' '.join(words)}")
@@ -45,7 +45,7 @@ def run_call(session: Session, words: Sequence[str]) -> int:
         return 0
 
 
-def report_skipped(session: Session, view: ClusterView) -> None:
+def report_skipped(session: ClusterSession, view: ClusterView) -> None:
     for node in view.absent:
         session.print_error(f"warning: {place(node.address)} is unreachable and was skipped")
 
@@ -72,7 +72,7 @@ def refusal_text(reply: ErrorReply) -> str:
     return reply.message.decode("utf-8", "replace")
 
 
-def run_set_timeout(session: Session, timeout_ms: int) -> int:
+def run_set_timeout(session: ClusterSession, timeout_ms: int) -> int:
     """Set cluster-node-timeout on all nodes, and in their configuration files."""
     if timeout_ms < NODE_TIMEOUT_MIN_MS:
         raise Stop(
@@ -101,7 +101,7 @@ def run_set_timeout(session: Session, timeout_ms: int) -> int:
 # -- backup -------------------------------------------------------------------------------------------------
 
 
-def run_backup(session: Session, directory: Path) -> int:
+def run_backup(session: ClusterSession, directory: Path) -> int:
     """Save a snapshot of each primary, and the description of the cluster. Fails afterwards if slots are missing."""
     with session.view() as view:
         findings = check(session, view)
@@ -136,7 +136,7 @@ def run_backup(session: Session, directory: Path) -> int:
         return 0
 
 
-def save_snapshot(session: Session, member: Member, path: Path) -> None:
+def save_snapshot(session: ClusterSession, member: Member, path: Path) -> None:
     """Save a complete snapshot or none: it has another name until it is safely on disk."""
     try:
         snapshot = ReplicaSnapshot(session.connect(member.address, session.options.access))
@@ -177,7 +177,7 @@ def nodes_document(view: ClusterView) -> str:
 # -- where --------------------------------------------------------------------------------------------------
 
 
-def run_where(session: Session, keys: Sequence[str]) -> int:
+def run_where(session: ClusterSession, keys: Sequence[str]) -> int:
     """Print the slot of each key, its primary and its replicas."""
     with session.view() as view:
         owners = view.owners()

@@ -15,18 +15,18 @@ from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import Move, refusal
 from gossamer.ops.cluster.rolling import best_replica
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.slot_mover import Mover, demand
 from gossamer.ops.cluster.takeover import refuse_diverged
 from gossamer.ops.cluster.view import ClusterView, Member, counts, ranges_of, ranges_text, slots_of, wait_for
 from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.common.discovery import Node
+from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.data.dataset import DataError
 
 HEAL_TIMEOUT_S = 15.0
 
 
-def run_fix(session: Session) -> int:
+def run_fix(session: ClusterSession) -> int:
     with session.settled_view() as view:
         report_keys(session, view)
         check(session, view)
@@ -59,7 +59,7 @@ def run_fix(session: Session) -> int:
 class Fixer:
     """Makes the decisions, prints them and carries them out."""
 
-    def __init__(self, session: Session, view: ClusterView) -> None:
+    def __init__(self, session: ClusterSession, view: ClusterView) -> None:
         self.session = session
         self.view = view
         self.actions: list[str] = []
@@ -269,7 +269,7 @@ class Fixer:
             if strays:
                 self.move_keys_to_owner(slot, owner, strays)
 
-    def replace_lost(self, node: Node) -> None:
+    def replace_lost(self, node: DiscoveredNode) -> None:
         """Promote a replica of a dead primary. This is the best way to cover the slots: it has the keys."""
         best = best_replica(self.view, node.node_id)
         if best is None:
@@ -310,7 +310,7 @@ class Fixer:
                 self.move_keys_to_owner(slot, owner, strays)
 
 
-def lost_primaries(view: ClusterView) -> list[Node]:
+def lost_primaries(view: ClusterView) -> list[DiscoveredNode]:
     """Primaries that do not answer, and whose slots no other node serves now."""
     owners = view.owners()
     return [

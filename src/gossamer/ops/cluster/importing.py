@@ -14,10 +14,10 @@ from itertools import groupby
 from typing import Final
 
 from gossamer.ops.cluster.check import check
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import place
 from gossamer.ops.common.client import Refused, Unreachable, text_of
-from gossamer.ops.common.discovery import Node
+from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.progress import Progress
 from gossamer.ops.common.targets import Target, Tls
 from gossamer.ops.data.dataset import DataError, Ledger, Name, Part, Scope, key_text, loss_lines
@@ -36,7 +36,7 @@ BATCH_KEYS: Final = 100
 ATTEMPTS: Final = 20
 
 
-def run_import(session: Session, source: Target) -> int:
+def run_import(session: ClusterSession, source: Target) -> int:
     """Keys from an earlier run are no conflict."""
     options, address = session.options, source.seeds[0]
     session.print_line(f">>> Importing data from {place(address)} to cluster {place(options.seeds[0])}")
@@ -62,7 +62,7 @@ def run_import(session: Session, source: Target) -> int:
     return 0
 
 
-def with_transport(session: Session, source: Target) -> Target:
+def with_transport(session: ClusterSession, source: Target) -> Target:
     """The source has its own login, but shares the cluster's tunnel and TLS options unless it has its own."""
     own, cluster = source.access, session.options.access
     tls = (cluster.tls or own.tls) if own.tls in (None, Tls()) else own.tls
@@ -77,7 +77,7 @@ def with_transport(session: Session, source: Target) -> Target:
 
 class Import:
     def __init__(
-        self, session: Session, reading: Router, writing: Router, scope: Scope, copied: KeyTable
+        self, session: ClusterSession, reading: Router, writing: Router, scope: Scope, copied: KeyTable
     ) -> None:
         self.session = session
         self.reading = reading
@@ -135,7 +135,7 @@ class Import:
 
     def copy(self, destination: Destination) -> None:
         options, link = self.session.options, self.source
-        opener = partial(ScanSnapshot, Node(link.address), link.access, link.connect, self.scope)
+        opener = partial(ScanSnapshot, DiscoveredNode(link.address), link.access, link.connect, self.scope)
         part = Part(str(link.address), -1, 0, opener, is_live=True)
         reader = DataReader([part], self.scope, self.ledger, Progress(sys.stderr))
         with closing(reader.entries()) as entries:

@@ -20,9 +20,19 @@ from gossamer.ops.cluster.create import knows_all, over_hosts
 from gossamer.ops.cluster.placement import ordinal, ordinal_in, release, roles_step, serving, staying
 from gossamer.ops.cluster.plan import Move
 from gossamer.ops.cluster.rebalance import Share, by_slots
-from gossamer.ops.cluster.steps import Assign, Forget, Meet, Migrate, State, Step, Succeed, Wait, Wanted
+from gossamer.ops.cluster.steps import (
+    Assign,
+    DesiredLayout,
+    Forget,
+    Meet,
+    Migrate,
+    State,
+    Step,
+    Succeed,
+    Wait,
+)
 from gossamer.ops.cluster.view import Member, ranges_text
-from gossamer.ops.common.discovery import SLOTS, Node
+from gossamer.ops.common.discovery import SLOTS, DiscoveredNode
 
 OPEN_FOR_S: Final = 60.0  # a slot that is open for longer was left open by a killed run
 ELECTION_S: Final = 10.0  # replicas get this long to replace a lost primary by themselves
@@ -31,7 +41,7 @@ LOST: Final = frozenset(("handshake", "noaddr"))
 MOVES_AT_ONCE: Final = 512  # then the state is examined again
 
 
-def next_step(state: State, wanted: Wanted) -> Step | None:
+def next_step(state: State, wanted: DesiredLayout) -> Step | None:
     """The next thing to do; None if everything is as wanted."""
     clusters = [family for family in families(state.members) if family.has_slots()]
     if len(clusters) > 1:
@@ -61,7 +71,7 @@ def next_step(state: State, wanted: Wanted) -> Step | None:
     )
 
 
-def reason_to_wait(state: State, members: Sequence[Member], wanted: Wanted) -> str:
+def reason_to_wait(state: State, members: Sequence[Member], wanted: DesiredLayout) -> str:
     """Why no new cluster is made yet. The worst mistake would be a second cluster beside a living one."""
     if state.has_lived:
         return "the cluster that was here does not answer"
@@ -113,15 +123,15 @@ def strange_pairs(state: State, members: Sequence[Member]) -> list[tuple[str, st
     return pairs[:MEETINGS_AT_ONCE]
 
 
-def is_stale(state: State, node: Node) -> bool:
+def is_stale(state: State, node: DiscoveredNode) -> bool:
     """Whether the known address of a node is wrong: another node answers there, or none."""
     return not state.is_translated and state.places.get(node.address) != node.node_id
 
 
-def absent_nodes(members: Sequence[Member]) -> dict[str, Node]:
+def absent_nodes(members: Sequence[Member]) -> dict[str, DiscoveredNode]:
     """Nodes that members know, but that do not answer. If members disagree, the entry with slots counts."""
     answering = {member.node_id for member in members}
-    found: dict[str, Node] = {}
+    found: dict[str, DiscoveredNode] = {}
     for member in members:
         for node in member.known:
             if node.node_id in answering or "handshake" in node.flags:
@@ -134,7 +144,7 @@ def absent_nodes(members: Sequence[Member]) -> dict[str, Node]:
 # -- slots --------------------------------------------------------------------------------------------------
 
 
-def unowned(state: State, members: Sequence[Member], wanted: Wanted) -> Step | None:
+def unowned(state: State, members: Sequence[Member], wanted: DesiredLayout) -> Step | None:
     """Assign slots that no node owns, neither a living nor a dead one."""
     ranges = {found for member in members for node in member.known for found in node.slots}
     owned = {slot for first, last in ranges for slot in range(first, last + 1)}
@@ -178,7 +188,7 @@ def left_open(state: State, members: Sequence[Member]) -> Step | None:
     )
 
 
-def new_shards(state: State, members: Sequence[Member], wanted: Wanted) -> Step | None:
+def new_shards(state: State, members: Sequence[Member], wanted: DesiredLayout) -> Step | None:
     """Get the wanted number of primaries with slots, each with an equal share."""
     primaries = serving(members)
     gone = [node for node in absent_nodes(members).values() if node.slots]
@@ -263,7 +273,7 @@ def orphaned(state: State, members: Sequence[Member]) -> Step | None:
     return None
 
 
-def long_dead(state: State, members: Sequence[Member], wanted: Wanted) -> Step | None:
+def long_dead(state: State, members: Sequence[Member], wanted: DesiredLayout) -> Step | None:
     """Forget a node without slots that has been absent for the grace time. Until then it may come back."""
     absent, gone = absent_nodes(members), gone_for_good(state, members)
     for node_id, node in absent.items():

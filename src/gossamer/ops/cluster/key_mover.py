@@ -16,7 +16,7 @@ from typing import Final
 
 from gossamer.datatypes.back_lengths import UNKNOWN, form_of_server
 from gossamer.ops.cluster.plan import journal_directory, refusal
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import Member
 from gossamer.ops.common.client import Connection, Refused, Word, text_of
 from gossamer.ops.common.guard import check_change
@@ -65,7 +65,7 @@ class KeyMover:
     """Moves keys from `source` to `target`. Methods raise Refused, Unreachable, Stop, and DataError for a key that the
     target cannot load."""
 
-    def __init__(self, session: Session, source: Member, target: Member) -> None:
+    def __init__(self, session: ClusterSession, source: Member, target: Member) -> None:
         self.session = session
         self.source = source
         self.target = target
@@ -253,7 +253,7 @@ def migrate_words(
     return words
 
 
-def keep(session: Session, slot: int, member: Member, key: bytes, payload: bytes) -> None:
+def keep(session: ClusterSession, slot: int, member: Member, key: bytes, payload: bytes) -> None:
     """Write a copy to a file, for RESTORE, before it is replaced. Raises Stop on failure: no key is lost."""
     given = session.options.journal
     path = journal_directory("" if given == "none" else given) / KEPT_FILE

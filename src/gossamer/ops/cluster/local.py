@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from gossamer.ops.cluster.create import run_create
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import join_member, wait_for
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.guard import check_change
@@ -29,7 +29,7 @@ HEAL_TIMEOUT_S: Final = 60.0
 TRIES: Final = 3
 
 
-def run_up(session: Session, directory: Path, shards: int, first_port: int, server: str) -> int:
+def run_up(session: ClusterSession, directory: Path, shards: int, first_port: int, server: str) -> int:
     """Start `shards` primaries with replicas on consecutive ports, and join them if that is not yet done."""
     options = session.options
     ports = sorted(int(path.name) for path in directory.glob("*") if path.name.isdigit())
@@ -95,13 +95,13 @@ def pid_in(directory: Path) -> str:
         return ""
 
 
-def is_lone(session: Session, address: Address) -> bool:
+def is_lone(session: ClusterSession, address: Address) -> bool:
     member = join_member(address, session.options.access, session.connect)
     member.connection.close()
     return len(member.known) == 1
 
 
-def wait_until_ok(session: Session) -> int:
+def wait_until_ok(session: ClusterSession) -> int:
     """Wait until restarted nodes have found each other: they do so by themselves."""
 
     def is_whole() -> bool:
@@ -121,7 +121,7 @@ def ask_to_end(address: Address) -> None:
         return  # the connection ended: SHUTDOWN succeeded
 
 
-def run_down(session: Session, directory: Path) -> int:
+def run_down(session: ClusterSession, directory: Path) -> int:
     """Stop the nodes of a directory. They save their data first."""
     ports = sorted(int(path.name) for path in directory.glob("*") if path.name.isdigit())
     stopped = 0

@@ -14,10 +14,10 @@ from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.create import NOT_EMPTY, is_empty, knows_all, replicate, wait_to_join
 from gossamer.ops.cluster.move_checks import copy_functions
 from gossamer.ops.cluster.plan import Journal, refusal
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, address_at, join_member, place
 from gossamer.ops.common.client import Refused, Unreachable
-from gossamer.ops.common.discovery import Node
+from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.common.targets import Address
 from gossamer.ops.data.server_info import libraries_of
 
@@ -29,7 +29,7 @@ WATCH_POLL_S: Final = 0.2
 # -- add-node -----------------------------------------------------------------------------------------------
 
 
-def run_add_node(session: Session) -> int:
+def run_add_node(session: ClusterSession) -> int:
     options = session.options
     new, existing = options.seeds
     journal = Journal("add-node", [str(new), str(existing), options.primary_id], options.journal)
@@ -61,7 +61,9 @@ def run_add_node(session: Session) -> int:
         return 0
 
 
-def chosen_primary(session: Session, view: ClusterView, others: list[Member], begun: str) -> Member | None:
+def chosen_primary(
+    session: ClusterSession, view: ClusterView, others: list[Member], begun: str
+) -> Member | None:
     """The primary for a new replica: the one that was named, or the one with the fewest replicas; or None."""
     options = session.options
     if options.primary_id or begun:
@@ -77,7 +79,7 @@ def chosen_primary(session: Session, view: ClusterView, others: list[Member], be
     return chosen
 
 
-def connect_new(session: Session, view: ClusterView, new: Address) -> Member:
+def connect_new(session: ClusterSession, view: ClusterView, new: Address) -> Member:
     try:
         return join_member(new, view.access, view.connect)
     except Unreachable as error:
@@ -87,7 +89,7 @@ def connect_new(session: Session, view: ClusterView, new: Address) -> Member:
         raise Stop(f"[ERR] Node {place(new)} is not configured as a cluster node.") from None
 
 
-def admit_node(session: Session, others: list[Member], new: Member, primary: Member | None) -> None:
+def admit_node(session: ClusterSession, others: list[Member], new: Member, primary: Member | None) -> None:
     """Introduce a node to the cluster. If a primary is given, the node becomes its replica."""
     if primary is None:
         give_functions(session, others[0], new)
@@ -104,7 +106,7 @@ def admit_node(session: Session, others: list[Member], new: Member, primary: Mem
     replicate(session, new, primary.node_id)
 
 
-def give_functions(session: Session, member: Member, new: Member) -> None:
+def give_functions(session: ClusterSession, member: Member, new: Member) -> None:
     """Copy the functions to a new primary: all primaries need the same ones. Older servers have none."""
     if "number_of_libraries" not in member.info("memory"):
         return
@@ -119,7 +121,7 @@ def give_functions(session: Session, member: Member, new: Member) -> None:
 # -- del-node -----------------------------------------------------------------------------------------------
 
 
-def run_del_node(session: Session, node_id: str) -> int:
+def run_del_node(session: ClusterSession, node_id: str) -> int:
     options = session.options
     session.print_line(f">>> Removing node {node_id} from cluster {place(options.seeds[0])}")
     journal = Journal("del-node", [node_id], options.journal)
@@ -156,7 +158,7 @@ def run_del_node(session: Session, node_id: str) -> int:
         return 0
 
 
-def move_replicas(session: Session, view: ClusterView, node_id: str) -> None:
+def move_replicas(session: ClusterSession, view: ClusterView, node_id: str) -> None:
     """Attach the replicas of a leaving node to the primaries with the fewest replicas."""
     for replica in view.replicas_of(node_id):
         others = [member for member in view.primaries() if member.node_id != node_id]
@@ -178,7 +180,7 @@ def forget_everywhere(view: ClusterView, node_id: str) -> None:
 
 
 def reset_removed(
-    session: Session,
+    session: ClusterSession,
     view: ClusterView,
     node_id: str,
     member: Member | None,
@@ -203,7 +205,7 @@ def reset_removed(
 # -- forget -------------------------------------------------------------------------------------------------
 
 
-def run_forget(session: Session, node_ids: list[str]) -> int:
+def run_forget(session: ClusterSession, node_ids: list[str]) -> int:
     """Make all nodes forget the given nodes, or all dead ones, and watch that gossip brings none back."""
     options = session.options
     with session.settled_view() as view:
@@ -232,7 +234,7 @@ def run_forget(session: Session, node_ids: list[str]) -> int:
         return 0 if is_gone else 1
 
 
-def known_node(view: ClusterView, node_id: str) -> Node:
+def known_node(view: ClusterView, node_id: str) -> DiscoveredNode:
     for member in view.members:
         for node in member.known:
             if node.node_id == node_id:
@@ -240,7 +242,7 @@ def known_node(view: ClusterView, node_id: str) -> Node:
     raise Stop(f"[ERR] No such node ID {node_id}")
 
 
-def dead_nodes(view: ClusterView) -> list[Node]:
+def dead_nodes(view: ClusterView) -> list[DiscoveredNode]:
     """Nodes that do not answer us, and that most members see as failed."""
     dead = []
     for node in view.absent:
@@ -250,7 +252,7 @@ def dead_nodes(view: ClusterView) -> list[Node]:
     return dead
 
 
-def refuse_needed(session: Session, view: ClusterView, node: Node) -> None:
+def refuse_needed(session: ClusterSession, view: ClusterView, node: DiscoveredNode) -> None:
     """Refuse to forget a node that is still needed: it has slots, or living replicas."""
     if node.slots:
         raise Stop(
@@ -261,7 +263,7 @@ def refuse_needed(session: Session, view: ClusterView, node: Node) -> None:
         raise Stop(f"[ERR] Node {place(node.address)} is still the {session.primary} of {replicas}")
 
 
-def stay_away(session: Session, view: ClusterView, node_ids: list[str]) -> bool:
+def stay_away(session: ClusterSession, view: ClusterView, node_ids: list[str]) -> bool:
     """Watch until gossip cannot bring the nodes back.
 
     That takes a moment if all nodes were told to forget them, else until nodes would accept them again.

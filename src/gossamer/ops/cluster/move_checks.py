@@ -7,7 +7,7 @@ from typing import Final
 
 from gossamer.ops.cluster.key_mover import call_here
 from gossamer.ops.cluster.plan import Move, cost_of
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, counts, counts_by_database, ranges_text
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.progress import size_text
@@ -38,7 +38,7 @@ def product_of(member: Member) -> tuple[str, str, int]:
     return product, version, known or max(TARGETS[name] for name in TARGETS if name.startswith(product))
 
 
-def copy_functions(session: Session, source: Member, target: Member) -> None:
+def copy_functions(session: ClusterSession, source: Member, target: Member) -> None:
     """Load the libraries that the target lacks. They go as source code, which every version reads."""
     there = {library_name(code): code for code in libraries_of(target)}
     for code in libraries_of(source):
@@ -51,7 +51,7 @@ def copy_functions(session: Session, source: Member, target: Member) -> None:
             )
 
 
-def check_memory(session: Session, view: ClusterView, moves: Sequence[Move], target: Member) -> None:
+def check_memory(session: ClusterSession, view: ClusterView, moves: Sequence[Move], target: Member) -> None:
     """Raise Stop if the keys do not fit under the target's maxmemory."""
     fields = target.info("memory")
     limit = number_in(fields, "maxmemory")
@@ -123,7 +123,7 @@ class Balance:
                     calls += number_in(subfields(text), "calls")
         return expired + number_in(source, "evicted_keys"), number_in(target, "evicted_keys"), calls
 
-    def check(self, session: Session, duplicates: int) -> None:
+    def check(self, session: ClusterSession, duplicates: int) -> None:
         """Raise Stop if the target evicted keys, or lacks some that neither expired nor were deleted by clients."""
         found = sum(counts(self.target, self.slots).values())
         expired, evicted, calls = (now - then for now, then in zip(self.removals(), self.before, strict=True))

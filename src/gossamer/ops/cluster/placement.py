@@ -13,7 +13,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 
 from gossamer.ops.cluster.create import spread
-from gossamer.ops.cluster.steps import Attach, Promote, Release, State, Step, Wait, Wanted
+from gossamer.ops.cluster.steps import Attach, DesiredLayout, Promote, Release, State, Step, Wait
 from gossamer.ops.cluster.view import Member
 
 Shards = list[tuple[Member, list[Member]]]  # each primary with slots, and its replicas that stay
@@ -34,7 +34,7 @@ def ordinal_in(hostname: str) -> int:
     return int(number) if prefix and number.isascii() and number.isdigit() and len(number) < 9 else -1
 
 
-def staying(members: Sequence[Member], wanted: Wanted) -> list[Member]:
+def staying(members: Sequence[Member], wanted: DesiredLayout) -> list[Member]:
     """The nodes that remain after a scale-down: all, unless they are numbered as the pods of a StatefulSet."""
     if wanted.scales_in and are_numbered(members):
         return [member for member in members if ordinal(member) < wanted.nodes()]
@@ -53,7 +53,7 @@ def shards_of(members: Sequence[Member], kept: Sequence[Member]) -> Shards:
     ]
 
 
-def release(members: Sequence[Member], wanted: Wanted) -> Step | None:
+def release(members: Sequence[Member], wanted: DesiredLayout) -> Step | None:
     """Take a replica from the shard with the most replicas, so that it can become a primary."""
     shards = shards_of(members, staying(members, wanted))
     richest = max((replicas for _, replicas in shards), key=len, default=[])
@@ -67,7 +67,9 @@ def attach(replica: Member, primary: Member) -> Attach:
     return Attach(f"{replica} to {primary}", replica.node_id, primary.node_id)
 
 
-def roles_step(state: State, members: Sequence[Member], wanted: Wanted, all_answer: bool) -> Step | None:
+def roles_step(
+    state: State, members: Sequence[Member], wanted: DesiredLayout, all_answer: bool
+) -> Step | None:
     """The next change of a role."""
     kept = staying(members, wanted)
     shards = shards_of(members, kept)

@@ -13,7 +13,7 @@ from typing import Final
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal, Move, cost_of, key_sizes, moves_json, moves_to_journal
 from gossamer.ops.cluster.reshard import carry_out, moves_left, report_cost
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member, counts_by_database
 from gossamer.ops.common.client import Refused, pairs
@@ -37,7 +37,7 @@ class Share:
         return self.has - self.wanted
 
 
-def run_rebalance(session: Session) -> int:
+def run_rebalance(session: ClusterSession) -> int:
     options = session.options
     weights = [f"{name}={weight}" for name, weight in sorted(options.weights.items())]
     journal = Journal("rebalance", [*map(str, options.seeds), *weights, options.by], options.journal)
@@ -64,7 +64,9 @@ def run_rebalance(session: Session) -> int:
         return move_batches(session, view, batches, journal)
 
 
-def move_batches(session: Session, view: ClusterView, batches: list[list[Move]], journal: Journal) -> int:
+def move_batches(
+    session: ClusterSession, view: ClusterView, batches: list[list[Move]], journal: Journal
+) -> int:
     """Print the plan and carry it out, one pair of nodes after the other."""
     moves = [move for batch in batches for move in batch]
     report_cost(session, cost_of(view, moves))
@@ -87,7 +89,7 @@ def move_batches(session: Session, view: ClusterView, batches: list[list[Move]],
     return 0
 
 
-def weights_of(session: Session, view: ClusterView) -> dict[str, float]:
+def weights_of(session: ClusterSession, view: ClusterView) -> dict[str, float]:
     """The weight of each primary that takes part in the rebalancing."""
     given: dict[str, float] = {}
     for name, weight in session.options.weights.items():
@@ -178,7 +180,7 @@ def by_load(shares: list[Share], loads: dict[int, float]) -> list[list[Move]]:
 # -- what a slot weighs -------------------------------------------------------------------------------------
 
 
-def measure(session: Session, view: ClusterView) -> dict[int, float]:
+def measure(session: ClusterSession, view: ClusterView) -> dict[int, float]:
     """The load of each slot, by the chosen measure."""
     by = session.options.by
     loads: dict[int, float] = {}

@@ -28,7 +28,7 @@ from gossamer.ops.cluster.create import (
 from gossamer.ops.cluster.members import connect_new, forget_everywhere, reset_removed, stay_away
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import Journal
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.takeover import hand_over, refuse_diverged, refuse_rejecting, uninformed_voters
 from gossamer.ops.cluster.view import POLL_S, ClusterView, Member, NoCluster, join_member, place
 from gossamer.ops.common.client import Refused, Unreachable
@@ -50,7 +50,7 @@ class Shard:
     replicas: list[str]
 
 
-def run_move(session: Session, addresses: Sequence[Address]) -> int:
+def run_move(session: ClusterSession, addresses: Sequence[Address]) -> int:
     options = session.options
     journal = Journal("move", sorted(map(str, addresses)), options.journal)
     begun = journal.read()
@@ -89,7 +89,7 @@ def run_move(session: Session, addresses: Sequence[Address]) -> int:
         return 0
 
 
-def living_seed(session: Session, seeds: Sequence[Address]) -> Address:
+def living_seed(session: ClusterSession, seeds: Sequence[Address]) -> Address:
     """An address whose node belongs to the cluster: old nodes may have left, and new ones not yet joined."""
     for seed in seeds:
         try:
@@ -116,7 +116,7 @@ def shards_from(begun: dict[str, object]) -> list[Shard]:
 # -- the plan -----------------------------------------------------------------------------------------------
 
 
-def plan(session: Session, view: ClusterView, new: Sequence[Member]) -> list[Shard]:
+def plan(session: ClusterSession, view: ClusterView, new: Sequence[Member]) -> list[Shard]:
     """Decide which new node replaces which old one. Raises Stop if that is impossible."""
     primaries = [member for member in view.primaries() if member.me.slots]
     for member in new:
@@ -167,7 +167,7 @@ def cannot_load(old: Member, new: Member) -> str:
 
 
 def carry_out(
-    session: Session,
+    session: ClusterSession,
     view: ClusterView,
     new: Sequence[Member],
     shards: Sequence[Shard],
@@ -202,7 +202,7 @@ def carry_out(
     retire(session, view, begun, {member.node_id for member in new})
 
 
-def replace_primary(session: Session, view: ClusterView, old: Member, heir: Member) -> None:
+def replace_primary(session: ClusterSession, view: ClusterView, old: Member, heir: Member) -> None:
     """The old primary serves until the new one has all data, then hands over."""
     wait_for_data(session, heir, old)
     refuse_rejecting(heir)
@@ -213,7 +213,7 @@ def replace_primary(session: Session, view: ClusterView, old: Member, heir: Memb
     session.print_line(f">>> {heir} has taken over from {old}, in {time.monotonic() - begun_s:.1f} s")
 
 
-def wait_for_data(session: Session, replica: Member, primary: Member) -> None:
+def wait_for_data(session: ClusterSession, replica: Member, primary: Member) -> None:
     """Wait until a replica is in sync. Raises Stop if no data arrives for --wait, or its full syncs keep failing."""
     primary.read()
     syncs = number_in(primary.info("stats"), "sync_full")
@@ -242,7 +242,7 @@ def wait_for_data(session: Session, replica: Member, primary: Member) -> None:
     refuse_diverged(replica)
 
 
-def retire(session: Session, view: ClusterView, begun: dict[str, object], new_ids: set[str]) -> None:
+def retire(session: ClusterSession, view: ClusterView, begun: dict[str, object], new_ids: set[str]) -> None:
     """Remove all old nodes at once: any one that stayed would bring the others back by gossip.
 
     They get new ids, so that they could join again at once: nodes refuse a forgotten id for a minute.

@@ -20,7 +20,7 @@ from gossamer.ops.cluster.plan import (
     moves_json,
     moves_to_journal,
 )
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member
 from gossamer.ops.common.discovery import SLOTS
@@ -29,7 +29,7 @@ from gossamer.ops.common.progress import size_text
 TRIES: Final = 10  # how often a question is repeated after an invalid answer
 
 
-def run_reshard(session: Session) -> int:
+def run_reshard(session: ClusterSession) -> int:
     options = session.options
     words = [*map(str, options.seeds), *options.sources, options.to, str(options.slots)]
     journal = Journal("reshard", words, options.journal)
@@ -52,7 +52,7 @@ def run_reshard(session: Session) -> int:
         return carry_out(session, view, moves, journal, "lines")
 
 
-def moves_left(session: Session, view: ClusterView, journal: Journal) -> list[Move] | None:
+def moves_left(session: ClusterSession, view: ClusterView, journal: Journal) -> list[Move] | None:
     """The remaining moves of an earlier run of the same command.
 
     None if there was no such run, or if its plan no longer fits the cluster.
@@ -88,7 +88,7 @@ def after_failovers(view: ClusterView, owners: dict[int, list[Member]], move: Mo
 
 
 def carry_out(
-    session: Session, view: ClusterView, moves: Sequence[Move], journal: Journal, style: str
+    session: ClusterSession, view: ClusterView, moves: Sequence[Move], journal: Journal, style: str
 ) -> int:
     """Make the moves, and keep them in the journal meanwhile."""
     problem = "" if journal.read() else journal.write({"moves": moves_to_journal(moves)})
@@ -103,7 +103,7 @@ def carry_out(
 # -- what to move -------------------------------------------------------------------------------------------
 
 
-def ask_count(session: Session) -> int:
+def ask_count(session: ClusterSession) -> int:
     count = session.options.slots
     for _ in range(TRIES):
         if 0 < count <= SLOTS:
@@ -115,7 +115,7 @@ def ask_count(session: Session) -> int:
     raise Stop("\n[ERR] The number of slots is missing (--cluster-slots).")
 
 
-def primary_named(session: Session, view: ClusterView, name: str) -> Member | None:
+def primary_named(session: ClusterSession, view: ClusterView, name: str) -> Member | None:
     """The primary with that id. If there is none, prints a line and returns None."""
     member = view.find(name)
     if member is None or not member.is_primary:
@@ -126,7 +126,7 @@ def primary_named(session: Session, view: ClusterView, name: str) -> Member | No
     return member
 
 
-def ask_target(session: Session, view: ClusterView) -> Member:
+def ask_target(session: ClusterSession, view: ClusterView) -> Member:
     if session.options.to:
         member = primary_named(session, view, session.options.to)
         if member is None:
@@ -142,7 +142,7 @@ def ask_target(session: Session, view: ClusterView) -> Member:
     raise Stop("\n[ERR] The receiving node is missing (--cluster-to).")
 
 
-def ask_sources(session: Session, view: ClusterView, target: Member) -> list[Member]:
+def ask_sources(session: ClusterSession, view: ClusterView, target: Member) -> list[Member]:
     """Ask which nodes give slots: the named ones, or all others."""
     names = session.options.sources
     sources: list[Member] = []
@@ -188,7 +188,7 @@ def choose_slots(sources: Sequence[Member], target: Member, count: int) -> list[
 
 
 def report_plan(
-    session: Session,
+    session: ClusterSession,
     view: ClusterView,
     sources: Sequence[Member],
     target: Member,
@@ -208,7 +208,7 @@ def report_plan(
     session.document["plan"] = moves_json(moves)
 
 
-def report_cost(session: Session, cost: Cost) -> None:
+def report_cost(session: ClusterSession, cost: Cost) -> None:
     """Print how much data has to be moved, and which keys will block their server."""
     session.print_line(f"  Cost: {cost.text()}")
     for name, size_bytes in cost.huge[:10]:

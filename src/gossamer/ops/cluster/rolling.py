@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.takeover import hand_over, refuse_rejecting
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, wait_for
 from gossamer.ops.common.client import Refused, Unreachable
@@ -20,7 +20,7 @@ from gossamer.ops.common.discovery import divergence_in
 from gossamer.ops.common.guard import check_change
 
 
-def run_rolling(session: Session) -> int:
+def run_rolling(session: ClusterSession) -> int:
     options = session.options
     journal = Journal("rolling", [*map(str, options.seeds), options.restart_command], options.journal)
     with session.view() as view:
@@ -49,7 +49,7 @@ def run_rolling(session: Session) -> int:
         return 0
 
 
-def report_order(session: Session, view: ClusterView, order: list[Member], done: int) -> None:
+def report_order(session: ClusterSession, view: ClusterView, order: list[Member], done: int) -> None:
     if done:
         session.print_line(f">>> Resuming: {done} nodes are restarted already.")
     for number, member in enumerate(order, 1):
@@ -75,7 +75,7 @@ def best_replica(view: ClusterView, primary_id: str) -> Member | None:
     return max(view.replicas_of(primary_id), key=rank, default=None)
 
 
-def step_down(session: Session, view: ClusterView, member: Member) -> None:
+def step_down(session: ClusterSession, view: ClusterView, member: Member) -> None:
     """Let the best replica take over from a primary, without losing a write."""
     view.reread()
     heir = best_replica(view, member.node_id)
@@ -86,7 +86,7 @@ def step_down(session: Session, view: ClusterView, member: Member) -> None:
     hand_over(session, view, member, heir)
 
 
-def restart(session: Session, view: ClusterView, member: Member) -> None:
+def restart(session: ClusterSession, view: ClusterView, member: Member) -> None:
     """Run the user's command, and wait until the node is back with all its data."""
     before = member.info("server").get("run_id")
     words = {"host": member.address.host, "port": str(member.address.port), "id": member.node_id}

@@ -33,7 +33,7 @@ class Stop(Exception):
 
 
 @dataclass
-class Options:
+class ClusterOptions:
     """The options of all verbs; each verb uses only some of them. Names and defaults are redis-cli's.
 
     It is large because each option of the commands has an attribute.
@@ -80,10 +80,12 @@ class Options:
     interval_s: float = 2.0
 
 
-class Session:
+class ClusterSession:
     """One run of one verb."""
 
-    def __init__(self, options: Options, connect: Connect = Connection, output: TextIO | None = None) -> None:
+    def __init__(
+        self, options: ClusterOptions, connect: Connect = Connection, output: TextIO | None = None
+    ) -> None:
         self.options = options
         self.connect = connect
         self.output = output or (sys.stderr if options.json else sys.stdout)

@@ -21,7 +21,7 @@ from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contac
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_checks import Balance, check_memory, check_target, copy_functions
 from gossamer.ops.cluster.plan import Move
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, counts, counts_by_database, wait_for
 from gossamer.ops.common.client import Refused, Unreachable, Word
 from gossamer.ops.common.progress import duration_text
@@ -37,7 +37,7 @@ AGREE_TIMEOUT_S: Final = 15.0
 class Mover:
     """Carries out moves. `style` of the output: "lines" as for reshard, "marks" as for rebalance, or ""."""
 
-    def __init__(self, session: Session, view: ClusterView, style: str = "") -> None:
+    def __init__(self, session: ClusterSession, view: ClusterView, style: str = "") -> None:
         self.session = session
         self.view = view
         self.style = style

@@ -11,7 +11,7 @@ from gossamer.ops.common.targets import Address
 
 
 @dataclass(frozen=True)
-class Wanted:
+class DesiredLayout:
     """What the user asked for."""
 
     shards: int

@@ -14,11 +14,11 @@ from typing import Final
 
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import refusal
-from gossamer.ops.cluster.session import Session, Stop
+from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, wait_for
 from gossamer.ops.common.client import Refused, text_of
 from gossamer.ops.common.discovery import as_list, divergence_in
-from gossamer.ops.data.server_info import Server, info_of, number_in
+from gossamer.ops.data.server_info import ServerInfo, info_of, number_in
 
 MANUAL_FAILOVER_S: Final = 6.0  # nodes give up a manual failover after 5 s
 ASK_AGAIN_S: Final = 0.5
@@ -27,7 +27,7 @@ RETRY_TIMEOUTS: Final = 4  # node timeouts between two elections of a Redis repl
 RETRY_MIN_S: Final = 4.0
 
 
-def rejected_writes(replica: Server) -> str:
+def rejected_writes(replica: ServerInfo) -> str:
     """Why a replica of Redis or Valkey may lack writes; else empty. Their count outlasts a full sync."""
     fields = info_of(replica)
     count = 0 if "gossamer_version" in fields else number_in(fields, "unexpected_error_replies")
@@ -99,7 +99,7 @@ def share_of_votes(view: ClusterView, successor: Member) -> float:
     return len(willing) / len(voters) if voters else 1.0
 
 
-def wait_for_voters(session: Session, view: ClusterView, successor: Member) -> None:
+def wait_for_voters(session: ClusterSession, view: ClusterView, successor: Member) -> None:
     """An attempt follows in any case: with `cluster-voters`, other nodes decide."""
     if not wait_for(
         lambda: share_of_votes(view, successor) == 1, min(MANUAL_FAILOVER_S, session.options.wait_s)
@@ -144,7 +144,7 @@ class Takeover:
     """The delays between elections have a time limit of their own, which is also --wait."""
 
     def __init__(
-        self, session: Session, view: ClusterView, member: Member, successor: Member, is_forced: bool
+        self, session: ClusterSession, view: ClusterView, member: Member, successor: Member, is_forced: bool
     ) -> None:
         self.session = session
         self.view = view
@@ -223,7 +223,11 @@ class Takeover:
 
 
 def hand_over(
-    session: Session, view: ClusterView, member: Member, successor: Member, without_primary: bool = False
+    session: ClusterSession,
+    view: ClusterView,
+    member: Member,
+    successor: Member,
+    without_primary: bool = False,
 ) -> None:
     """Make a replica the primary. `without_primary`: what the old primary had not sent yet is lost."""
     if not without_primary:

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, info_fields, text_of
-from gossamer.ops.common.discovery import OTHER_SERVER, SLOTS, Connect, Node, parse_nodes
+from gossamer.ops.common.discovery import OTHER_SERVER, SLOTS, Connect, DiscoveredNode, parse_nodes
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.server_info import databases_of, number_in
 from gossamer.resp.reply_reader import ErrorReply
@@ -53,7 +53,7 @@ def ip_of(address: Address) -> str:
             raise Unreachable(address, error.strerror or str(error)) from None
 
 
-def slots_of(node: Node) -> list[int]:
+def slots_of(node: DiscoveredNode) -> list[int]:
     return [slot for first, last in node.slots for slot in range(first, last + 1)]
 
 
@@ -79,8 +79,9 @@ class Member:
 
     address: Address
     connection: Connection
-    me: Node
-    known: list[Node] = field(default_factory=list)  # all nodes as this one sees them, itself included
+    me: DiscoveredNode
+    # all nodes as this one sees them, itself included
+    known: list[DiscoveredNode] = field(default_factory=list)
     database: int = 0  # that the connection has selected
     named_machine: str = ""  # where its pod runs, if the node says so
 
@@ -167,7 +168,7 @@ def join_member(address: Address, access: Access, connect: Connect) -> Member:
         connection.set_timeout(REPLY_TIMEOUT_S)
         if info_fields(text_of(connection.call("INFO", "cluster"))).get("cluster_enabled") != "1":
             raise NoCluster(place(address))
-        member = Member(address, connection, Node(address))
+        member = Member(address, connection, DiscoveredNode(address))
         member.read()
     except BaseException:
         connection.close()
@@ -182,7 +183,7 @@ class ClusterView:
         self.members = list(members)
         self.access = access
         self.connect = connect
-        self.absent: list[Node] = []
+        self.absent: list[DiscoveredNode] = []
         self.problems: list[Unreachable] = []
 
     def __enter__(self) -> ClusterView:

@@ -31,7 +31,7 @@ Connect = Callable[[Address, Access], Connection]
 
 
 @dataclass
-class Node:
+class DiscoveredNode:
     """One server, as described by itself or by others."""
 
     address: Address
@@ -61,10 +61,10 @@ class Node:
 class Shard:
     """A primary with its replicas."""
 
-    primary: Node
-    replicas: list[Node] = field(default_factory=list)
+    primary: DiscoveredNode
+    replicas: list[DiscoveredNode] = field(default_factory=list)
 
-    def nodes(self) -> list[Node]:
+    def nodes(self) -> list[DiscoveredNode]:
         return [self.primary, *self.replicas]
 
 
@@ -77,7 +77,7 @@ class System:
     sentinels: list[Address] = field(default_factory=list)
     sentinel_name: str = ""
 
-    def nodes(self) -> list[Node]:
+    def nodes(self) -> list[DiscoveredNode]:
         return [node for shard in self.shards for node in shard.nodes()]
 
     def uncovered_slots(self) -> list[int]:
@@ -143,12 +143,12 @@ def managed_cluster(connection: Connection, server: dict[str, str]) -> System | 
     return None
 
 
-def is_other_cluster(view: System, node: Node) -> bool:
+def is_other_cluster(view: System, node: DiscoveredNode) -> bool:
     """Whether the view that was read at a node's address comes from a server that does not know the node."""
     return all(each.node_id != node.node_id for each in view.nodes())
 
 
-def parse_nodes(text: str, asked: Address) -> list[Node]:
+def parse_nodes(text: str, asked: Address) -> list[DiscoveredNode]:
     """Parse the reply to CLUSTER NODES. `asked` replaces the address of a node that does not know its own.
 
     Raises Unreachable if the text makes no sense: the server is then no cluster node.
@@ -163,13 +163,13 @@ def parse_nodes(text: str, asked: Address) -> list[Node]:
     return nodes
 
 
-def parse_node(line: str, asked: Address) -> Node:
+def parse_node(line: str, asked: Address) -> DiscoveredNode:
     """Parse one line of CLUSTER NODES. Raises ValueError."""
     node_id, place, flags, primary, _ping, pong, epoch, link, *slots = line.split(" ")
     place, _, names = place.partition(",")
     place, _, bus = place.partition("@")
     host, _, port = place.rpartition(":")
-    node = Node(
+    node = DiscoveredNode(
         Address(host or asked.host, int(port or 0), hostname=names.partition(",")[0]),
         "replica" if "slave" in flags.split(",") or "replica" in flags.split(",") else "primary",
         node_id,
@@ -186,7 +186,7 @@ def parse_node(line: str, asked: Address) -> Node:
     return node
 
 
-def read_slots(node: Node, part: str) -> None:
+def read_slots(node: DiscoveredNode, part: str) -> None:
     """Parse `5`, `5-9`, `[5->-ID]` (migrating) or `[5-<-ID]` (importing). Raises ValueError."""
     if not part.startswith("["):
         first, _, last = part.partition("-")
@@ -203,7 +203,7 @@ def slot_of(text: str) -> int:
     return slot
 
 
-def shards_of(nodes: Iterable[Node]) -> list[Shard]:
+def shards_of(nodes: Iterable[DiscoveredNode]) -> list[Shard]:
     """Primaries with their replicas, by first slot. A replica of an unknown primary gets its own shard."""
     listed = list(nodes)
     shards = {node.node_id: Shard(node) for node in listed if node.role == "primary"}
@@ -240,10 +240,10 @@ def read_replication(connection: Connection, access: Access, connect: Connect) -
             if is_unrelated(fields, fields_above):
                 break
             top, fields = opened[-1], fields_above
-        root = Node(top.address, "primary" if fields.get("role") == "master" else "replica")
+        root = DiscoveredNode(top.address, "primary" if fields.get("role") == "master" else "replica")
         shard = Shard(root, list(replicas_below(fields, root.address, access, connect, CHAIN_MAX)))
         if connection.address not in [node.address for node in shard.nodes()] and connection is not top:
-            shard.replicas.append(Node(connection.address, "replica", primary=str(root.address)))
+            shard.replicas.append(DiscoveredNode(connection.address, "replica", primary=str(root.address)))
         return System("replication" if shard.replicas else "single", [shard])
     finally:
         for other in opened:
@@ -305,14 +305,14 @@ def replicas_in(fields: dict[str, str]) -> list[tuple[Address, bool]]:
 
 def replicas_below(
     fields: dict[str, str], above: Address, access: Access, connect: Connect, depth: int
-) -> Iterable[Node]:
+) -> Iterable[DiscoveredNode]:
     """The replicas in the INFO of a server, and the replicas of these."""
     for address, is_online in replicas_in(fields):
         below: dict[str, str] = {}
         with suppress(Unreachable, Refused), connect(address, access) as replica:
             below = replication_fields(replica)
         is_related = not is_unrelated(below, fields)
-        yield Node(address, "replica", primary=str(above), is_connected=is_online and is_related)
+        yield DiscoveredNode(address, "replica", primary=str(above), is_connected=is_online and is_related)
         if is_related and depth > 1:
             yield from replicas_below(below, address, access, connect, depth - 1)
 
@@ -355,12 +355,12 @@ class SeveralPrimaries(Exception):
         super().__init__(f"{address}: {asked}; it watches {known}")
 
 
-def sentinel_node(connection: Connection, entry: dict[str, object], role: str) -> Node:
+def sentinel_node(connection: Connection, entry: dict[str, object], role: str) -> DiscoveredNode:
     flags = frozenset(text_of(entry.get("flags", b"")).split(","))
     address = address_in(entry.get("ip"), entry.get("port"))
     if address is None:
         raise Unreachable(connection.address, "this Sentinel names a server without its address")
-    return Node(address, role, flags=flags, is_connected="disconnected" not in flags)
+    return DiscoveredNode(address, role, flags=flags, is_connected="disconnected" not in flags)
 
 
 def as_list(reply: object) -> list[object]:

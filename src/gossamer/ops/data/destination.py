@@ -26,7 +26,7 @@ from gossamer.ops.data.dataset import (
 from gossamer.ops.data.digest import ends_ms
 from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import KeyTable
-from gossamer.ops.data.router import TRANSIENT, Link, NoDatabase, Router
+from gossamer.ops.data.router import TRANSIENT, NoDatabase, Router, RouterLink
 from gossamer.ops.data.server_info import counts_by_database, info_of, libraries_of, number_in
 from gossamer.ops.data.writer import KeyWriter
 from gossamer.rdb.conversion import Losses
@@ -92,7 +92,7 @@ def check_databases(router: Router, scope: Scope, databases: Iterable[int]) -> N
     """Raise DataError unless the target has a place for each of these databases of the source."""
     for db_index in sorted(filter(scope.covers_db, databases)):
         try:
-            router.on_primaries(partial(Link.select, db_index=scope.target_db(db_index)))
+            router.on_primaries(partial(RouterLink.select, db_index=scope.target_db(db_index)))
         except NoDatabase as error:
             raise NoDatabase(
                 f"{error}; --db chooses one database of the source, --into-db 0 moves it"
@@ -121,7 +121,7 @@ def load_libraries(router: Router, libraries: Mapping[bytes, bytes], replaces: b
             losses.add(f"{LOST_LIBRARY} ({reason})", library_name(code))
 
 
-def load_library(code: bytes, replaces: bool, link: Link) -> str:
+def load_library(code: bytes, replaces: bool, link: RouterLink) -> str:
     """Returns why the node does not have the library afterwards; empty if it does."""
     try:
         link.call("FUNCTION", "LOAD", *["REPLACE"] * replaces, code)

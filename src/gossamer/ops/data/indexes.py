@@ -8,7 +8,7 @@ from typing import Final
 from gossamer.ops.common.client import Refused, Reply, pairs, text_of
 from gossamer.ops.data.dataset import Scope
 from gossamer.ops.data.extras import LOST_MODULE_DATA, Commands, Extras
-from gossamer.ops.data.router import TRANSIENT, Link, Router
+from gossamer.ops.data.router import TRANSIENT, Router, RouterLink
 from gossamer.ops.data.server_info import search_indexes_of
 from gossamer.rdb.conversion import Losses
 
@@ -27,7 +27,7 @@ def carry_indexes(router: Router, extras: Extras, scope: Scope, replaces: bool, 
             losses.add(f"{LOST_MODULE_DATA} ({reason})", label)
 
 
-def define(commands: Commands, replaces: bool, link: Link) -> str:
+def define(commands: Commands, replaces: bool, link: RouterLink) -> str:
     """Returns why the node does not have the definition afterwards; empty if it does."""
     try:
         link.select(0)
@@ -41,7 +41,7 @@ def define(commands: Commands, replaces: bool, link: Link) -> str:
     return ""
 
 
-def run(link: Link, argv: list[bytes], replaces: bool) -> bool:
+def run(link: RouterLink, argv: list[bytes], replaces: bool) -> bool:
     """Run one defining command; False if its name means something else in the target."""
     try:
         link.call(*argv)
@@ -61,7 +61,7 @@ def run(link: Link, argv: list[bytes], replaces: bool) -> bool:
     return replaces
 
 
-def is_defined_by(link: Link, create: list[bytes]) -> bool:
+def is_defined_by(link: RouterLink, create: list[bytes]) -> bool:
     """No command returns an index's definition, so a twin is created and both are described by the same server."""
     options = create[2:]
     if b"TEMPORARY" in options[: options.index(b"SCHEMA")]:  # a twin left behind would delete the documents
@@ -75,12 +75,12 @@ def is_defined_by(link: Link, create: list[bytes]) -> bool:
         drop_indexes({PROBE}, link)
 
 
-def description(link: Link, index: bytes) -> list[Reply]:
+def description(link: RouterLink, index: bytes) -> list[Reply]:
     info = pairs(link.call("FT.INFO", index))
     return [info.get(field) for field in DEFINING_FIELDS]
 
 
-def drop_indexes(names: set[bytes], link: Link) -> None:
+def drop_indexes(names: set[bytes], link: RouterLink) -> None:
     """Their documents stay, which for a temporary index needs the option."""
     for name in names.intersection(search_indexes_of(link)):
         link.select(0).call("FT.DROPINDEX", name, "_FORCEKEEPDOCS")

@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 
 from gossamer.base.errors import CorruptError
 from gossamer.ops.common.client import Connection, Refused, Unreachable
-from gossamer.ops.common.discovery import Connect, Node, Shard
+from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard
 from gossamer.ops.common.targets import Target
 from gossamer.ops.data.dataset import DataError, Part, Readable, Say, Scope
 from gossamer.ops.data.replica_snapshot import (
@@ -58,7 +58,7 @@ class LiveSource:
         self.only_shard: Shard | None = None  # of a cluster, if the others are not read
         self.info: dict[str, str] = {}  # of the node being read, from just before its snapshot
 
-    def read_shard(self, shard: Shard, take: Callable[[Node, Readable], T]) -> T:
+    def read_shard(self, shard: Shard, take: Callable[[DiscoveredNode, Readable], T]) -> T:
         """Call `take` with the snapshot of one node after another, until it succeeds. It then owns the snapshot."""
         primary = shard.primary
         problems: list[Exception] = []
@@ -75,7 +75,7 @@ class LiveSource:
                 return self.read_shard(shard, take)
         raise problems[-1]
 
-    def read_retrying(self, node: Node, take: Callable[[Node, Readable], T]) -> T:
+    def read_retrying(self, node: DiscoveredNode, take: Callable[[DiscoveredNode, Readable], T]) -> T:
         """A server drops a reader that stands still for `repl-timeout`, as one does that waits for its store."""
         for _ in range(ATTEMPTS - 1):
             try:
@@ -101,7 +101,7 @@ class LiveSource:
             on_failure.pop_all()
             return snapshot
 
-    def read_node(self, node: Node, take: Callable[[Node, Readable], T]) -> T:
+    def read_node(self, node: DiscoveredNode, take: Callable[[DiscoveredNode, Readable], T]) -> T:
         with ExitStack() as on_failure:
             connection = on_failure.enter_context(self.connect(node.address, self.access))
             self.info = info_of(connection)

@@ -23,7 +23,7 @@ from typing import Final
 
 from gossamer.ops.common.client import Connection, LoginRefused, Refused, Unreachable, info_fields, text_of
 from gossamer.ops.common.console import print_error
-from gossamer.ops.common.discovery import Connect, Node, divergence_in
+from gossamer.ops.common.discovery import Connect, DiscoveredNode, divergence_in
 from gossamer.ops.common.targets import Access
 from gossamer.ops.data.replica_snapshot import KNOWN_VERSION, LINE_MAX_BYTES, ReplicaSnapshot, SnapshotRefused
 from gossamer.ops.data.server_info import info_of, may_mix_databases
@@ -54,12 +54,12 @@ class ReplicaFeed:
     """One shard as a replica receives it; see the top of this module."""
 
     def __init__(
-        self, nodes: Callable[[], Sequence[Node]], access: Access, connect: Connect = Connection
+        self, nodes: Callable[[], Sequence[DiscoveredNode]], access: Access, connect: Connect = Connection
     ) -> None:
         self.nodes = nodes
         self.access = access
         self.connect = connect
-        self.node: Node | None = None
+        self.node: DiscoveredNode | None = None
         self.info: dict[str, str] = {}  # of the node, just before its snapshot
         self.connection: Connection | None = None
         self.replication_id = ""

@@ -50,7 +50,7 @@ class Request:
         return next((reply for reply in self.replies if isinstance(reply, ErrorReply)), None)
 
 
-class Link:
+class RouterLink:
     """The connection to one node, opened when it is needed."""
 
     def __init__(self, address: Address, access: Access, connect: Connect) -> None:
@@ -113,7 +113,7 @@ class Router:
         self.asks = asks
         self.owners = [address]  # of each slot; a single entry outside a cluster
         self.addresses = [address]  # of all primaries
-        self.links: dict[Address, Link] = {}
+        self.links: dict[Address, RouterLink] = {}
 
     def is_cluster(self) -> bool:
         return len(self.owners) > 1
@@ -121,9 +121,9 @@ class Router:
     def owner_of(self, key: bytes) -> Address:
         return self.owners[int(key_slot(key)) if len(self.owners) > 1 else 0]
 
-    def link(self, address: Address) -> Link:
+    def link(self, address: Address) -> RouterLink:
         if address not in self.links:
-            self.links[address] = Link(address, self.access, self.connect)
+            self.links[address] = RouterLink(address, self.access, self.connect)
         return self.links[address]
 
     def refresh(self) -> None:
@@ -133,7 +133,7 @@ class Router:
         """Take note of a redirection. Returns whether the error is one to follow."""
         return False
 
-    def on_primaries(self, action: Callable[[Link], T]) -> dict[Address, T]:
+    def on_primaries(self, action: Callable[[RouterLink], T]) -> dict[Address, T]:
         """Run a repeatable action on every primary; waits for a failover if one is down."""
         deadline_s = time.monotonic() + self.wait_limit_s
         while True:
@@ -187,7 +187,7 @@ class Router:
             for db_index, group in itertools.groupby(waiting, lambda request: request.db_index):
                 self.exchange(self.link(address), db_index, list(group))
 
-    def exchange(self, link: Link, db_index: int, requests: list[Request]) -> None:
+    def exchange(self, link: RouterLink, db_index: int, requests: list[Request]) -> None:
         commands: list[Sequence[Word]] = []
         for request in requests:
             for command in request.commands:

@@ -11,7 +11,7 @@ from collections.abc import Generator, Iterator
 from typing import Final
 
 from gossamer.ops.common.client import Connection, Refused, Word
-from gossamer.ops.common.discovery import Connect, Node
+from gossamer.ops.common.discovery import Connect, DiscoveredNode
 from gossamer.ops.common.targets import Access, Address
 from gossamer.ops.data.dataset import AUX_OMITTED, DataError, Name, Scope, key_text, now_ms
 from gossamer.ops.data.key_reader import KeyReader
@@ -56,7 +56,9 @@ def scan_names(node: Router, db_index: int) -> Iterator[list[Name]]:
 class ScanSnapshot:
     """`read(size)` returns up to `size` bytes, none at the end. Keys outside `scope` are not fetched."""
 
-    def __init__(self, node: Node, access: Access, connect: Connect, scope: Scope | None = None) -> None:
+    def __init__(
+        self, node: DiscoveredNode, access: Access, connect: Connect, scope: Scope | None = None
+    ) -> None:
         self.node = node
         self.connect = connect
         self.scope = scope

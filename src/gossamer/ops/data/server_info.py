@@ -21,17 +21,17 @@ from gossamer.ops.common.discovery import as_list
 from gossamer.ops.data.dataset import DataError
 
 
-class Server(Protocol):
+class ServerInfo(Protocol):
     """A connection, or anything else that sends a command to one server. An error reply raises Refused."""
 
     def call(self, *words: Word) -> Reply: ...
 
 
-def info_of(server: Server, *section: str) -> dict[str, str]:
+def info_of(server: ServerInfo, *section: str) -> dict[str, str]:
     return info_fields(info_text(server, *section))
 
 
-def info_text(server: Server, *section: str) -> str:
+def info_text(server: ServerInfo, *section: str) -> str:
     """Redis answers a section that it does not have with nothing; some proxies answer with an error."""
     try:
         return text_of(server.call("INFO", *section))
@@ -66,7 +66,7 @@ def may_mix_databases(fields: dict[str, str]) -> bool:
     return is_cluster_replica and "valkey_version" in fields and any(databases_in(fields))
 
 
-def databases_of(server: Server) -> dict[int, int]:
+def databases_of(server: ServerInfo) -> dict[int, int]:
     """The number of keys in each database that has any."""
     return counts_by_database(info_of(server, "keyspace"))
 
@@ -102,7 +102,7 @@ def is_unknown(error: Refused) -> bool:
     return b"unknown command" in error.error.message
 
 
-def libraries_of(server: Server) -> list[bytes]:
+def libraries_of(server: ServerInfo) -> list[bytes]:
     """The code of all function libraries. Raises Refused if there may be some that cannot be read."""
     try:
         listed = [pairs(each) for each in as_list(server.call("FUNCTION", "LIST", "WITHCODE"))]
@@ -120,7 +120,7 @@ def libraries_of(server: Server) -> list[bytes]:
         return restore_functions(payload)
 
 
-def search_indexes_of(server: Server) -> list[bytes]:
+def search_indexes_of(server: ServerInfo) -> list[bytes]:
     """The names of the search indexes. Raises Refused if there may be some that cannot be listed."""
     if info_of(server, "modules").get("search_number_of_indexes") == "0":
         return []  # FT._LIST would make Gossamer import its search module
@@ -132,7 +132,7 @@ def search_indexes_of(server: Server) -> list[bytes]:
         raise
 
 
-def search_data_of(server: Server) -> list[bytes]:
+def search_data_of(server: ServerInfo) -> list[bytes]:
     """Describes the search data that SCAN cannot read. Only Gossamer tells whether it has dictionaries."""
     found = [b"search index " + name for name in search_indexes_of(server)]
     if number_in(info_of(server, "modules"), "search_aux_types") > bool(found):

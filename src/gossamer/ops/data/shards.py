@@ -12,7 +12,7 @@ from gossamer.ops.common.client import Refused, Unreachable, key_count
 from gossamer.ops.common.discovery import (
     OTHER_SERVER,
     Connect,
-    Node,
+    DiscoveredNode,
     Shard,
     System,
     discover,
@@ -46,19 +46,19 @@ def check_coverage(system: System) -> None:
 def data_shards(system: System) -> list[Shard]:
     """The shards that may hold keys. A primary without slots does while it imports its first one."""
 
-    def is_member(node: Node) -> bool:
+    def is_member(node: DiscoveredNode) -> bool:
         return node.role == "primary" and not node.is_failing() and not node.flags & {"handshake", "noaddr"}
 
     return [s for s in system.shards if system.kind != "cluster" or s.primary.slots or is_member(s.primary)]
 
 
-def candidates(shard: Shard) -> list[Node]:
+def candidates(shard: Shard) -> list[DiscoveredNode]:
     """The nodes that can give the snapshot. Replicas come first, to spare the primary."""
     attached = [node for node in shard.replicas if node.is_connected and not node.is_failing()]
     return [*attached, shard.primary]
 
 
-def info_if_reachable(node: Node, access: Access, connect: Connect) -> dict[str, str]:
+def info_if_reachable(node: DiscoveredNode, access: Access, connect: Connect) -> dict[str, str]:
     try:
         with connect(node.address, access) as connection:
             return info_of(connection)
@@ -71,7 +71,7 @@ def has_other_history(replica: dict[str, str], primary: dict[str, str]) -> bool:
     return bool(primary) and replica.get("master_replid") != primary.get("master_replid")
 
 
-def own_view(node: Node, access: Access, connect: Connect) -> list[Node]:
+def own_view(node: DiscoveredNode, access: Access, connect: Connect) -> list[DiscoveredNode]:
     """The nodes that a cluster node knows; none if it is down. Raises DataError if another server has its address."""
     try:
         with connect(node.address, access) as connection:
@@ -83,7 +83,7 @@ def own_view(node: Node, access: Access, connect: Connect) -> list[Node]:
     return view.nodes()
 
 
-def is_current(node: Node, primary: Node, access: Access, connect: Connect) -> bool:
+def is_current(node: DiscoveredNode, primary: DiscoveredNode, access: Access, connect: Connect) -> bool:
     """Whether a node has every write that its primary has now; waits a moment for that.
 
     If the primary is down, a replica that has not diverged is the best source there is.
@@ -122,7 +122,7 @@ class Layout:
                 self.ask(shard.primary)
         check_coverage(self.system)
 
-    def ask(self, node: Node) -> None:
+    def ask(self, node: DiscoveredNode) -> None:
         for own in own_view(node, self.target.access, self.connect):
             if own.node_id == node.node_id and own.role == "primary":
                 node.slots, node.migrating, node.importing = own.slots, own.migrating, own.importing

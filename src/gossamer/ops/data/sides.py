@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from gossamer.ops.common.client import Connection, Refused
-from gossamer.ops.common.discovery import Connect, Node, Shard, discover
+from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, discover
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.data.dataset import (
     MARKER,
@@ -78,7 +78,7 @@ def live_side(
     layout.shards = [Shard(each.primary) for each in layout.shards]
     is_pinned = pins_replica and layout.system.kind in ("single", "replication") and len(target.seeds) == 1
     if is_pinned:
-        layout.shards = [Shard(Node(target.seeds[0]))]
+        layout.shards = [Shard(DiscoveredNode(target.seeds[0]))]
     if shard is not None:
         is_pinned, connect = True, partial(connect_readonly, connect)
         source.only_shard = Shard(replace(shard.primary, address=target.seeds[0], role="replica"))

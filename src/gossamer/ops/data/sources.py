@@ -69,7 +69,7 @@ class NothingThere(SourceError):
     """The place could be examined, and has no snapshot."""
 
 
-class Stream:
+class SourceStream:
     """A snapshot that is being read. It is decompressed, and every failure is a SourceError.
 
     `taken_bytes` counts the stored (compressed) bytes that were read, out of `Source.size_bytes`.
@@ -116,7 +116,7 @@ class Stream:
     def close(self) -> None:
         self.raw.close()
 
-    def __enter__(self) -> Stream:
+    def __enter__(self) -> SourceStream:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -147,7 +147,7 @@ class Failures:
 class RawFile(io.RawIOBase):
     """The stored bytes as a file object, for the libraries that decompress them."""
 
-    def __init__(self, stream: Stream) -> None:
+    def __init__(self, stream: SourceStream) -> None:
         self.stream = stream
 
     def readable(self) -> bool:
@@ -188,12 +188,12 @@ class Source:
         self.sequel = ""  # describes later data that belongs to it, and is not read
         self.path = ""  # only for a local file, which other processes can read too
 
-    def open(self) -> Stream:
+    def open(self) -> SourceStream:
         """Begin to read the snapshot. Raises SourceError."""
         with Failures(self.name):
             raw = self.opener()
         try:
-            return Stream(self.name, raw)
+            return SourceStream(self.name, raw)
         except BaseException:
             raw.close()
             raise

@@ -54,7 +54,7 @@ class DataSet:
 
 
 @dataclass
-class Options:
+class CheckAofOptions:
     fix: bool = False
     until_s: int = -1  # --truncate-to-timestamp
     yes: bool = False
@@ -145,7 +145,7 @@ def unlisted_files(manifest_path: str, manifest: Manifest) -> list[str]:
 
 def check(
     path: str,
-    options: Options,
+    options: CheckAofOptions,
     progress: Progress,
     print_line: Callable[[str], None],
     ask: Callable[[str], str],
@@ -337,7 +337,7 @@ def reason_not_to_fix(data_set: DataSet, faulty: list[Member]) -> str:
 def fix(
     data_set: DataSet,
     faulty: list[Member],
-    options: Options,
+    options: CheckAofOptions,
     print_line: Callable[[str], None],
     ask: Callable[[str], str],
 ) -> bool:
@@ -355,7 +355,7 @@ def fix(
 
 
 def truncate_to_timestamp(
-    data_set: DataSet, options: Options, print_line: Callable[[str], None], ask: Callable[[str], str]
+    data_set: DataSet, options: CheckAofOptions, print_line: Callable[[str], None], ask: Callable[[str], str]
 ) -> bool:
     """Cut off what was written after a time: only in the last file, and only if there is no damage before."""
     for member in data_set.members:
@@ -398,7 +398,7 @@ def agree_and_cut(
     data_set: DataSet,
     member: Member,
     request: CutRequest,
-    options: Options,
+    options: CheckAofOptions,
     print_line: Callable[[str], None],
     ask: Callable[[str], str],
 ) -> bool:
@@ -427,7 +427,7 @@ def agree_and_cut(
 # -- the command --------------------------------------------------------------------------------------------
 
 
-def run(path: str, options: Options, show_progress: bool | None = None) -> int:
+def run(path: str, options: CheckAofOptions, show_progress: bool | None = None) -> int:
     """Returns 0 if the data set is sound or was repaired, 1 otherwise."""
     try:
         return 0 if check(path, options, Progress(sys.stderr, show_progress), print_line, ask) else 1

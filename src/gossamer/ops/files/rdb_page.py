@@ -13,7 +13,7 @@ import json
 from importlib.resources import files
 from typing import Any, Final
 
-from gossamer.ops.files.rdb_report import MEMORY, Node, Report, report_object, row_object, time_text
+from gossamer.ops.files.rdb_report import MEMORY, PrefixNode, Report, report_object, row_object, time_text
 
 NODES_BELOW_MAX: Final = 199  # with the remainder, as many tiles as the page draws
 DEEPEST: Final = 12
@@ -23,13 +23,13 @@ SCRIPT_BEGIN: Final = "<script>"
 SCRIPT_END: Final = "</script>"
 
 
-def node_object(node: Node, depth: int = 0) -> dict[str, Any]:
+def node_object(node: PrefixNode, depth: int = 0) -> dict[str, Any]:
     """A prefix and the prefixes below it; if there are very many, only the largest.
 
     One more entry stands for all other keys, so that the tiles add up to their parent.
     """
     below = node.sorted()[:NODES_BELOW_MAX] if depth < DEEPEST else []
-    rest = Node(
+    rest = PrefixNode(
         f"{node.name} (other keys)".lstrip() if depth or len(below) < len(node.below) else "(no prefix)"
     )
     rest.row = [total - sum(each.row[at] for each in below) for at, total in enumerate(node.row)]

@@ -33,14 +33,14 @@ Row = list[int]
 
 
 @dataclass
-class Node:
+class PrefixNode:
     """A prefix, and the longer prefixes that begin with it. `row` is the total of all of them."""
 
     name: str
     row: Row = field(default_factory=lambda: [0, 0, 0, 0])
-    below: dict[str, Node] = field(default_factory=dict)
+    below: dict[str, PrefixNode] = field(default_factory=dict)
 
-    def sorted(self) -> list[Node]:
+    def sorted(self) -> list[PrefixNode]:
         return sorted(self.below.values(), key=lambda node: (-node.row[MEMORY], node.name))
 
 
@@ -112,15 +112,15 @@ class Report:
         slots += sum(table_slots(row[EXPIRING]) for row in self.tables.values() if row[EXPIRING])
         return self.total[MEMORY] + self.unseen_bytes + slots * POINTER_BYTES
 
-    def tree(self) -> Node:
+    def tree(self) -> PrefixNode:
         """The prefixes as a tree: each one is below the prefix that it extends."""
-        root = Node("")
+        root = PrefixNode("")
         for prefix, row in self.rows["prefixes"].items():
             node = root
             node.row = [a + b for a, b in zip(node.row, row, strict=True)]
             for part in parts_of(prefix, self.classes):
                 name = node.name + utf8_of(part)
-                node = node.below.setdefault(name, Node(name))
+                node = node.below.setdefault(name, PrefixNode(name))
                 node.row = [a + b for a, b in zip(node.row, row, strict=True)]
         return root
 
@@ -168,7 +168,7 @@ def short(key: bytes) -> str:
     return text if len(text) <= KEY_CHARACTERS else text[: KEY_CHARACTERS - 3] + "..."
 
 
-def tree_rows(node: Node, whole: int, limit: int, depth: int = 0) -> Iterator[list[str]]:
+def tree_rows(node: PrefixNode, whole: int, limit: int, depth: int = 0) -> Iterator[list[str]]:
     """The prefixes with most memory, each below its parent."""
     shown = [each for each in node.sorted() if each.row[MEMORY] >= LEAST_SHARE * whole][:limit]
     for each in shown:

@@ -15,7 +15,15 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from gossamer.ops.common.client import Unreachable
-from gossamer.ops.common.discovery import Node, Shard, System, parse_nodes, primary_in, replicas_in, shards_of
+from gossamer.ops.common.discovery import (
+    DiscoveredNode,
+    Shard,
+    System,
+    parse_nodes,
+    primary_in,
+    replicas_in,
+    shards_of,
+)
 from gossamer.ops.common.targets import Access, Address, Target
 from gossamer.ops.monitor.samples import PRIMARY, REPLICA, SENTINEL, NodeSample, SystemSample
 
@@ -66,10 +74,10 @@ class FollowedSystem:
         """Accept the servers that the user named, and look for no others."""
         self.kind = "single"
         self.follows = False
-        self.shards = [Shard(Node(seed)) for seed in seeds]
+        self.shards = [Shard(DiscoveredNode(seed)) for seed in seeds]
         self.number_shards()
 
-    def nodes(self) -> list[Node]:
+    def nodes(self) -> list[DiscoveredNode]:
         return [node for shard in self.shards for node in shard.nodes()]
 
     def addresses(self) -> list[Address]:
@@ -115,7 +123,7 @@ class FollowedSystem:
             for other in [address] * bool(fields) + related(fields):
                 other = self.aliases.get(other, other)
                 self.last_spoken_of[other] = now
-                nodes.setdefault(other, Node(other, REPLICA))
+                nodes.setdefault(other, DiscoveredNode(other, REPLICA))
         for address in list(nodes):
             if now - self.last_spoken_of.setdefault(address, now) > FORGET_S:
                 del nodes[address]
@@ -180,12 +188,12 @@ class FollowedSystem:
         return SystemSample(self.name, self.kind, len(system.uncovered_slots()))
 
 
-def is_present(node: Node) -> bool:
+def is_present(node: DiscoveredNode) -> bool:
     """Whether a node from CLUSTER NODES can be asked at its address."""
     return node.address.port != 0 and not node.flags & ABSENT
 
 
-def key_of(node: Node) -> str:
+def key_of(node: DiscoveredNode) -> str:
     return node.node_id or str(node.address)
 
 

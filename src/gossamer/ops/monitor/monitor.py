@@ -56,7 +56,7 @@ def connect_leniently(address: Address, access: Access) -> Connection:
     return Connection(address, access.without_login(), CONNECT_TIMEOUT_S)
 
 
-class Link:
+class MonitorLink:
     """The connection to one server, or the attempt to make one."""
 
     def __init__(self, access: Access) -> None:
@@ -112,7 +112,7 @@ class Pending:
     """The requests to one server, and the replies that have arrived."""
 
     address: Address
-    link: Link
+    link: MonitorLink
     requests: list[tuple[Word, ...]]
     replies: list[Reply]
     began: float
@@ -133,7 +133,7 @@ class Monitor:
         self.asks_commands = False  # also ask for calls and times of every command
         self.asks_slow_log = False
         self.request_lock = threading.Lock()  # a round must not see half a batch of key sampling
-        self.links: dict[Address, Link] = {}
+        self.links: dict[Address, MonitorLink] = {}
         self.pool = ThreadPoolExecutor(THREADS, "connect")
         self.searches: dict[str, Future[System]] = {}
         self.systems: list[FollowedSystem] = []
@@ -206,7 +206,7 @@ class Monitor:
         for address, access in wanted.items():
             link = self.links.get(address)
             if link is None:
-                link = self.links[address] = Link(access)
+                link = self.links[address] = MonitorLink(access)
             link.settle(now)
             if link.needs_connection() and link.attempt is None and now >= link.retry_at:
                 link.attempt = self.pool.submit(self.connect, address, access)

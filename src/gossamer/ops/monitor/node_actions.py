@@ -15,7 +15,7 @@ from typing import Final
 
 from gossamer.ops.admin.doctor import examine, gather
 from gossamer.ops.admin.failover import FailoverRequest, run_failover
-from gossamer.ops.cluster.session import Options, Session, Stop
+from gossamer.ops.cluster.session import ClusterOptions, ClusterSession, Stop
 from gossamer.ops.common.client import Connection, Refused, Unreachable, text_of
 from gossamer.ops.common.console import printable
 from gossamer.ops.common.discovery import SeveralPrimaries
@@ -89,7 +89,9 @@ def fail_over(monitor: Monitor, sample: Sample, address: str) -> str:
     output = io.StringIO()
     try:
         run_failover(
-            Session(Options(yes=True, dry_run=is_dry_run()), output=output), target, FailoverRequest(place)
+            ClusterSession(ClusterOptions(yes=True, dry_run=is_dry_run()), output=output),
+            target,
+            FailoverRequest(place),
         )
     except (Stop, Unreachable, Refused) as error:
         raise ActionError(printable(str(error) or f"{address} does not answer")) from None

@@ -38,7 +38,7 @@ SEVERITY_COLOURS: Final = {"critical": "31;1", "warning": "33;1", "notice": "36"
 
 
 @dataclass
-class Options:
+class StatOptions:
     """The options from the command line."""
 
     targets: list[Target]
@@ -61,7 +61,7 @@ class Options:
     )  # other outputs, which start before the first sample
 
 
-def open_feed(options: Options, stack: ExitStack) -> tuple[Feed, Monitor | None]:
+def open_feed(options: StatOptions, stack: ExitStack) -> tuple[Feed, Monitor | None]:
     """Open the feed that the options describe. The stack closes everything at the end."""
     stopped = threading.Event()
     if options.replay is not None:
@@ -100,7 +100,7 @@ def guarded(tool: Callable[[], int]) -> int:
     return 1
 
 
-def run(options: Options) -> int:
+def run(options: StatOptions) -> int:
     """Print lines until the count is reached, or until Ctrl-C."""
     with ExitStack() as stack:
         feed, monitor = open_feed(options, stack)
@@ -139,7 +139,7 @@ class CsvPrinter:
 class LinePrinter:
     """Lines for people: first the servers, then a line of totals for each reading, and new alerts."""
 
-    def __init__(self, stream: TextIO, options: Options) -> None:
+    def __init__(self, stream: TextIO, options: StatOptions) -> None:
         self.stream = stream
         self.names = VERBOSE_COLUMNS if options.verbose else COLUMNS
         self.rule = "-" if options.style == "ascii" else "─"

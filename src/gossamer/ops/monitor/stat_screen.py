@@ -40,7 +40,7 @@ from gossamer.ops.monitor.readings import KeyRow, Reading
 from gossamer.ops.monitor.recording import RecordingError
 from gossamer.ops.monitor.rows import Number, Row
 from gossamer.ops.monitor.samples import Sample
-from gossamer.ops.monitor.stat import Options, open_feed, short
+from gossamer.ops.monitor.stat import StatOptions, open_feed, short
 
 ALERTS_SHOWN: Final = 5
 CHART_POINTS: Final = 120
@@ -206,7 +206,7 @@ class StatScreen(App[None]):
         Binding("q", "quit", "Quit"),
     ]
 
-    def __init__(self, options: Options, allows_actions: bool, shell: list[str]) -> None:
+    def __init__(self, options: StatOptions, allows_actions: bool, shell: list[str]) -> None:
         super().__init__()
         self.options = options
         self.allows_actions = allows_actions
@@ -508,7 +508,7 @@ def cell_text(value: str) -> Text:
     return Text(value, COLOURS.get(value, ""))
 
 
-def run(options: Options, allows_actions: bool, shell: list[str]) -> int:
+def run(options: StatOptions, allows_actions: bool, shell: list[str]) -> int:
     """Show the screen until the user leaves it."""
     if options.replay is not None:
         options.speed = options.speed or 1.0

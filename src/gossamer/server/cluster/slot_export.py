@@ -22,7 +22,7 @@ from mypy_extensions import i64
 from gossamer.base.crc16 import key_slot
 from gossamer.base.errors import ProtocolError
 from gossamer.base.outgoing import OutgoingHandler
-from gossamer.cluster.migration.job import ExportLink, ExportLinks, Job
+from gossamer.cluster.migration.job import ExportLink, ExportLinks, MigrationJob
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.routing import Router
 from gossamer.commands.key_positions import find_keys
@@ -65,13 +65,13 @@ class SystemExportLinks(ExportLinks):
         self.sent_bytes: i64 = 0
         self.exports: list[SlotExport] = []
 
-    def open(self, job: Job, target: Node) -> ExportLink:
+    def open(self, job: MigrationJob, target: Node) -> ExportLink:
         export = SlotExport(self, job)
         self.exports.append(export)
         export.begin(target)
         return SystemExportLink(export)
 
-    def request_export(self, job: Job, source: Node) -> None:
+    def request_export(self, job: MigrationJob, source: Node) -> None:
         def refused(reason: str) -> None:
             self.router.slot_jobs.fail(
                 job, b"The source does not run CLUSTER MIGRATESLOTS: " + reason.encode()
@@ -121,9 +121,9 @@ class ExportFeed(WriteFeed):
 class SlotExport(OutgoingHandler):
     """Sends the slots of one job."""
 
-    def __init__(self, links: SystemExportLinks, job: Job) -> None:
+    def __init__(self, links: SystemExportLinks, job: MigrationJob) -> None:
         self.links: SystemExportLinks = links
-        self.job: Job = job
+        self.job: MigrationJob = job
         self.connection: OutgoingConnection = OutgoingConnection(links.loop, self)
         self.received: bytes = b""
         self.answers_due: i64 = 1
