@@ -7,8 +7,8 @@ from gossamer.base.compat import REDIS_88, VALKEY_91
 from gossamer.base.crc16 import key_slot
 from gossamer.base.limits import POLICY_RANDOM
 from gossamer.config.config import Config
-from gossamer.engine.config_commands import connect_config
-from gossamer.engine.pausing import BY_FAILOVER
+from gossamer.engine.clients.pausing import BY_FAILOVER
+from gossamer.engine.commands.config import connect_config
 from gossamer.keyspace.eviction import Evictor
 from gossamer.keyspace.expiry import ExpireCycle
 from support.engines import EngineClient, new_engine

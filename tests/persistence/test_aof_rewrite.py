@@ -9,7 +9,7 @@ from gossamer.base.limits import Limits
 from gossamer.base.rng import Random64
 from gossamer.config.config import Config, SetError
 from gossamer.engine.client import Client
-from gossamer.engine.config_commands import EngineSettings
+from gossamer.engine.commands.config import EngineSettings
 from gossamer.engine.debug.digest import keyspace_digest
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import EngineHooks

@@ -17,8 +17,8 @@ import gossamer
 import gossamer.fakeredis as fakeredis
 from gossamer.engine.engine import Engine
 from gossamer.fakeredis import aioredis
-from gossamer.testing import spares
-from gossamer.testing.world import WORLDS
+from gossamer.testing.fakes import server_pool
+from gossamer.testing.runtime.world import WORLDS
 
 
 def test_clients_share_a_server_or_have_their_own() -> None:
@@ -254,10 +254,10 @@ def test_no_socket_path_is_no_address() -> None:
 
 def test_a_reused_server_starts_at_the_present_time() -> None:
     gc.collect()
-    spare = spares.Reusable("redis:7.2")
+    spare = server_pool.Reusable("redis:7.2")
     spare.server.clock.shift(86400)  # stands for a day of real time
     spare.give_back()
-    assert spares.acquire("redis:7.2") is spare
+    assert server_pool.acquire("redis:7.2") is spare
     with spare.server as server:
         assert b"uptime_in_days:0" in server.execute("INFO")
         assert server.execute("LASTSAVE") == pytest.approx(server.clock.time(), abs=3600)

@@ -10,10 +10,10 @@ import pytest
 import redis
 
 import gossamer
-import gossamer.testing.connections
 import gossamer.testing.mocking
-import gossamer.testing.outside
+import gossamer.testing.process.external
 import gossamer.testing.server  # a run within this process must not load them anew
+import gossamer.testing.transport.connections
 
 pytest_plugins = ["pytester"]
 

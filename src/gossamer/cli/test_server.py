@@ -15,6 +15,6 @@ def test_server(words: list[str]) -> int:
     if words and words[0] in ("-h", "--help"):
         print(HELP)
         return 0
-    from gossamer.testing.own_process import run_test_server
+    from gossamer.testing.process.child import run_test_server
 
     return run_test_server(words)

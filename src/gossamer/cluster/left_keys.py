@@ -13,7 +13,7 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import key_slot
 from gossamer.cluster.core import Core
-from gossamer.engine.effects import Effects
+from gossamer.engine.dispatch.effects import Effects
 from gossamer.engine.interfaces import WriteFeed
 
 SLOTS_A_TICK: Final = 16  # to look at one can mean to walk thousands of keys

@@ -195,8 +195,8 @@ class Client(Session):
         self.close_after_reply: bool = False
         self.closed: bool = False
         self.no_evict: bool = False
-        self.accounted_bytes: i64 = 0  # against maxmemory-clients; client_memory.py's
-        self.held_bytes: i64 = 0  # in `used_memory`; client_memory.py's
+        self.accounted_bytes: i64 = 0  # against maxmemory-clients; engine/clients/eviction.py's
+        self.held_bytes: i64 = 0  # in `used_memory`; engine/clients/eviction.py's
         self.is_dropped: bool = False  # over a limit: its connection closes without sending what is buffered
         self.last_write: i64 = 0  # what was fed to the append only file ended here then
         self.is_replica: bool = False  # it has asked for the stream of writes

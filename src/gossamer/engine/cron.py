@@ -12,7 +12,7 @@ from gossamer.base.errors import ServerEnds
 from gossamer.base.event_log import EventLog
 from gossamer.config.config import Config
 from gossamer.engine.client import Client
-from gossamer.engine.client_text import closing_text
+from gossamer.engine.clients.listing import closing_text
 from gossamer.engine.engine import Engine
 from gossamer.engine.memory import MemoryAccount
 from gossamer.engine.observation.hot_key_commands import stop_hot_keys_if_due

@@ -4,7 +4,8 @@ Owns the parts of a server and the path of a request through them:
 
     begin_iteration()    the clock is read
     execute()            lookup.py finds the command, admission.py says whether it may run now, calls.py runs it,
-                         waiting.py keeps it where it waits, and serves those who waited for what it changed
+                         engine/clients/blocking.py keeps it where it waits, and serves those who waited for what it
+                         changed
     end_iteration()      those go on whose wait is over; what must be durable is; the replies leave
 
 What it needs from above comes through backends (interfaces.py, and the ClientTransport of each client).
@@ -27,9 +28,6 @@ from gossamer.commands.table import READONLY, Command
 from gossamer.config.config import Config
 from gossamer.engine.access.enforcing import act_as_default
 from gossamer.engine.access.users import Acl
-from gossamer.engine.acknowledgements import Acknowledgements
-from gossamer.engine.admission import IGNORED, PAUSED, QUEUED, Admission, for_command, unknown_command
-from gossamer.engine.calls import Calls
 from gossamer.engine.client import (
     CLIENT_LARGE_REQUEST,
     CLIENT_MULTI,
@@ -41,20 +39,33 @@ from gossamer.engine.client import (
     LoopState,
     is_blocked,
 )
-from gossamer.engine.client_memory import ClientMemory, request_bytes
+from gossamer.engine.clients.acknowledgements import Acknowledgements
+from gossamer.engine.clients.blocking import Blocking
+from gossamer.engine.clients.eviction import ClientMemory, request_bytes
+from gossamer.engine.clients.pausing import BY_FAILOVER, Pausing
+from gossamer.engine.clients.pubsub import PubSub
+from gossamer.engine.clients.tracking import Tracking
+from gossamer.engine.clients.watches import Watches
 from gossamer.engine.debug.settings import DebugSettings
-from gossamer.engine.effects import Effects
+from gossamer.engine.dispatch.admission import (
+    IGNORED,
+    PAUSED,
+    QUEUED,
+    Admission,
+    for_command,
+    unknown_command,
+)
+from gossamer.engine.dispatch.calls import Calls
+from gossamer.engine.dispatch.effects import Effects
+from gossamer.engine.dispatch.lookup import CommandTable
+from gossamer.engine.dispatch.replica_clients import drop_reply
+from gossamer.engine.dispatch.request_flags import request_flags
 from gossamer.engine.interfaces import Backends
 from gossamer.engine.keyspace_events import KeyspaceEvents
-from gossamer.engine.lookup import CommandTable
 from gossamer.engine.observation.command_log import wire_bytes
 from gossamer.engine.observation.key_sizes import KeySizes
 from gossamer.engine.observation.logs import Logs
 from gossamer.engine.observation.statistics import Statistics
-from gossamer.engine.pausing import BY_FAILOVER, Pausing
-from gossamer.engine.pubsub import PubSub
-from gossamer.engine.replica_clients import drop_reply
-from gossamer.engine.request_flags import request_flags
 from gossamer.engine.scripts.functions import Functions
 from gossamer.engine.scripts.scripting import Scripts
 from gossamer.engine.server_flags import (
@@ -65,10 +76,7 @@ from gossamer.engine.server_flags import (
     SERVER_NO_TOUCH,
     ServerFlags,
 )
-from gossamer.engine.tracking import Tracking
-from gossamer.engine.waiting import Blocking
 from gossamer.engine.waiting_rooms import BlockedKeys
-from gossamer.engine.watches import Watches
 from gossamer.keyspace.events import KeyspaceListener
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.own_expiry import OwnExpiringKeys

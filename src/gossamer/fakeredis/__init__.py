@@ -17,9 +17,9 @@ import redis.retry
 from gossamer import __version__ as __version__
 from gossamer.fakeredis import aioredis as aioredis
 from gossamer.fakeredis.aioredis import FakeAsyncRedis, FakeAsyncRedisConnection
-from gossamer.testing.fake_clients import FakeClient, FakeSyncConnection
-from gossamer.testing.fake_server import FakeServer
-from gossamer.testing.fake_tcp import TcpFakeServer
+from gossamer.testing.fakes.clients import FakeClient, FakeSyncConnection
+from gossamer.testing.fakes.server import FakeServer
+from gossamer.testing.fakes.tcp import TcpFakeServer
 
 
 class FakeRedisConnection(FakeSyncConnection, redis.connection.Connection):
@@ -64,6 +64,6 @@ except ImportError:
     pass
 else:
     del _valkey
-    from gossamer.testing.fake_valkey import FakeAsyncValkey, FakeStrictValkey, FakeValkey
+    from gossamer.testing.fakes.valkey_clients import FakeAsyncValkey, FakeStrictValkey, FakeValkey
 
     __all__ += ["FakeAsyncValkey", "FakeStrictValkey", "FakeValkey"]

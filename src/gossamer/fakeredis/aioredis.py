@@ -4,12 +4,12 @@ import redis.asyncio.client
 import redis.asyncio.connection
 import redis.asyncio.retry
 
-from gossamer.testing.fake_clients import FakeAsyncConnectionBase as FakeBaseAsyncConnection
-from gossamer.testing.fake_clients import FakeClient
-from gossamer.testing.fake_server import FakeServer
-from gossamer.testing.sockets import ClientReader as FakeReader
-from gossamer.testing.sockets import ClientSocket as AsyncFakeSocket
-from gossamer.testing.sockets import ClientWriter as FakeWriter
+from gossamer.testing.fakes.clients import FakeAsyncConnectionBase as FakeBaseAsyncConnection
+from gossamer.testing.fakes.clients import FakeClient
+from gossamer.testing.fakes.server import FakeServer
+from gossamer.testing.transport.sockets import ClientReader as FakeReader
+from gossamer.testing.transport.sockets import ClientSocket as AsyncFakeSocket
+from gossamer.testing.transport.sockets import ClientWriter as FakeWriter
 
 
 class FakeAsyncRedisConnection(FakeBaseAsyncConnection, redis.asyncio.connection.Connection):

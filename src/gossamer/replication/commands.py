@@ -9,7 +9,7 @@ from gossamer.base.numbers import is_int64, to_int64
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.table import Command
 from gossamer.datatypes.back_lengths import form_of_release
-from gossamer.engine.client_text import client_line
+from gossamer.engine.clients.listing import client_line
 from gossamer.engine.engine import Caller
 from gossamer.engine.replication_door import NO_REPLICATION
 from gossamer.replication.failover import NOTHING

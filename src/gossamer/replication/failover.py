@@ -16,7 +16,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
-from gossamer.engine.pausing import BY_FAILOVER
+from gossamer.engine.clients.pausing import BY_FAILOVER
 from gossamer.replication.primary_link import PrimaryLink
 from gossamer.replication.replica import Replica
 from gossamer.replication.replicas import Replicas

@@ -18,9 +18,9 @@ from gossamer.base.event_log import EventLog
 from gossamer.commands.table import Command
 from gossamer.config.config import bounded
 from gossamer.engine.client import CLIENT_REPLY_SUPPRESSED, Client
+from gossamer.engine.clients.pausing import BY_MIGRATION
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import InfoFields
-from gossamer.engine.pausing import BY_MIGRATION
 from gossamer.engine.replication_door import ReplicationBackend
 from gossamer.engine.server_flags import SERVER_TOO_FEW_REPLICAS
 from gossamer.replication.capabilities import Capabilities, explanation

@@ -13,7 +13,7 @@ from mypy_extensions import i64
 
 from gossamer.base.event_log import EventLog
 from gossamer.config.config import REPLICA
-from gossamer.engine.client_text import closing_text
+from gossamer.engine.clients.listing import closing_text
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import InfoFields
 from gossamer.engine.server_flags import SERVER_ASYNC_LOADING, SERVER_LOADING

@@ -20,9 +20,9 @@ from mypy_extensions import i64
 from gossamer.base.copies import BEHIND, CONTINUES, UNRELATED, Copy, objection, relation
 from gossamer.base.errors import CommandError
 from gossamer.base.event_log import EventLog
+from gossamer.engine.clients.pausing import BY_SAFE_START
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import InfoFields
-from gossamer.engine.pausing import BY_SAFE_START
 from gossamer.engine.server_flags import GATE_OUTDATED, SERVER_GUARDED, SERVER_LOADING
 from gossamer.replication.history import REASSIGNED, History, decode, encode, sync_objection
 from gossamer.replication.position import OFFSET_MAX, is_replication_id

@@ -15,9 +15,9 @@ from mypy_extensions import i64
 from gossamer.base.event_log import EventLog
 from gossamer.config.config import Config
 from gossamer.engine.client import Client
+from gossamer.engine.clients.pausing import BY_SHUTDOWN
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import InfoFields
-from gossamer.engine.pausing import BY_SHUTDOWN
 from gossamer.persistence.persistence import Persistence
 from gossamer.replication.replica import ONLINE, STATE_NAMES, Replica
 from gossamer.replication.replicas import Replicas

@@ -9,7 +9,7 @@ from gossamer.base.limits import Limits
 from gossamer.base.rng import Random64
 from gossamer.config.config import Config
 from gossamer.engine.access.managing import start_users
-from gossamer.engine.config_commands import EngineSettings, rename_commands
+from gossamer.engine.commands.config import EngineSettings, rename_commands
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import EngineHooks
 from gossamer.modules import catalog

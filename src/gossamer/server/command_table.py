@@ -34,18 +34,16 @@ from gossamer.commands import (
     zsets,
 )
 from gossamer.commands.table import Command
-from gossamer.engine import (
-    client_commands,
-    config_commands,
-    connection_commands,
-    migrate_commands,
-    module_commands,
-    pubsub_commands,
-    server_commands,
-    transactions,
-    wait_commands,
-)
 from gossamer.engine.access import commands as acl_commands
+from gossamer.engine.commands import client as client_commands
+from gossamer.engine.commands import config as config_commands
+from gossamer.engine.commands import connection as connection_commands
+from gossamer.engine.commands import migrate as migrate_commands
+from gossamer.engine.commands import module as module_commands
+from gossamer.engine.commands import pubsub as pubsub_commands
+from gossamer.engine.commands import server as server_commands
+from gossamer.engine.commands import transactions
+from gossamer.engine.commands import wait as wait_commands
 from gossamer.engine.debug import commands as debug_commands
 from gossamer.engine.observation import (
     command_commands,

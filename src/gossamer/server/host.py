@@ -1,7 +1,7 @@
 """What a server may do to the process that it lives in, and how it reaches others from there.
 
 This Host is for a server that has a process of its own: limits, files, children and sockets are the system's. A server
-inside another program's process (testing/guest.py) gets another Host, and notices no difference.
+inside another program's process (testing/runtime/host.py) gets another Host, and notices no difference.
 """
 
 import os

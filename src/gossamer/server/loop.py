@@ -14,8 +14,8 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import ServerEnds
 from gossamer.engine.client import Client
+from gossamer.engine.dispatch.prefetching import prefetch_keys
 from gossamer.engine.engine import Engine
-from gossamer.engine.prefetching import prefetch_keys
 from gossamer.server.host import Host
 from gossamer.server.network.endpoint import ClientEndpoint, Endpoint
 from gossamer.server.network.poller import READ, Poller

@@ -17,7 +17,7 @@ from gossamer.config.config import Config, SentinelLines
 from gossamer.config.file import FileError, UnreadableFile, start
 from gossamer.config.ignored import warn_of_ignored
 from gossamer.engine.access.managing import UsersRefused
-from gossamer.engine.server_commands import may_shut_down_safely
+from gossamer.engine.commands.server import may_shut_down_safely
 from gossamer.server.config_backend import FileSystemBackend, embedded_directory
 from gossamer.server.host import Host
 from gossamer.server.log import Log

@@ -16,7 +16,7 @@ from gossamer.base.rng import Random64
 from gossamer.config.config import Config
 from gossamer.config.file import rewrite
 from gossamer.engine.client import Client
-from gossamer.engine.client_text import closing_text
+from gossamer.engine.clients.listing import closing_text
 from gossamer.engine.cron import Cron
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import EngineHooks

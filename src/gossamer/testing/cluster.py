@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any, Self
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.replication.primary_link import CONNECTED
 from gossamer.testing.directives import Value
+from gossamer.testing.runtime.world import LOCAL
 from gossamer.testing.server import Node
 from gossamer.testing.topology import Topology
-from gossamer.testing.world import LOCAL
 
 if TYPE_CHECKING:
     import redis
@@ -174,7 +174,7 @@ class Cluster(Topology):
         """A redis.RedisCluster without a socket."""
         import redis.cluster
 
-        from gossamer.testing.connections import SyncInProcess, bound_class
+        from gossamer.testing.transport.connections import SyncInProcess, bound_class
 
         make: Any = redis.cluster.ClusterNode
         startup = [make(LOCAL, node.port) for node in self.nodes if node.is_running]
@@ -190,7 +190,7 @@ class Cluster(Topology):
         """A redis.asyncio.RedisCluster without a socket."""
         import redis.asyncio.cluster
 
-        from gossamer.testing.connections import AsyncInProcess, bound_class
+        from gossamer.testing.transport.connections import AsyncInProcess, bound_class
 
         make: Any = redis.asyncio.cluster.ClusterNode
         connection_class = bound_class(AsyncInProcess, redis.asyncio.connection.Connection, self.connect)

@@ -13,8 +13,8 @@ from urllib.parse import quote
 from gossamer.config.config import compat_named
 from gossamer.config.keywords import lines_of, spelled
 from gossamer.server.embedded_directory import EmbeddedDirectory, has_aof, import_snapshot
-from gossamer.testing.certificates import CA_FILE, is_certificate, tls_lines
-from gossamer.testing.guest import Directory
+from gossamer.testing.runtime.host import Directory
+from gossamer.testing.transport.certificates import CA_FILE, is_certificate, tls_lines
 
 Word = str | bytes | int | float | os.PathLike[str]  # a bool is an int
 Value = Word | Iterable[object] | None

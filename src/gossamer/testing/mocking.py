@@ -13,7 +13,8 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import Any
 
-from gossamer.testing.connections import (
+from gossamer.testing.runtime.migration_targets import MOCKS
+from gossamer.testing.transport.connections import (
     Connect,
     InProcess,
     address_of,
@@ -21,8 +22,7 @@ from gossamer.testing.connections import (
     open_socket,
     open_streams,
 )
-from gossamer.testing.neighbours import MOCKS
-from gossamer.testing.sockets import ClientSocket
+from gossamer.testing.transport.sockets import ClientSocket
 
 ESCAPES = "{} opens its own socket, which the mock cannot replace: import the class before the mock begins"
 replaced: list[tuple[type, str, Any]] = []  # class, name and original of each patched method

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     import redis.asyncio
 
     from gossamer.testing.cluster import Cluster
-    from gossamer.testing.outside import ExternalServer
+    from gossamer.testing.process.external import ExternalServer
     from gossamer.testing.sentinels import SentinelGroup
     from gossamer.testing.server import Server
 
@@ -57,7 +57,7 @@ class Session:
         """The server that all tests share. It starts with the first test that needs it."""
         if self.server is None:
             if self.url:
-                from gossamer.testing.outside import ExternalServer
+                from gossamer.testing.process.external import ExternalServer
 
                 self.server = ExternalServer(self.url).start()  # one that is refused must never be reset
             else:

@@ -11,10 +11,10 @@ from gossamer.resp.reply_reader import ErrorReply
 from gossamer.sentinel.config import SentinelConfig
 from gossamer.sentinel.instances import SentinelState
 from gossamer.server.sentinel.server import SentinelServer
-from gossamer.testing.guest import Directory, InProcessConfigBackend
+from gossamer.testing.runtime.host import Directory, InProcessConfigBackend
+from gossamer.testing.runtime.world import LOCAL, DataMember, Member, World
 from gossamer.testing.server import Node
 from gossamer.testing.topology import Topology
-from gossamer.testing.world import LOCAL, DataMember, Member, World
 
 if TYPE_CHECKING:
     import redis
@@ -188,7 +188,7 @@ class SentinelGroup(Topology):
         """A redis.sentinel.Sentinel that knows all Sentinels. Its connections need no socket."""
         import redis.sentinel
 
-        from gossamer.testing.connections import SyncInProcess
+        from gossamer.testing.transport.connections import SyncInProcess
 
         manager: redis.sentinel.Sentinel = self.new_manager(
             redis.sentinel, SyncInProcess, Node.client, options
@@ -199,13 +199,13 @@ class SentinelGroup(Topology):
         """The same for asyncio."""
         import redis.asyncio.sentinel as library
 
-        from gossamer.testing.connections import AsyncInProcess
+        from gossamer.testing.transport.connections import AsyncInProcess
 
         manager: library.Sentinel = self.new_manager(library, AsyncInProcess, Node.async_client, options)
         return manager
 
     def new_manager(self, library: Any, mixin: type, new_client: Any, options: dict[str, Any]) -> Any:
-        from gossamer.testing.connections import bound_class
+        from gossamer.testing.transport.connections import bound_class
 
         base = options.pop("connection_class", library.SentinelManagedConnection)
         manager = library.Sentinel([], connection_class=bound_class(mixin, base, self.connect), **options)

@@ -19,18 +19,18 @@ from gossamer.base.errors import CommandError
 from gossamer.config.config import SetError
 from gossamer.engine.scripts.debugger_backend import DebuggerBackend
 from gossamer.replication.primary_link import CONNECTED
-from gossamer.testing import handover
 from gossamer.testing.clock import TestClock
 from gossamer.testing.directives import NEED_A_PROCESS, OF_ONE_SERVER, Options, Value
 from gossamer.testing.faults import Fault, commands_named
-from gossamer.testing.forks import watch_forks
-from gossamer.testing.guest import Directory
-from gossamer.testing.history import History, busy_clients
-from gossamer.testing.neighbours import MOCKS, InProcessMigrationTargets
-from gossamer.testing.sockets import ClientSocket
+from gossamer.testing.runtime import handover
+from gossamer.testing.runtime.forks import watch_forks
+from gossamer.testing.runtime.history import History, busy_clients
+from gossamer.testing.runtime.host import Directory
+from gossamer.testing.runtime.migration_targets import MOCKS, InProcessMigrationTargets
+from gossamer.testing.runtime.state import Snapshot, capture, restore
+from gossamer.testing.runtime.world import LOCAL, DataMember, World
 from gossamer.testing.startable import Startable
-from gossamer.testing.state import Snapshot, capture, restore
-from gossamer.testing.world import LOCAL, DataMember, World
+from gossamer.testing.transport.sockets import ClientSocket
 
 if TYPE_CHECKING:
     import redis
@@ -51,7 +51,7 @@ class Server(Startable):
     def __new__(cls, *place: Any, process: bool = False, **options: Any) -> Self:
         """`process=True`: run the server in its own process."""
         if process and cls is Server:
-            subclass = import_module("gossamer.testing.process_server").ProcessServer
+            subclass = import_module("gossamer.testing.process.server").ProcessServer
             return cast(Self, super().__new__(subclass))
         return super().__new__(cls)
 
@@ -251,19 +251,19 @@ class Server(Startable):
 
     def client(self, **options: Any) -> redis.Redis:
         """A redis.Redis without a socket; `options` are redis-py's."""
-        from gossamer.testing.connections import new_client
+        from gossamer.testing.transport.connections import new_client
 
         return new_client(self.connect, self.wanted_port or 6379, options)
 
     def async_client(self, **options: Any) -> redis.asyncio.Redis:
         """A redis.asyncio.Redis without a socket."""
-        from gossamer.testing.connections import new_async_client
+        from gossamer.testing.transport.connections import new_async_client
 
         return new_async_client(self.connect, self.wanted_port or 6379, options)
 
     def close_async(self, client: redis.asyncio.Redis) -> None:
         """Close the connections of an async client when no event loop runs (any more)."""
-        from gossamer.testing.connections import close_async
+        from gossamer.testing.transport.connections import close_async
 
         close_async(client)
 

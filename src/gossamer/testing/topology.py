@@ -11,10 +11,10 @@ from typing import Any, Self, TypeVar
 
 from gossamer.testing.clock import TestClock
 from gossamer.testing.directives import OF_ONE_SERVER, Options
+from gossamer.testing.runtime.world import LOCAL, World
 from gossamer.testing.server import Node
-from gossamer.testing.sockets import ClientSocket
 from gossamer.testing.startable import Startable
-from gossamer.testing.world import LOCAL, World
+from gossamer.testing.transport.sockets import ClientSocket
 
 START_US = 1_700_000_000_000_000  # the start time of reproducible runs
 LIMIT_S = 120.0  # how long wait_for() waits at most, in the servers' time

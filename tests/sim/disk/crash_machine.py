@@ -32,7 +32,7 @@ from gossamer.base.processes import (
 from gossamer.base.rng import Random64
 from gossamer.config.config import Config, ConfigBackend
 from gossamer.engine.client import Client
-from gossamer.engine.config_commands import EngineSettings
+from gossamer.engine.commands.config import EngineSettings
 from gossamer.engine.debug.digest import keyspace_digest
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import EngineHooks

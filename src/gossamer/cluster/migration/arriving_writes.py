@@ -1,6 +1,6 @@
 """The requests that the source of an atomic migration sends to its target: whether they run, and how.
 
-They pass none of the flags of engine/admission.py. Must not know the steps of a migration (migration/jobs.py).
+They pass none of the flags of engine/dispatch/admission.py. Must not know the steps of a migration (migration/jobs.py).
 """
 
 from __future__ import annotations

@@ -55,8 +55,8 @@ from gossamer.cluster.migration.record import CONFIRMED, OFFERED, RELEASED
 from gossamer.cluster.nodes import Node, without
 from gossamer.cluster.wire import PING
 from gossamer.engine.client import REPLY_OFF, Client
+from gossamer.engine.clients.pausing import BY_MIGRATION
 from gossamer.engine.observation.command_log import wire_bytes
-from gossamer.engine.pausing import BY_MIGRATION
 from gossamer.resp.errors import quoted
 from gossamer.resp.writer import ReplyWriter
 

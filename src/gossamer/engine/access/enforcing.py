@@ -28,7 +28,7 @@ from gossamer.engine.access.users import (
     User,
 )
 from gossamer.engine.client import CLIENT_ACL_RESTRICTED, Client
-from gossamer.engine.client_text import client_line
+from gossamer.engine.clients.listing import client_line
 
 TOPLEVEL: Final = b"toplevel"
 IN_MULTI: Final = b"multi"

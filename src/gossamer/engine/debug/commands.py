@@ -22,8 +22,8 @@ from gossamer.engine.debug.structures import (
     debug_sdslen,
     debug_structsize,
 )
+from gossamer.engine.dispatch.protected import check_open
 from gossamer.engine.engine import Caller
-from gossamer.engine.protected import check_open
 from gossamer.keyspace.database import KEEP_EXPIRE
 from gossamer.resp.errors import quoted
 

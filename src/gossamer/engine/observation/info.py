@@ -12,6 +12,7 @@ from gossamer.engine.access.users import (
     DENIED_DATABASE,
     DENIED_KEY,
 )
+from gossamer.engine.clients.pausing import BY_FAILOVER, BY_SAFE_START, BY_SHUTDOWN
 from gossamer.engine.engine import Caller, Engine
 from gossamer.engine.interfaces import InfoFields
 from gossamer.engine.observation.info_fields import (
@@ -23,7 +24,6 @@ from gossamer.engine.observation.info_fields import (
     fields_of,
 )
 from gossamer.engine.observation.statistics import histogram_of, percentile_us
-from gossamer.engine.pausing import BY_FAILOVER, BY_SAFE_START, BY_SHUTDOWN
 
 ACTIVE_CLIENT_US: Final = 512_000
 SAFE_IN_INFO: Final = bytes.maketrans(b"#:\n\r", b"____")  # for words that scripts make up

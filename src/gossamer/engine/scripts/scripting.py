@@ -24,11 +24,11 @@ from gossamer.config.config import bounded
 from gossamer.config.settings import Settings
 from gossamer.engine.access.enforcing import refusal_in_script
 from gossamer.engine.access.users import Acl
-from gossamer.engine.calls import Calls
 from gossamer.engine.client import CLIENT_ACL_RESTRICTED, CLIENT_TRACKING, Client, LoopState
 from gossamer.engine.debug.settings import DebugSettings
+from gossamer.engine.dispatch.calls import Calls
+from gossamer.engine.dispatch.lookup import CommandTable
 from gossamer.engine.interfaces import Backends
-from gossamer.engine.lookup import CommandTable
 from gossamer.engine.scripts.lua import (
     FUNCTION_KILLED,
     KILLED,

@@ -24,9 +24,9 @@ from gossamer.cluster.nodes_file import file_text, open_slots_text, read_open_sl
 from gossamer.cluster.routing import Router
 from gossamer.cluster.wire import Message
 from gossamer.config.config import Config
+from gossamer.engine.clients.pausing import BY_FAILOVER
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import InfoFields, WriteFeed
-from gossamer.engine.pausing import BY_FAILOVER
 from gossamer.replication.primary_link import NO_PRIMARY, PrimaryLink
 from gossamer.server.cluster.bus import Bus, BusConnection
 from gossamer.server.cluster.file import FileOfNodes

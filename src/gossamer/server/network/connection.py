@@ -26,8 +26,8 @@ from gossamer.engine.client import (
     ClientTransport,
     is_blocked,
 )
+from gossamer.engine.dispatch.prefetching import prefetch_keys
 from gossamer.engine.engine import Engine
-from gossamer.engine.prefetching import prefetch_keys
 from gossamer.resp.parser import RequestParser
 from gossamer.resp.writer import LIMIT_STEP_BYTES
 from gossamer.server.loop import EARLY_FLUSH_BYTES, Loop

@@ -1,6 +1,6 @@
 """Connections for MIGRATE: one per target, kept for those that follow.
 
-Owns the sockets and how long they are kept. `engine/migrate_commands.py` sends and reads on them.
+Owns the sockets and how long they are kept. `engine/commands/migrate.py` sends and reads on them.
 
 Invariants: at most TARGETS_MAX are kept, none longer than IDLE_S after its last use; a call blocks the server, and
 returns or raises within the timeout that it was given.

@@ -15,7 +15,7 @@ from typing import Final
 
 from gossamer import __version__
 from gossamer.base import build
-from gossamer.engine.client_text import client_line
+from gossamer.engine.clients.listing import client_line
 from gossamer.engine.engine import Engine
 from gossamer.server.log import Log
 

@@ -8,9 +8,12 @@ from collections.abc import Callable
 from typing import Final, final
 
 from gossamer.commands.table import Command
-from gossamer.engine import client_commands, connection_commands, pubsub_commands, server_commands
 from gossamer.engine.access import commands as acl_commands
 from gossamer.engine.client import Client
+from gossamer.engine.commands import client as client_commands
+from gossamer.engine.commands import connection as connection_commands
+from gossamer.engine.commands import pubsub as pubsub_commands
+from gossamer.engine.commands import server as server_commands
 from gossamer.engine.engine import Engine
 from gossamer.engine.observation import command_commands
 from gossamer.engine.observation.info import section_lines

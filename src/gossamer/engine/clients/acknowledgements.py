@@ -1,0 +1,135 @@
+"""Clients that wait until their writes are durable (WAITAOF) or have reached replicas (WAIT), and their replies.
+
+Owns the clients that wait and the counting of acknowledgements. Must not know: what a file is; DurabilityBackend tells
+how far the append only file is, as a number that only grows.
+
+A command may also wait here for replicas before it runs (CLUSTER SETSLOT). `hold` remembers it; once enough replicas
+have it, its client is `confirmed` and it runs.
+
+Invariants: `Client.last_write` is the position behind the client's last write in what was fed to the append only
+file. A client in `waiting` waits in WAIT or WAITAOF or is held, or its wait has ended since pop_served() last ran.
+"""
+
+from __future__ import annotations
+
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.errors import CommandError
+from gossamer.base.numbers import to_int64
+from gossamer.commands.table import Command
+from gossamer.engine.client import Client
+from gossamer.engine.dispatch.effects import Effects
+from gossamer.engine.interfaces import Backends
+
+NO_REPLICAS: Final = b"NOREPLICAS Not enough good replicas to write."
+NO_APPEND_ONLY_FILE: Final = b"ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled."
+
+
+@final
+class Acknowledgements:
+    """The waits of one engine."""
+
+    def __init__(self, backends: Backends, effects: Effects) -> None:
+        self.backends: Backends = backends
+        self.effects: Effects = effects
+        self.waiting: list[Client] = []
+        self.held: dict[Client, tuple[i64, list[bytes]]] = {}  # how many replicas must have which command
+        self.confirmed: Client | None = None  # its command runs now, as enough replicas have it
+
+    def writer(self, client: Client) -> Client:
+        """The client whose writes a command asks about. A script asks about those of its caller."""
+        caller = client.caller
+        return client if caller is None else caller
+
+    def local(self, client: Client) -> i64:
+        """1 if this server has the client's writes on its disk, else 0."""
+        return 1 if self.backends.durability.durable_bytes() >= self.writer(client).last_write else 0
+
+    def record_write(self, client: Client) -> None:
+        """AOF and replicas were sent what the client wrote: remember up to where."""
+        client.last_write = self.backends.durability.fed_bytes()
+        client.last_offset = self.backends.replication.offset()
+
+    def replicas(self, client: Client) -> i64:
+        """How many replicas have the client's writes."""
+        return self.backends.replication.count_at(self.writer(client).last_offset)
+
+    def durable_replicas(self, client: Client) -> i64:
+        """How many replicas have them on their disks."""
+        return self.backends.replication.count_durable_at(self.writer(client).last_offset)
+
+    def begin_waiting(self, client: Client) -> None:
+        """The client's command is about to wait."""
+        self.waiting.append(client)
+        self.backends.replication.ask_for_acknowledgements()
+
+    def hold(self, client: Client, argv: list[bytes], replicas: i64, timeout_ms: i64) -> None:
+        """Send the running command to replicas, and run it here once so many of them have it."""
+        self.effects.add_message(client.db.index, argv)
+        self.held[client] = (replicas, argv)
+        client.block([], timeout_ms)
+        self.begin_waiting(client)
+
+    def run_held(self, client: Client, command: Command, wanted: i64, argv: list[bytes]) -> None:
+        """The wait of a held command is over: run it if enough replicas have it."""
+        if self.replicas(client) < wanted:
+            client.reply.error(NO_REPLICAS)
+            return
+        function = command.function
+        assert function is not None
+        self.confirmed = client
+        try:
+            function(client, argv)
+        except CommandError as error:
+            client.reply.error(error.message)
+        finally:
+            self.confirmed = None
+
+    def answer(self, client: Client, command: Command) -> bool:
+        """Reply with the number of servers that have the writes; False for a command that does not count them."""
+        held = self.held.pop(client, None)
+        if held is not None:
+            self.run_held(client, command, held[0], held[1])
+        elif command.name == b"wait":
+            client.reply.integer(self.replicas(client))
+        elif command.name == b"waitaof":
+            client.reply.array(2)
+            client.reply.integer(self.local(client))
+            client.reply.integer(self.durable_replicas(client))
+        else:
+            return False
+        return True
+
+    def pop_served(self) -> list[tuple[Client, bytes | None, bool]]:
+        """The clients whose wait is over, each with its error, if any, and whether its held command is to run now."""
+        served: list[tuple[Client, bytes | None, bool]] = []
+        still: list[Client] = []
+        for client in self.waiting:
+            command = client.blocked_command
+            argv = client.blocked_argv
+            held = self.held.get(client)
+            if client.closed or command is None or argv is None:
+                if held is not None:
+                    del self.held[client]
+            elif held is not None:
+                if self.replicas(client) >= held[0]:
+                    served.append((client, None, True))
+                else:
+                    still.append(client)
+            elif command.name == b"wait":
+                if self.replicas(client) >= to_int64(argv[1]):
+                    served.append((client, None, False))
+                else:
+                    still.append(client)
+            elif command.name == b"waitaof":
+                wanted: i64 = to_int64(argv[1])
+                if wanted > 0 and not self.backends.durability.is_on():
+                    served.append((client, NO_APPEND_ONLY_FILE, False))
+                elif self.local(client) >= wanted and self.durable_replicas(client) >= to_int64(argv[2]):
+                    served.append((client, None, False))
+                else:
+                    still.append(client)
+        self.waiting = still
+        return served

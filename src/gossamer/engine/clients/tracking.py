@@ -1,0 +1,268 @@
+"""Client-side caching: which clients may have which keys in their caches, and must hear when these change.
+
+Owns the table of tracked keys, the prefixes of clients in broadcasting mode, and the messages. Must not know: how the
+CLIENT commands spell any of it (engine/commands/tracking.py).
+
+    CLIENT TRACKING on                 GET k -> table[k] has the client; k changes -> one message, the entry goes
+    CLIENT TRACKING on BCAST PREFIX p  a key that begins with p changes -> a message at the end of the iteration
+
+Invariants: `active` is false exactly while neither a key nor a prefix is tracked, so that writes cost one test then; a
+client has CLIENT_TRACKING exactly while it tracks. An entry may name a client that tracks no longer: it is passed over.
+`by_slot` holds the keys of `table`, each in its slot.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.crc16 import key_slot
+from gossamer.commands.key_positions import find_keys
+from gossamer.commands.table import READONLY, Command
+from gossamer.config.settings import Settings
+from gossamer.engine.client import Client, LoopState, TrackingState
+from gossamer.engine.dispatch.lookup import CommandTable
+from gossamer.resp.writer import ReplyWriter
+
+OLDEST_KEYS: Final = 1000
+CHANNEL: Final = b"__redis__:invalidate"
+# What a script reads is tracked command by command.
+SCRIPTS: Final = (b"eval_ro", b"evalsha_ro", b"fcall_ro")
+
+
+@final
+class Tracking:
+    """Client-side caching of one engine."""
+
+    def __init__(
+        self, clients: dict[i64, Client], loop_state: LoopState, commands: CommandTable, settings: Settings
+    ) -> None:
+        self.clients: dict[i64, Client] = clients  # of the server, by id
+        self.loop_state: LoopState = loop_state
+        self.commands: CommandTable = commands
+        self.settings: Settings = settings
+        self.active: bool = False
+        self.table: dict[bytes, dict[i64, None]] = {}  # key -> ids of clients, in order
+        self.items: i64 = 0  # ids in the table
+        self.by_slot: dict[int, dict[bytes, None]] | None = (
+            None  # its keys, where slots may leave this server
+        )
+        self.oldest: list[
+            bytes
+        ] = []  # keys that stood first in the table when it was last too long, latest first
+        self.tracking_clients: i64 = 0
+        self.prefixes: dict[bytes, dict[Client, None]] = {}
+        self.prefix_lengths: dict[int, int] = {}  # length -> how many of the prefixes have it
+        self.changed: dict[bytes, dict[bytes, Client | None]] = {}  # prefix -> key -> who changed it last
+        self.flush_due: bool = False  # a database was emptied
+
+    def update_active(self) -> None:
+        self.active = bool(self.table) or bool(self.prefixes)
+
+    # -- who tracks ---------------------------------------------------------------------------------------
+
+    def enable(self, client: Client, state: TrackingState) -> None:
+        """Let a client track, or change how it does; prefixes add to those that it has."""
+        known = client.tracking
+        if state.broadcasting and not state.prefixes:
+            state.prefixes = [b""]
+        if known is None:
+            self.tracking_clients += 1
+        else:
+            state.prefixes = list(dict.fromkeys(known.prefixes + state.prefixes))
+            state.caching_requested = known.caching_requested
+        client.tracking = state
+        client.set_tracking_flag(True)
+        if state.broadcasting:
+            for prefix in state.prefixes:
+                if prefix not in self.prefixes:
+                    self.prefixes[prefix] = {}
+                    self.prefix_lengths[len(prefix)] = self.prefix_lengths.get(len(prefix), 0) + 1
+                self.prefixes[prefix][client] = None
+        self.update_active()
+
+    def disable(self, client: Client) -> None:
+        """The client tracks no longer. Its entries in the table are dropped when their keys change."""
+        state = client.tracking
+        if state is None:
+            return
+        for prefix in state.prefixes:
+            listeners = self.prefixes.get(prefix)
+            if listeners is not None:
+                listeners.pop(client, None)
+                if not listeners:
+                    del self.prefixes[prefix]
+                    self.prefix_lengths[len(prefix)] -= 1
+                    if self.prefix_lengths[len(prefix)] == 0:
+                        del self.prefix_lengths[len(prefix)]
+                    self.changed.pop(prefix, None)
+        client.tracking = None
+        client.set_tracking_flag(False)
+        self.tracking_clients -= 1
+        self.update_active()
+
+    # -- what is tracked ----------------------------------------------------------------------------------
+
+    def after_call(self, client: Client, command: Command, argv: list[bytes]) -> None:
+        """Remember the keys that a command of a tracking client read."""
+        asked = argv
+        caller = client.caller
+        if caller is not None:
+            asked = client.caller_request
+            client = caller
+        state = client.tracking
+        if state is None:
+            return
+        if command.flags & READONLY and not state.broadcasting and command.name not in SCRIPTS:
+            if state.caching_requested if state.opts_in else not (state.opts_out and state.caching_requested):
+                if caller is not None and not client.limits.compat.since_72:
+                    script_command = self.commands.find(asked)  # it counts as the reader of its keys
+                    command = script_command if script_command is not None else command
+                    argv = asked
+                self.remember(client.client_id, command, argv)
+        if (
+            self.loop_state.depth == 0
+            and client.queued is None
+            and not command.full_name.startswith(b"client|")
+        ):
+            state.caching_requested = False
+
+    def remember(self, client_id: i64, command: Command, argv: list[bytes]) -> None:
+        by_slot = self.by_slot
+        for reference in find_keys(command, argv):
+            key = argv[reference.position]
+            readers = self.table.setdefault(key, {})
+            if by_slot is not None and not readers:
+                by_slot.setdefault(int(key_slot(key)), {})[key] = None
+            if client_id not in readers:
+                readers[client_id] = None
+                self.items += 1
+        self.active = True
+        self.limit()
+
+    def limit(self) -> None:
+        """tracking-table-max-keys: drop the oldest keys, and tell their readers that these changed."""
+        most = self.settings.tracking_table_max_keys
+        while most > 0 and len(self.table) > most:
+            if not self.oldest:
+                # Many at once: what was removed leaves gaps, which each search for the first key has to cross.
+                self.oldest = list(islice(self.table, OLDEST_KEYS))
+                self.oldest.reverse()
+            key = self.oldest.pop()
+            if key in self.table:
+                self.invalidate_readers(key, None)
+
+    # -- what changes -------------------------------------------------------------------------------------
+
+    def invalidate(self, key: bytes) -> None:
+        """A key changed or is gone."""
+        if self.prefixes:
+            # with BCAST and NOLOOP a client still hears what its script writes
+            current = self.loop_state.running
+            for length in self.prefix_lengths:
+                prefix = key[:length]
+                if prefix in self.prefixes:
+                    self.changed.setdefault(prefix, {})[key] = current
+        if key in self.table:
+            self.invalidate_readers(key, self.loop_state.served())
+
+    def invalidate_readers(self, key: bytes, current: Client | None) -> None:
+        """Tell the clients that read a key, once. With NOLOOP the client that changed it hears nothing."""
+        readers = self.table.pop(key)
+        if self.by_slot is not None:
+            slot = int(key_slot(key))
+            keys = self.by_slot[slot]
+            del keys[key]
+            if not keys:
+                del self.by_slot[slot]
+        self.items -= i64(len(readers))
+        self.update_active()
+        for client_id in readers:
+            client = self.clients.get(client_id)
+            if client is None:
+                continue
+            state = client.tracking
+            if state is None or state.broadcasting or (state.no_loop and client is current):
+                continue
+            self.send(client, state, [key], False)
+
+    def invalidate_slots(self, slots: list[int]) -> None:
+        """Another server may change the keys of these slots from now on, and create those that were not found here."""
+        by_slot = self.by_slot
+        if by_slot:
+            for slot in slots:
+                for key in list(by_slot.get(slot, ())):
+                    self.invalidate_readers(key, None)
+
+    def send_flush(self) -> None:
+        """A database was emptied: every cache is void."""
+        self.flush_due = False
+        self.table = {}
+        if self.by_slot is not None:
+            self.by_slot = {}
+        self.items = 0
+        self.update_active()
+        for client in list(self.clients.values()):
+            state = client.tracking
+            if state is not None:
+                self.send(client, state, [], True)
+
+    def broadcast(self) -> None:
+        """Tell the clients in broadcasting mode what changed since the last time."""
+        changed = self.changed
+        self.changed = {}
+        for prefix in sorted(changed):
+            keys = sorted(changed[prefix])
+            for client in list(self.prefixes.get(prefix, {})):
+                state = client.tracking
+                if state is None:
+                    continue
+                news = keys
+                if state.no_loop:
+                    news = [key for key in keys if changed[prefix][key] is not client]
+                if news:
+                    self.send(client, state, news, False)
+
+    # -- messages -----------------------------------------------------------------------------------------
+
+    def send(self, client: Client, state: TrackingState, keys: list[bytes], everything: bool) -> None:
+        """Send a message to a client, or to the client that it redirects to."""
+        protocol: i64 = client.reply.protocol
+        receiver = client
+        if state.redirect != 0:
+            other = self.clients.get(state.redirect)
+            if other is None:
+                state.is_broken = True
+                self.notify_redirect_broken(client, state)
+                return
+            receiver = other
+        reply = self.writer_to(receiver)
+        if reply.protocol > 2:
+            reply.push(2)
+            reply.bulk(b"invalidate")
+        elif state.redirect != 0 and receiver.is_subscribed():
+            reply.push(3)
+            reply.bulk(b"message")
+            reply.bulk(CHANNEL)
+        else:
+            return
+        if everything:
+            reply.raw(b"_\r\n" if protocol > 2 else b"$-1\r\n")
+        else:
+            reply.bulk_array(keys)
+        receiver.mark_pending()
+
+    def notify_redirect_broken(self, client: Client, state: TrackingState) -> None:
+        """Tell a client that the client it redirects to is gone."""
+        if client.reply.protocol > 2:
+            reply = self.writer_to(client)
+            reply.push(2)
+            reply.bulk(b"tracking-redir-broken")
+            reply.integer(state.redirect)
+            client.mark_pending()
+
+    def writer_to(self, receiver: Client) -> ReplyWriter:
+        """The writer for a message to a client. For the client whose command runs, the message follows the reply."""
+        return receiver.later_writer() if receiver is self.loop_state.served() else receiver.reply

@@ -1,0 +1,68 @@
+"""MODULE: it lists the built-in modules. No other can be loaded, which fails as a missing file does."""
+
+from typing import Final
+
+from gossamer.base.errors import CommandError
+from gossamer.commands.table import Command
+from gossamer.engine.dispatch.protected import check_open
+from gossamer.engine.engine import Caller
+
+HELP: Final = (
+    b"MODULE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    b"LIST",
+    b"    The built-in modules.",
+    b"LOAD <path> [<arg> ...]",
+    b"    Always fails, as for a file that is not there.",
+    b"LOADEX <path> [[CONFIG NAME VALUE] [CONFIG NAME VALUE]] [ARGS ...]",
+    b"    The same.",
+    b"UNLOAD <name>",
+    b"    Always fails: use the directive builtin-modules.",
+    b"HELP",
+    b"    This text.",
+)
+
+
+def module_list(client: Caller, argv: list[bytes]) -> None:
+    reply = client.reply
+    reply.array(len(client.engine.module_versions))
+    for name, version in client.engine.module_versions.items():
+        reply.map(4)
+        reply.bulks([b"name", name, b"ver"])
+        reply.integer(version)
+        reply.bulks([b"path", b"", b"args"])
+        reply.array(0)
+
+
+def module_load(client: Caller, argv: list[bytes]) -> None:
+    """MODULE LOAD and LOADEX"""
+    check_open(client.engine.config, client, b"module")
+    path = argv[2].decode("utf-8", "replace")
+    client.engine.backends.log.notice(f"Module {path} was not loaded: native modules are not available")
+    raise CommandError(b"ERR Error loading the extension. Please check the server logs.")
+
+
+def module_unload(client: Caller, argv: list[bytes]) -> None:
+    check_open(client.engine.config, client, b"module")
+    if argv[2] in client.engine.module_versions:
+        raise CommandError(b"ERR Error unloading module: the module can't be unloaded")
+    raise CommandError(b"ERR Error unloading module: no such module with that name")
+
+
+def module_help(client: Caller, argv: list[bytes]) -> None:
+    client.reply.simple_array(HELP)
+
+
+_CHANGES: Final = "admin noscript no_async_loading protected"
+
+COMMANDS: Final = (
+    Command(
+        b"module", None, -2, "", "",
+        subcommands=(
+            Command(b"list", module_list, 2, "admin noscript", "", tips=(b"nondeterministic_output_order",)),
+            Command(b"load", module_load, -3, _CHANGES, ""),
+            Command(b"loadex", module_load, -3, _CHANGES, ""),
+            Command(b"unload", module_unload, 3, _CHANGES, ""),
+            Command(b"help", module_help, 2, "loading stale", ""),
+        ),
+    ),
+)  # fmt: skip

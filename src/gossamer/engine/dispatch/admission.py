@@ -1,0 +1,271 @@
+"""The flags: may this request run now, and what is the client told if not?
+
+Owns the order in which the reasons are looked at, which is that of the real servers. `server_flags.py` has the
+reasons that lie with the server, `client.py` those of a client; with none of them set nobody comes here.
+
+Admission answers, and the engine acts on the answer. It changes two things only: memory is freed where it must be, and
+ASKING is used up.
+
+Invariant: no state of the server refuses what the primary sends. That is counted as run whatever the reply is; where it
+cannot run now, it is held before the engine hears of it.
+"""
+
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.compat import Compat
+from gossamer.commands.table import DENYOOM, NO_AUTH, NO_MULTI, PROTECTED, READONLY, WRITE, Command
+from gossamer.config.config import Config
+from gossamer.engine.access.enforcing import refusal_text
+from gossamer.engine.access.users import Acl
+from gossamer.engine.client import (
+    CLIENT_ACL_RESTRICTED,
+    CLIENT_ASKING,
+    CLIENT_CAPA_REDIRECT,
+    CLIENT_CLOSING,
+    CLIENT_NEEDS_AUTH,
+    CLIENT_PUBSUB,
+    Client,
+)
+from gossamer.engine.clients.pausing import BY_FAILOVER, BY_SAFE_START, Pausing
+from gossamer.engine.dispatch.lookup import CommandTable
+from gossamer.engine.dispatch.protected import disabled_reason
+from gossamer.engine.dispatch.replica_clients import NO_KEYSPACE, may_ask
+from gossamer.engine.dispatch.request_flags import may_write, request_flags
+from gossamer.engine.interfaces import Backends
+from gossamer.engine.scripts.functions import Functions
+from gossamer.engine.server_flags import (
+    GATE_OUTDATED,
+    SERVER_ASYNC_LOADING,
+    SERVER_BUSY,
+    SERVER_DISK_ERROR,
+    SERVER_GUARDED,
+    SERVER_LOADING,
+    SERVER_MAXMEMORY,
+    SERVER_PAUSED,
+    SERVER_READ_ONLY,
+    SERVER_STALE,
+    SERVER_TOO_FEW_REPLICAS,
+    ServerFlags,
+)
+from gossamer.resp.errors import (
+    GUARDED,
+    OUT_OF_MEMORY,
+    PRIMARY_DOWN,
+    READ_ONLY_REPLICA,
+    TOO_FEW_REPLICAS,
+    not_subscribed,
+    quoted,
+)
+from gossamer.resp.errors import LOADING as LOADING_ERROR
+from gossamer.resp.errors import NO_AUTH as NO_AUTH_ERROR
+
+# Answers that are no errors.
+QUEUED: Final = b"QUEUED"  # it belongs to a transaction
+PAUSED: Final = b"PAUSED"  # it has to wait for the end of a pause
+IGNORED: Final = b""  # its client is as good as gone
+
+PUBSUB_CONTEXT: Final = frozenset(
+    (
+        b"subscribe",
+        b"unsubscribe",
+        b"psubscribe",
+        b"punsubscribe",
+        b"ssubscribe",
+        b"sunsubscribe",
+        b"ping",
+        b"quit",
+        b"reset",
+    )
+)
+UNSUBSCRIBING: Final = frozenset((b"unsubscribe", b"punsubscribe", b"sunsubscribe"))
+KEEPING_ASKING: Final = frozenset((b"asking", b"multi"))
+LEAVING_MULTI: Final = frozenset((b"discard", b"quit", b"reset"))
+MULTI_CONTEXT: Final = frozenset((b"exec", b"discard", b"multi", b"watch", b"quit", b"reset"))
+
+
+@final
+class Admission:
+    """The gatekeeper of one server."""
+
+    def __init__(
+        self,
+        server_flags: ServerFlags,
+        backends: Backends,
+        commands: CommandTable,
+        config: Config,
+        acl: Acl,
+        functions: Functions,
+        pausing: Pausing,
+    ) -> None:
+        self.server_flags: ServerFlags = server_flags
+        self.backends: Backends = backends
+        self.commands: CommandTable = commands
+        self.config: Config = config
+        self.acl: Acl = acl
+        self.functions: Functions = functions
+        self.pausing: Pausing = pausing
+
+    def answer(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
+        """None where the command may be called now; else QUEUED, PAUSED, IGNORED or the error for the client."""
+        if client.flags & CLIENT_CLOSING:
+            return IGNORED
+        if not client.brings_own_data:
+            flags: i64 = request_flags(self.functions, client, command, argv)
+            refusal = self.refusal_of_client(client, command, argv, flags)
+            if refusal is None and self.backends.cluster is not None:
+                redirection = self.redirection(client, command, argv)
+                if redirection is not None:
+                    return redirection
+            elif refusal is None and client.flags & CLIENT_CAPA_REDIRECT:
+                redirection = self.redirection_to_primary(client, flags)
+                if redirection is not None:
+                    return redirection
+            if refusal is None:
+                refusal = self.refusal_by_state(client, command, flags)
+            if refusal is None and self.server_flags.bits & SERVER_DISK_ERROR and flags & WRITE:
+                space_refusal = self.backends.space_refusal
+                if space_refusal is not None:
+                    refusal = space_refusal(client, argv, flags)
+            if refusal is None and command.needs_replica_support:
+                refusal = self.backends.replication.refusal(command, argv)
+            if refusal is not None:
+                return for_command(command, refusal)
+            if self.server_flags.bits & SERVER_PAUSED and self.must_wait(client, command, argv):
+                return PAUSED
+            if (
+                client.queued is not None
+                and client.limits.compat.refuses_idle_unsubscribe
+                and command.name in UNSUBSCRIBING
+            ):
+                if not client.flags & CLIENT_PUBSUB:
+                    return not_subscribed(command.name)
+        if client.queued is not None and command.name not in MULTI_CONTEXT:
+            return QUEUED
+        return None
+
+    def refusal_of_client(
+        self, client: Client, command: Command, argv: list[bytes], flags: i64
+    ) -> bytes | None:
+        """Why this client may not ask for this, whatever state the server is in."""
+        needs_login: bool = (
+            client.flags & CLIENT_NEEDS_AUTH != 0 and not flags & NO_AUTH and self.acl.default_needs_login()
+        )
+        if flags & PROTECTED and not (needs_login and client.limits.compat.authenticates_first):
+            shut = disabled_reason(self.config, client, command.full_name.partition(b"|")[0])
+            if shut is not None:
+                return shut
+        if needs_login:
+            return NO_AUTH_ERROR
+        if client.queued is not None and flags & NO_MULTI:
+            name = b" '" + command.full_name + b"'" if client.limits.compat.names_refused_command else b""
+            return b"ERR Command" + name + b" not allowed inside a transaction"
+        if client.flags & CLIENT_ACL_RESTRICTED:
+            return refusal_text(self.acl, client, command, argv)
+        return None
+
+    def redirection(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
+        """Where else in the cluster the request is served, or why nowhere; None where it is served here."""
+        cluster = self.backends.cluster
+        assert cluster is not None
+        refusal = cluster.refusal(client, command, argv)
+        if client.flags & CLIENT_ASKING:
+            ends: bool = command.name == b"exec" or command.name == b"discard"
+            if ends or (client.queued is None and command.name not in KEEPING_ASKING):
+                client.set_flag(CLIENT_ASKING, False)
+        return refusal
+
+    def redirection_to_primary(self, client: Client, flags: i64) -> bytes | None:
+        """A standalone replica redirects writes, and reads unless the client said READONLY."""
+        primary = self.config.primary()
+        if primary is None or not flags & (WRITE if client.reads_replica else WRITE | READONLY):
+            return None
+        if self.pausing.holders & BY_FAILOVER:
+            return PAUSED  # the other server may not be a primary yet
+        return b"REDIRECT " + primary[0] + b":%d" % primary[1]
+
+    def refusal_by_state(self, client: Client, command: Command, flags: i64) -> bytes | None:
+        """Why the state of the server, or what the client is to it, does not let the request run."""
+        if (client.is_replica or client.monitor) and not may_ask(command):
+            return NO_KEYSPACE
+        if self.server_flags.bits & SERVER_MAXMEMORY and not self.has_memory(client, command, flags):
+            return OUT_OF_MEMORY
+        against: i64 = self.server_flags.refusing(flags)
+        if command.name == b"ping":  # it tells that writes would fail
+            against |= self.server_flags.bits & (SERVER_DISK_ERROR | GATE_OUTDATED)
+        if against & SERVER_DISK_ERROR:
+            refusal = self.backends.hooks.disk_error()
+            if refusal is not None:
+                return refusal
+        if against & (SERVER_GUARDED | GATE_OUTDATED):
+            return GUARDED
+        if against & SERVER_TOO_FEW_REPLICAS:
+            return TOO_FEW_REPLICAS
+        if against & SERVER_READ_ONLY:
+            return READ_ONLY_REPLICA
+        if client.flags & CLIENT_PUBSUB and client.reply.protocol == 2 and command.name not in PUBSUB_CONTEXT:
+            text = b"ERR Can't execute '" + command.full_name
+            text += (
+                b"': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+            )
+            return text
+        if against & SERVER_STALE:
+            return PRIMARY_DOWN
+        if against & (SERVER_ASYNC_LOADING | SERVER_LOADING):
+            return client.limits.compat.signed(LOADING_ERROR)
+        if against & SERVER_BUSY:
+            return self.functions.scripts.busy_error()
+        return None
+
+    def has_memory(self, client: Client, command: Command, flags: i64) -> bool:
+        """Evict before the command; False where memory stays over the limit and the command would add to it."""
+        within: bool = self.backends.hooks.free_memory()
+        if within:
+            return True
+        if flags & DENYOOM:
+            return False
+        if client.queued is None or command.name == b"exec":
+            return True
+        # Before Redis 7.4 a queue could not grow then, whatever was queued.
+        return client.limits.compat.queues_reads_without_memory or command.name in LEAVING_MULTI
+
+    def must_wait(self, client: Client, command: Command, argv: list[bytes]) -> bool:
+        """Whether a request has to wait for the end of the pause: where only writes do, one that writes, or may."""
+        if client.is_replica:
+            return False
+        if self.pausing.stops_everything():
+            return True
+        if not self.pausing.stops_writes():
+            return False
+        if command.name == b"publish" and self.pausing.holders == BY_SAFE_START and not self.pausing.is_on():
+            return False  # a Sentinel's PING would wait behind its hello message
+        if command.name == b"exec" and client.queued is not None:
+            for request in client.queued:
+                queued = self.commands.find(request)
+                if queued is not None and may_write(self.functions, queued, request):
+                    return True
+        return may_write(self.functions, command, argv)
+
+
+def for_command(command: Command, refusal: bytes) -> bytes:
+    """The error as the client hears it: EXEC that is refused says why it aborts."""
+    if command.name == b"exec":
+        return b"EXECABORT Transaction discarded because of: " + refusal.removeprefix(b"ERR ")
+    return refusal
+
+
+def unknown_command(commands: CommandTable, argv: list[bytes], compat: Compat) -> bytes:
+    """The error for a name that is no command, or no subcommand of its container."""
+    container = commands.by_name.get(argv[0].lower())
+    if container is not None:
+        return b"ERR unknown subcommand '" + quoted(argv[1][:128]) + b"'. Try " + argv[0].upper() + b" HELP."
+    arguments = b""
+    for argument in argv[1:]:
+        if len(arguments) >= 128:
+            break
+        arguments += b"'" + quoted(argument[: 128 - len(arguments)]) + b"' "
+    text = b"ERR unknown command '" + quoted(argv[0][:128]) + b"'"
+    if arguments or not compat.omits_empty_arguments:
+        text += b", with args beginning with: " + arguments
+    return text.replace(b"\r", b" ").replace(b"\n", b" ")

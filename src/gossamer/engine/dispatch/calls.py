@@ -1,0 +1,173 @@
+"""How a command runs once it is admitted: the call, what it costs, and what others hear of it.
+
+Owns the order in which that happens: the command's function, monitors, the time, statistics and logs, the caches of
+clients, effects. Must not know why a command was admitted, nor which waiting clients its writes serve
+(engine/clients/blocking.py).
+
+Invariants: a command that raises leaves exactly one error reply; the end of one command is the beginning of the next.
+"""
+
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.errors import CommandError
+from gossamer.commands.table import ADMIN, SKIP_MONITOR, Command
+from gossamer.engine.client import CLIENT_LARGE_REQUEST, CLIENT_TRACKING, Client, LoopState
+from gossamer.engine.clients.acknowledgements import Acknowledgements
+from gossamer.engine.clients.tracking import Tracking
+from gossamer.engine.dispatch.effects import Effects
+from gossamer.engine.interfaces import Backends
+from gossamer.engine.observation.command_log import wire_bytes
+from gossamer.engine.observation.logs import Logs
+from gossamer.engine.observation.monitors import Monitors
+from gossamer.engine.observation.statistics import Statistics, record_latency
+from gossamer.engine.scripts.run import RUNNING_SCRIPTS
+from gossamer.engine.server_flags import SERVER_HOT_KEYS, SERVER_MONITORED, SERVER_SLOT_STATS, ServerFlags
+from gossamer.keyspace.state import KeyspaceState
+
+ERROR_MARK: Final = 45  # "-", with which an error begins
+TOUCHING_ARBITRARY_KEYS: Final = frozenset(
+    (b"scan", b"randomkey")
+)  # due keys that they meet need not go together
+
+
+@final
+class Calls:
+    """Runs the commands of one server."""
+
+    def __init__(
+        self,
+        state: KeyspaceState,
+        loop_state: LoopState,
+        server_flags: ServerFlags,
+        backends: Backends,
+        statistics: Statistics,
+        logs: Logs,
+        tracking: Tracking,
+        acknowledgements: Acknowledgements,
+    ) -> None:
+        self.state: KeyspaceState = state
+        self.loop_state: LoopState = loop_state
+        self.server_flags: ServerFlags = server_flags
+        self.backends: Backends = backends
+        self.statistics: Statistics = statistics
+        self.logs: Logs = logs
+        self.monitors: Monitors = Monitors(server_flags)
+        self.tracking: Tracking = tracking
+        self.acknowledgements: Acknowledgements = acknowledgements
+        self.effects: Effects = acknowledgements.effects
+
+    def call(self, client: Client, command: Command, argv: list[bytes]) -> None:
+        """Run a command that was admitted, account for it, and hand its effects on."""
+        state = self.state
+        loop_state = self.loop_state
+        reply = client.reply
+        started_us: i64 = loop_state.now_us
+        mark: i64 = len(reply.out)
+        dirty: i64 = state.dirty
+        outer = loop_state.running
+        loop_state.running = client
+        client.last_command = command
+        function = command.function
+        assert function is not None
+        if self.server_flags.bits & SERVER_MONITORED and command.name in RUNNING_SCRIPTS:
+            self.monitors.feed(loop_state.unix_us(), client, command, argv)  # before what it runs
+        try:
+            function(client, argv)
+        except CommandError as error:
+            reply.out.truncate(mark)
+            reply.error(error.message)
+            client.block_keys = None
+        except Exception as bug:
+            self.answer_bug(client, command, mark, bug)
+        loop_state.running = outer
+        if self.server_flags.bits & SERVER_MONITORED and not command.flags & (SKIP_MONITOR | ADMIN):
+            self.monitors.feed(loop_state.unix_us(), client, command, argv)
+        now_us: i64 = loop_state.clock.now_us()
+        loop_state.now_us = now_us
+        now_ms: i64 = (now_us + loop_state.clock.steps_us) // 1000
+        if now_ms != state.now_ms and loop_state.depth == 0:
+            state.set_time(now_ms)
+        elapsed_us: i64 = now_us - started_us
+        if elapsed_us < 0:
+            elapsed_us = 0
+        command.calls += 1
+        client.commands_processed += 1
+        self.statistics.commands_processed += 1
+        command.total_us += elapsed_us
+        logs = self.logs
+        if logs.measures_commands:
+            record_latency(command, elapsed_us)
+        if elapsed_us >= logs.slow.watch_above:
+            logs.record_slow(client, command, argv, elapsed_us)
+        replied: i64 = i64(len(reply.out)) - mark + reply.attached_bytes
+        if replied > 0 and reply.out[mark] == ERROR_MARK:
+            command.failed_calls += 1
+            self.statistics.record_error(reply.out, mark)
+        if replied >= logs.large_replies.watch_above:
+            logs.record_in(logs.large_replies, client, command, argv, replied)
+        if self.server_flags.bits & (SERVER_SLOT_STATS | SERVER_HOT_KEYS):
+            self.meter(client, command, argv, elapsed_us, replied)
+        if client.flags & CLIENT_LARGE_REQUEST and loop_state.depth == 0:
+            logs.record_in(logs.large_requests, client, command, argv, wire_bytes(argv))
+        if client.flags & CLIENT_TRACKING:
+            self.tracking.after_call(client, command, argv)
+        effects = self.effects
+        if client.propagated is not None or (effects.feeds and (state.dirty > dirty or effects.waiting)):
+            self.collect_effects(client, argv, state.dirty > dirty)
+
+    def meter(
+        self, client: Client, command: Command, argv: list[bytes], elapsed_us: i64, replied: i64
+    ) -> None:
+        """Charge a command's cost to its slot and to its keys."""
+        if (
+            self.server_flags.bits & SERVER_SLOT_STATS
+            and self.loop_state.depth == 0
+            and self.backends.cluster is not None
+        ):
+            self.backends.cluster.record_cost(client, command, argv, elapsed_us, replied)
+        if self.server_flags.bits & SERVER_HOT_KEYS and self.logs.hot_keys is not None:
+            self.logs.hot_keys.record(client, command, argv, elapsed_us, replied)
+
+    def answer_bug(self, client: Client, command: Command, mark: i64, bug: Exception) -> None:
+        """A command's bug costs its client the reply."""
+        client.reply.out.truncate(mark)
+        client.reply.error(b"ERR internal error in '" + command.full_name + b"'")
+        client.block_keys = None
+        self.backends.log.bug(f"the command {command.full_name.decode()}", bug)
+
+    def after_bug(self) -> None:
+        """An exception has left the path of a command: be ready for the next. What was written is told all the same."""
+        if self.loop_state.depth == 0:
+            self.loop_state.running = None
+            self.effects.flush(True)
+
+    def collect_effects(self, client: Client, argv: list[bytes], wrote: bool) -> None:
+        """Remember what AOF and replicas must see; send it unless a transaction is under way.
+
+        What the keyspace said while the command ran (a key that was due is gone) stands before the command.
+        """
+        if self.tracking.flush_due:
+            self.tracking.send_flush()
+        effects = self.effects
+        propagated = client.propagated
+        db_index: i64 = client.db.index
+        if propagated is None:
+            if wrote and self.loop_state.depth == 0 and not effects.waiting:
+                for feed in effects.feeds:
+                    feed.feed(db_index, argv)
+                self.acknowledgements.record_write(client)
+                return
+        else:
+            client.propagated = None
+            if not effects.feeds:
+                return
+        if propagated is not None:
+            for effect in propagated:
+                effects.add(db_index, effect)
+        elif wrote:
+            effects.add(db_index, argv)
+        if self.loop_state.depth == 0:
+            effects.flush(len(effects.waiting) > 1 and argv[0].lower() not in TOUCHING_ARBITRARY_KEYS)
+            self.acknowledgements.record_write(client)

@@ -1,0 +1,38 @@
+"""Requests of replicas: what goes to them is the stream of writes, and nothing may stand between its bytes.
+
+Owns what happens to a replica that asks for something with a reply: it is told to the log and disconnected, as Redis
+does. What replicas say of themselves (REPLCONF ACK) has none.
+"""
+
+from mypy_extensions import i64
+
+from gossamer.base.event_log import EventLog
+from gossamer.commands.table import BLOCKING, PUBSUB, READONLY, WRITE, Command
+from gossamer.engine.client import Client
+from gossamer.engine.clients.listing import client_line
+from gossamer.engine.dispatch.request_flags import MAY_REPLICATE
+
+NO_KEYSPACE = b"ERR Replica can't interact with the keyspace"
+
+
+def may_ask(command: Command) -> bool:
+    """Whether a request of a replica or a monitor may run at all: it may not touch keys, nor wait or listen."""
+    return command.flags & (READONLY | WRITE | BLOCKING | PUBSUB) == 0 and command.name not in MAY_REPLICATE
+
+
+def drop_reply(log: EventLog, client: Client, command: Command | None, mark: i64) -> None:
+    """After a request of a replica whose reply, if any, begins at `mark`."""
+    if i64(len(client.reply.out)) == mark:
+        return
+    reply = client.reply.out.getvalue()[mark:]
+    client.reply.out.truncate(mark)
+    name = "<unknown>" if command is None else command.full_name.decode()
+    line = client_line(client, client.loop_state.now_us).decode("utf-8", "replace").strip()
+    log.notice(f"Replica generated a reply to command '{name}', disconnecting it: {line}")
+    if reply.startswith(b"-"):
+        text = reply[1:].split(b"\r", 1)[0].removeprefix(b"ERR ").decode("utf-8", "replace")
+        log.notice(
+            f"== CRITICAL == This master is sending an error to its replica: '{text}' after processing the command "
+            f"'{name}'"
+        )
+    client.transport.close()

@@ -1,0 +1,95 @@
+"""Reuses the servers of dropped fake clients: emptying one costs a fraction of starting one.
+
+Invariant: a server is reused only if it has run nothing but commands on keys, transactions, channels and its own
+connections. What these leave behind is keys and statistics, and both are cleared.
+"""
+
+from __future__ import annotations
+
+from operator import attrgetter
+
+from gossamer.commands.table import Command
+from gossamer.engine.commands.config import reset_statistics
+from gossamer.testing.faults import commands_named
+from gossamer.testing.server import Server
+
+POOL_MAX = 2
+KEPT_BYTES_MAX = 1 << 20  # a larger data set is simply dropped with its server
+HARMLESS = frozenset(("read", "write", "transaction", "pubsub", "connection"))
+LASTING = frozenset(("admin", "scripting"))
+LASTING_NAMES = (b"migrate", b"client|tracking", b"client|no-touch")
+CALLS = attrgetter("calls")
+server_pool: list[Reusable] = []
+
+
+class Reusable:
+    """A started server with the default configuration of a fake server."""
+
+    def __init__(self, compat: str) -> None:
+        self.compat = compat
+        self.server = Server(compat=compat, allow_newer_data="yes").start()
+        self.lasting: list[Command] = []
+
+    def give_back(self) -> None:
+        """Nobody refers to the server any more: empty it for the next client, or stop it."""
+        if not self.is_reusable():
+            self.server.stop()
+            return
+        with self.server.world.lock:
+            self.server.drop_clients()
+            self.server.running().run(self.empty)
+        server_pool.append(self)
+        del server_pool[:-POOL_MAX]
+
+    def is_reusable(self) -> bool:
+        member = self.server.running()
+        engine = member.server.engine
+        if member.is_gone or member.acts or engine.acl.log.entries:
+            return False
+        if not self.lasting:
+            commands = commands_named(engine.commands.by_name, "*")
+            self.lasting = [command for command in commands if has_lasting_effect(command)]
+        logs = engine.logs
+        if logs.slow.records or logs.large_requests.records or logs.large_replies.records:
+            return False
+        return not any(map(CALLS, self.lasting)) and engine.keyspace.used_bytes() < KEPT_BYTES_MAX
+
+    def empty(self) -> None:
+        inside = self.server.running().server
+        engine = inside.engine
+        for database in engine.keyspace.databases:
+            if database.size():
+                database.clear()
+        engine.keyspace.modules.reset()
+        reset_statistics(engine)
+        engine.state.dirty = inside.memory.peak_bytes = 0
+        engine.next_client_id = 1
+
+    def renew(self) -> None:
+        """Let the uptime and LASTSAVE count from now."""
+        engine = self.server.running().server.engine
+        engine.loop_state.begin()
+        engine.statistics.started_us = engine.loop_state.now_us
+        engine.backends.snapshots.last_save_s = engine.loop_state.now_us // 1_000_000
+
+
+def has_lasting_effect(command: Command) -> bool:
+    categories = command.all_categories
+    return (
+        HARMLESS.isdisjoint(categories)
+        or not LASTING.isdisjoint(categories)
+        or command.full_name in LASTING_NAMES
+    )
+
+
+def acquire(compat: str) -> Reusable:
+    """An empty server. No lock guards the list, since the garbage collector may call give_back() at any moment."""
+    for spare in server_pool[::-1]:
+        if spare.compat == compat:
+            try:
+                server_pool.remove(spare)
+            except ValueError:
+                continue  # another thread was faster
+            spare.renew()
+            return spare
+    return Reusable(compat)

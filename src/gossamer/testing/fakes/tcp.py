@@ -1,0 +1,47 @@
+"""`TcpFakeServer`: a FakeServer at an address, with the methods of socketserver."""
+
+from __future__ import annotations
+
+import socketserver
+import threading
+
+from gossamer.server.process.system import IS_POSIX
+from gossamer.testing.fakes.server import FakeServer, Version
+
+
+class TcpFakeServer(socketserver.ThreadingTCPServer):
+    """Answers as soon as it is activated; serve_forever() only waits for shutdown()."""
+
+    allow_reuse_address = IS_POSIX
+    server_address: tuple[str, int]
+
+    def __init__(
+        self,
+        server_address: tuple[str, int],
+        bind_and_activate: bool = True,
+        server_type: str = "redis",
+        server_version: Version = (8, 0),
+    ) -> None:
+        self.ended = threading.Event()
+        self.fake_server = FakeServer(server_version, server_type, {"protected-mode": False})
+        super().__init__(server_address, socketserver.BaseRequestHandler, bind_and_activate)
+
+    def server_activate(self) -> None:
+        super().server_activate()
+        server = self.fake_server.server
+        server.execute("CONFIG", "SET", "bind", self.server_address[0])
+        server.wanted_port = server.world.ports.keep(self.socket)
+        server.listen()
+
+    def serve_forever(self, poll_interval: float = 0.5) -> None:
+        self.ended.wait()
+
+    def handle_request(self) -> None:
+        """Nothing to do: a thread of the server handles all requests."""
+
+    def shutdown(self) -> None:
+        self.ended.set()
+
+    def server_close(self) -> None:
+        self.fake_server.server.stop()
+        super().server_close()

@@ -1,0 +1,38 @@
+"""fakeredis's clients for valkey-py, where that is installed."""
+
+from __future__ import annotations
+
+import valkey
+import valkey.asyncio
+import valkey.asyncio.retry
+import valkey.retry
+
+from gossamer.testing.fakes.clients import FakeAsyncConnectionBase, FakeClient, FakeSyncConnection
+
+
+class FakeValkeyConnection(FakeSyncConnection, valkey.Connection):
+    """For a pool of your own."""
+
+
+class FakeAsyncValkeyConnection(FakeAsyncConnectionBase, valkey.asyncio.Connection):
+    """The same for asyncio."""
+
+
+class FakeValkey(FakeClient, valkey.Valkey):
+    """A valkey.Valkey with a server of its own."""
+
+    connection_class = FakeValkeyConnection
+    retry_class = valkey.retry.Retry
+    default_server_type = "valkey"
+
+
+class FakeStrictValkey(FakeValkey):
+    """The same."""
+
+
+class FakeAsyncValkey(FakeClient, valkey.asyncio.Valkey):  # type: ignore[misc]
+    """The same for asyncio."""
+
+    connection_class = FakeAsyncValkeyConnection
+    retry_class = valkey.asyncio.retry.Retry
+    default_server_type = "valkey"

@@ -1,0 +1,94 @@
+"""A server of the test kit in its own process: what `gossamer test-server` runs.
+
+Owns the line in which the process prints its address, and its end: the server stops when its parent process
+ends, even if that is killed.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import random
+import signal
+import socket
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import IO, Any
+
+from gossamer.server.host import AddTimer, Host
+from gossamer.server.main import run
+from gossamer.testing.runtime.host import Directory
+from gossamer.testing.transport.ports import Ports
+
+LOOKS_FOR_PARENT_MS = 100
+SEED_VARIABLE = "GOSSAMER_TEST_SERVER_SEED"
+LOG_FILE = "server.log"
+
+
+class TestHost(Host):
+    """Prints the server's address as soon as it answers, and stops the server when its parent is gone."""
+
+    __test__ = False
+
+    def __init__(self, ports: Ports, told: dict[str, Any], as_json: bool, output: IO[str]) -> None:
+        self.ports = ports
+        self.told = told
+        self.as_json = as_json
+        self.output = output
+        self.parent_id = os.getppid()
+        self.is_orphan = False
+        seed = os.environ.get(SEED_VARIABLE)
+        self.random = random.Random(seed) if seed else random.SystemRandom()
+
+    def random_bytes(self, count: int) -> bytes:
+        return self.random.randbytes(count)
+
+    def listen(self, addresses: list[str], port: int, backlog: int) -> list[socket.socket]:
+        return self.ports.listen(addresses, port, backlog)
+
+    def ready(self, add_timer: AddTimer, stop: Callable[[], None]) -> None:
+        print(json.dumps(self.told) if self.as_json else self.told["url"], file=self.output, flush=True)
+
+        def look_for_parent() -> int:
+            if os.getppid() == self.parent_id:
+                return LOOKS_FOR_PARENT_MS
+            if not self.is_orphan:  # first in the way that saves
+                self.is_orphan = True
+                signal.raise_signal(signal.SIGTERM)
+                return 10 * LOOKS_FOR_PARENT_MS
+            stop()
+            return -1
+
+        add_timer(LOOKS_FOR_PARENT_MS, look_for_parent)
+
+
+def run_test_server(words: list[str]) -> int:
+    """`gossamer test-server`: an empty server at a free port, until the parent ends. Returns the status."""
+    as_json = "--json" in words
+    words = [word for word in words if word != "--json"]
+    ports = Ports()
+    kind = "--tls-port" if "--tls-port" in words else "--port"
+    port = int(value_of(kind, words) or 0) or ports.reserve_port()
+    directory = Directory(value_of("--dir", words))
+    log_file = directory.place(value_of("--logfile", words) or LOG_FILE)
+    told = {
+        "url": f"{'redis' if kind == '--port' else 'rediss'}://127.0.0.1:{port}/0",
+        "host": "127.0.0.1",
+        "port": port,
+        "pid": os.getpid(),
+        "directory": directory.path,
+        "log": log_file,
+    }
+    defaults = ["--bind", "127.0.0.1", "--save", "", "--dir", directory.path, "--logfile", log_file]
+    try:
+        status = run([*defaults, *words, kind, str(port)], host=TestHost(ports, told, as_json, sys.stdout))
+        if status and os.path.exists(log_file):
+            print(Path(log_file).read_text(encoding="utf-8", errors="replace"), end="", file=sys.stderr)
+        return status
+    finally:
+        directory.remove()
+
+
+def value_of(option: str, words: list[str]) -> str | None:
+    return words[words.index(option) + 1] if option in words else None

@@ -1,0 +1,190 @@
+"""`gossamer.Server(process=True)`: the same interface for a `gossamer test-server` in a child process."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NoReturn
+
+from gossamer.base.errors import CommandError
+from gossamer.ops.common.client import Connection, Refused
+from gossamer.ops.common.targets import Access, Address, Tls
+from gossamer.server.process.system import IS_POSIX
+from gossamer.testing.directives import Options, Value
+from gossamer.testing.process.child import LOG_FILE, SEED_VARIABLE
+from gossamer.testing.runtime.host import Directory
+from gossamer.testing.server import NOT_STARTED, Server
+from gossamer.testing.transport.ports import LOCAL
+
+if TYPE_CHECKING:
+    import redis
+    import redis.asyncio
+
+REFUSES_TO_END = "can't exit"  # in the log, when a shutdown cannot save
+RUNNING: set[ProcessServer] = set()  # a dropped server goes on, with its files, until this process ends
+
+
+class ProcessServer(Server):
+    """For a real `kill -9`, for workers that fork, for measuring. It is large because Server is."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        self.scratch = Directory()  # for configuration, certificates and log
+        self.files = self.scratch
+        self.process: subprocess.Popen[str] | None = None
+
+    def check(self, options: Options) -> None:
+        if not IS_POSIX:
+            raise ValueError("process=True needs a POSIX system")
+        if options.replicas:
+            raise ValueError("replicas= cannot be combined with process=True: start each with replicaof=")
+        options.login()
+
+    def begin(self) -> None:
+        if self.process is None:
+            self.files = self.options.new_directory()
+            self.scratch = self.files if self.files.is_own else Directory()
+            self.launch()
+
+    def launch(self) -> None:
+        """Start the process, and wait until it answers. Raises RuntimeError."""
+        options = self.options
+        settings = Path(self.scratch.place("test-server.conf"))
+        settings.write_bytes(options.lines(self.scratch))
+        words = ["--dir", self.directory, "--include", str(settings), "--logfile", str(self.log_file())]
+        words += ["--compat", options.compat.name, "--tls-port" if self.has_only_tls() else "--port"]
+        seed = "" if options.seed is None else f"{options.seed} {self.world.random.random()}"
+        process = subprocess.Popen(
+            [sys.executable, "-m", "gossamer", "test-server", "--json", *words, str(self.wanted_port)],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+            env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path), SEED_VARIABLE: seed},
+        )
+        self.process = process
+        RUNNING.add(self)
+        assert process.stdout is not None
+        line = process.stdout.readline()
+        if not line:
+            raise RuntimeError(f"the server does not start:\n{process.communicate()[1]}")
+        self.wanted_port = json.loads(line)["port"]
+
+    def has_only_tls(self) -> bool:
+        return self.options.tls is not None or (
+            self.options.has("tls_cert_file") and not self.options.has("tls_port")
+        )
+
+    def log_file(self) -> Path:
+        named = self.options.text("logfile")
+        return Path(self.files.path, named) if named else Path(self.scratch.path, LOG_FILE)
+
+    def child(self) -> subprocess.Popen[str]:
+        if self.process is None:
+            raise RuntimeError(NOT_STARTED)
+        return self.process
+
+    def shut_down(self) -> None:
+        """Let the server save and end. Raises OSError if it cannot save; it then goes on."""
+        process = self.child()
+        known = len(self.log) if process.poll() is None else 0
+        self.resume()
+        process.terminate()
+        while process.poll() is None:
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(0.1)
+            if any(REFUSES_TO_END in line for line in self.log[known:]):
+                raise OSError("\n".join(["the server could not save its data:", *self.log[known:]]))
+
+    def stop(self) -> None:
+        if self.process is not None:
+            try:
+                if not self.files.is_own:
+                    self.shut_down()
+            finally:
+                self.kill()
+                self.process = None
+                RUNNING.discard(self)
+                self.scratch.remove()
+
+    def kill(self) -> None:
+        with self.child() as process:
+            process.kill()
+
+    def restart(self) -> None:
+        self.shut_down()
+        self.kill()
+        self.launch()
+
+    def start_anew(self, options: Options) -> None:
+        self.stop()
+        self.options = options
+        self.wanted_port = options.port or self.wanted_port
+        self.start()
+
+    def pause(self) -> None:
+        self.child().send_signal(signal.Signals["SIGSTOP"])
+
+    def resume(self) -> None:
+        self.child().send_signal(signal.Signals["SIGCONT"])
+
+    def drop_clients(self) -> None:
+        for kind in ("normal", "pubsub"):
+            self.execute("CLIENT", "KILL", "TYPE", kind)
+
+    def client(self, **options: Any) -> redis.Redis:
+        from redis.client import Redis
+
+        return Redis.from_url(self.url, **options)
+
+    def async_client(self, **options: Any) -> redis.asyncio.Redis:
+        from redis.asyncio.client import Redis
+
+        return Redis.from_url(self.url, **options)
+
+    def execute(self, *words: Value) -> Any:
+        access = Access(*self.options.login(), tls=Tls(verifies=False) if self.has_only_tls() else None)
+        with Connection(Address(LOCAL, self.port), access) as connection:
+            try:
+                return connection.call(*[word if isinstance(word, bytes) else str(word) for word in words])
+            except Refused as refusal:
+                raise CommandError(refusal.error.message) from None
+
+    @property
+    def port(self) -> int:
+        self.child()
+        return self.wanted_port
+
+    @property
+    def url(self) -> str:
+        return self.options.url(self.port, self.scratch.path)
+
+    @property
+    def pid(self) -> int:
+        return self.child().pid
+
+    @property
+    def log(self) -> list[str]:
+        self.child()
+        return self.log_file().read_text(encoding="utf-8", errors="replace").splitlines()
+
+    @property
+    def directory(self) -> str:
+        return self.files.path
+
+    def is_started(self) -> bool:
+        return self.process is not None
+
+    @property
+    def clock(self) -> NoReturn:
+        self.running()
+
+    def mocked(self) -> NoReturn:
+        self.running()
+
+    def running(self) -> NoReturn:
+        raise RuntimeError("a server with process=True has no clock, fail(), snapshot() or mocked()")

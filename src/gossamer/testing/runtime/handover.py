@@ -1,0 +1,68 @@
+"""Carries a server's port, and the idle connections at it, over to the server that replaces it in a reset."""
+
+from __future__ import annotations
+
+import socket
+from typing import Any
+
+from gossamer.engine.client import Client, ClientTransport
+from gossamer.server.network.connection import Connection, ConnectionTransport, adopt
+from gossamer.testing.runtime.history import is_busy
+from gossamer.testing.runtime.world import Member
+from gossamer.testing.transport.network import MemorySocket
+from gossamer.testing.transport.ports import LOCAL
+
+
+def keep_port(member: Member, port: int) -> None:
+    for listener in member.server.listening.listeners:
+        sock = listener.socket
+        if not isinstance(sock, MemorySocket) and sock.fileno() >= 0 and sock.getsockname() == (LOCAL, port):
+            member.world.ports.keep(sock)
+
+
+def detach_idle(member: Member) -> list[Connection]:
+    """Take the idle TCP connections from a server, and leave them open."""
+    engine = member.server.engine
+    detached = []
+    for client in list(engine.clients.values()):
+        backend = client.transport
+        if (
+            isinstance(backend, ConnectionTransport)
+            and client.user is engine.acl.default
+            and is_idle(backend.connection)
+        ):
+            backend.connection.closed = True
+            member.server.loop.remove(backend.connection.descriptor)
+            engine.free_client(client)
+            client.transport = ClientTransport()
+            detached.append(backend.connection)
+    return detached
+
+
+def is_idle(connection: Connection) -> bool:
+    """Whether nothing is under way, and the connection has no state but what attach() restores."""
+    client: Client = connection.client
+    if isinstance(connection.socket, MemorySocket) or connection.tls is not None or client.over_unix_socket:
+        return False
+    if client.flags or client.watches or is_busy(client) or connection.processing:
+        return False
+    if connection.parser.buffered_bytes() or connection.unsent.size:
+        return False
+    try:
+        connection.socket.recv(1, socket.MSG_PEEK)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
+
+
+def attach(member: Member | None, connections: list[Connection]) -> None:
+    """Give the connections to the new server, as their handshakes left them; close those it cannot take."""
+    databases: list[Any] = member.server.engine.keyspace.databases if member is not None else []
+    for connection in connections:
+        old = connection.client
+        if member is None or old.db.index >= len(databases):
+            connection.socket.close()
+            continue
+        new = adopt(member.server.loop, connection.socket, old.address, old.local_address).client
+        new.db, new.reply.protocol = databases[old.db.index], old.reply.protocol
+        new.name, new.library_name, new.library_version = old.name, old.library_name, old.library_version

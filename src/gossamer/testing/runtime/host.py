@@ -1,0 +1,383 @@
+"""How a server runs inside another program's process, without changing anything that belongs to the program.
+
+Owns: the server's directory, its log, its directives, and replacements for what only a process of its own
+could do. The server raises no limit, forks nothing, changes no working directory, prints nothing and starts
+no thread.
+
+Invariants: all files are below the server's directory, which is created with the first file and deleted by
+`remove()` if it is a temporary one. Files are synced only in a directory that the user has named.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import secrets
+import shutil
+import socket
+import tempfile
+import time
+import weakref
+from collections import deque
+from collections.abc import Callable
+from os import getpid
+from pathlib import Path
+from typing import TYPE_CHECKING, NoReturn, Protocol
+
+from mypy_extensions import i64
+
+from gossamer.base.disk import Disk, InputFile, OutputFile
+from gossamer.base.errors import ServerEnds
+from gossamer.base.processes import (
+    Background,
+    BackgroundTask,
+    ChildPipe,
+    Job,
+    Processes,
+)
+from gossamer.server.clock import monotonic_s
+from gossamer.server.config_backend import FileSystemBackend
+from gossamer.server.host import Host
+from gossamer.server.log import Log
+from gossamer.server.process.system import IS_POSIX
+from gossamer.server.storage import SystemDisk
+
+if TYPE_CHECKING:
+    from gossamer.server.network.endpoint import Endpoint
+    from gossamer.server.network.poller import Poller
+    from gossamer.testing.transport.network import MemoryPoller
+
+FIRST_JOB_ID = 1 << 22  # above every process id of Linux
+SLEEP_S = 0.02
+LOG_LINES = 1000
+
+
+class Killed(ServerEnds):
+    """The server ends as if its process had been killed."""
+
+
+class Directory:
+    """The directory of one server's files."""
+
+    def __init__(self, path: str | None = None) -> None:
+        """`path`: an existing directory, which is kept. Without it, a temporary one is made when needed."""
+        self.is_own = path is None
+        self.process_id = getpid()
+        self.path = os.path.abspath(path) if path is not None else new_path()
+
+    def place(self, name: str) -> str:
+        """The path of a file with that name. Creates the directory if necessary."""
+        if self.is_own and not os.path.isdir(self.path):
+            os.makedirs(self.path, 0o700, exist_ok=True)
+            weakref.finalize(self, remove_tree, self.path, self.process_id)
+        return os.path.join(self.path, name)
+
+    def remove(self) -> None:
+        if self.is_own:
+            remove_tree(self.path, self.process_id)
+
+
+def remove_tree(path: str, owner_id: int) -> None:
+    if getpid() == owner_id and os.path.isdir(path):  # not in a forked child
+        shutil.rmtree(path, ignore_errors=True)
+
+
+def new_path() -> str:
+    return os.path.join(tempfile.gettempdir(), f"gossamer-{os.getpid()}-{secrets.token_hex(6)}")
+
+
+class InProcessDisk(Disk):
+    """The server's directory."""
+
+    def __init__(self, directory: Directory) -> None:
+        self.directory = directory
+        self.disk = SystemDisk()
+        self.writing: dict[str, InProcessFile] = {}  # the open files by name
+
+    def create(self, name: str) -> OutputFile:
+        return InProcessFile(self, name, self.disk.create(self.directory.place(name)))
+
+    def append(self, name: str) -> OutputFile:
+        return InProcessFile(self, name, self.disk.append(self.directory.place(name)))
+
+    def lock(self, name: str) -> bool:
+        return self.disk.lock(self.directory.place(name))
+
+    def unlock(self) -> None:
+        self.disk.unlock()
+
+    def open(self, name: str) -> InputFile | None:
+        path = os.path.join(self.directory.path, name)
+        if not IS_POSIX and os.path.isfile(path):  # Windows removes no file that is still being read
+            return Bytes(Path(path).read_bytes())
+        return self.disk.open(path)
+
+    def rename(self, name: str, new_name: str) -> None:
+        place = self.directory.place
+        file = None if IS_POSIX else self.writing.get(name)  # Windows renames no open file
+        if file is not None:
+            file.close()
+        try:
+            self.disk.rename(place(name), place(new_name))
+            name = new_name
+        finally:
+            if file is not None:
+                file.name, file.file, self.writing[name] = name, self.disk.append(place(name)), file
+
+    def remove(self, name: str) -> None:
+        self.disk.remove(os.path.join(self.directory.path, name))
+
+    def make_directory(self, name: str) -> None:
+        self.disk.make_directory(self.directory.place(name))
+
+    def is_directory(self, name: str) -> bool:
+        return self.disk.is_directory(os.path.join(self.directory.path, name))
+
+    def sync_directory(self, name: str = ".") -> None:
+        if IS_POSIX and not self.directory.is_own:
+            self.disk.sync_directory(self.directory.place(name))
+
+
+class Bytes(InputFile):
+    """A file in memory."""
+
+    def __init__(self, data: bytes) -> None:
+        self.data = data
+        self.position = 0
+
+    def size_bytes(self) -> i64:
+        return len(self.data)
+
+    def read(self, size: int) -> bytes:
+        piece = self.data[self.position : self.position + size]
+        self.position += len(piece)
+        return piece
+
+    def close(self) -> None:
+        self.data = b""
+
+
+class InProcessFile(OutputFile):
+    """A file that is synced only if it outlasts the server."""
+
+    def __init__(self, disk: InProcessDisk, name: str, file: OutputFile) -> None:
+        self.disk = disk
+        self.name = name
+        self.file = file
+        disk.writing[name] = self
+
+    def write(self, data: bytes) -> None:
+        self.file.write(data)
+
+    def size_bytes(self) -> i64:
+        return self.file.size_bytes()
+
+    def truncate(self, size: i64) -> None:
+        self.file.truncate(size)
+
+    def sync(self) -> None:
+        if not self.disk.directory.is_own:
+            self.file.sync()
+
+    def close(self) -> None:
+        self.disk.writing.pop(self.name, None)
+        self.file.close()
+
+
+class InlineProcesses(Processes):
+    """Does a child's work at once, without a fork: a fork would not copy the threads of this process."""
+
+    def __init__(self, server_id: int = 0) -> None:
+        """`server_id`: stands for the process id in the names of temporary files."""
+        self.server_id = server_id
+        self.next_id = FIRST_JOB_ID + server_id
+        self.running_id = 0
+        self.statuses: dict[int, int] = {}
+
+    def own_id(self) -> i64:
+        return self.running_id or self.server_id or os.getpid()
+
+    def fork(self, job: Job) -> i64:
+        job_id = self.next_id
+        self.next_id += 1
+        self.running_id = job_id
+        try:
+            self.statuses[job_id] = int(job.run())
+        finally:
+            self.running_id = 0
+        return job_id
+
+    def exit_status(self, process_id: i64) -> i64 | None:
+        return self.statuses.pop(int(process_id), 0)
+
+    def kill(self, process_id: i64) -> None:
+        self.statuses.pop(int(process_id), None)
+
+
+class MemoryPipe(ChildPipe):
+    """Keeps what is written in memory: the child has finished its work before the parent reads."""
+
+    def __init__(self) -> None:
+        self.pieces: deque[bytes] = deque()
+
+    def write(self, data: bytes) -> None:
+        if data:
+            self.pieces.append(data)
+
+    def begin_reading(self) -> None:
+        """Nothing to do: the child has already written everything."""
+
+    def read(self, size: int) -> bytes | None:
+        if not self.pieces:
+            return b""
+        data = self.pieces.popleft()
+        if len(data) > size:
+            self.pieces.appendleft(data[size:])
+        return data[:size]
+
+    def watch(self, call: Callable[[], None] | None) -> None:
+        """Nothing to do: the pipe is read at the end of each iteration."""
+
+    def close(self) -> None:
+        self.pieces.clear()
+
+
+class InlineBackground(Background):
+    """Does at once what another thread would do."""
+
+    def submit(self, task: BackgroundTask) -> None:
+        try:
+            task.run()
+        except OSError as error:
+            task.error = error
+        task.done = True
+
+    def drain(self) -> None:
+        """Nothing to do: no task is waiting."""
+
+
+class MemoryLog(Log):
+    """Keeps the last lines in memory, and prints nothing."""
+
+    def __init__(self, directory: Directory, wall_clock_s: Callable[[], float] = time.time) -> None:
+        super().__init__(wall_clock_s)
+        self.directory = directory
+        self.lines: deque[str] = deque(maxlen=LOG_LINES)
+
+    def put(self, line: bytes) -> None:
+        self.lines.append(line.decode("utf-8", "replace").rstrip("\n"))
+        if self.path:
+            with Path(self.directory.place(os.fsdecode(self.path))).open("ab") as file:
+                file.write(line)
+
+
+class InProcessConfigBackend(FileSystemBackend):
+    """How the configuration reads files. The directives arrive as if they came from standard input."""
+
+    def __init__(self, directory: Directory, directives: bytes) -> None:
+        super().__init__(InProcessDisk(directory))
+        self.directory = directory
+        self.directives = directives
+
+    def current_directory(self) -> bytes:
+        return os.fsencode(self.directory.path)
+
+    def change_directory(self, path: bytes) -> None:
+        place = os.path.join(self.directory.path, os.fsdecode(path))
+        if os.path.abspath(place) == self.directory.path:
+            return
+        os.listdir(place)  # raises the same error as chdir
+        self.directory.remove()
+        self.directory.path = os.path.abspath(place)
+        self.directory.is_own = False
+
+    def read_file(self, path: bytes) -> bytes:
+        return Path(self.directory.path, os.fsdecode(path)).read_bytes()
+
+    def read_standard_input(self) -> bytes:
+        return self.directives
+
+    def check_log_file(self, path: bytes) -> None:
+        super().check_log_file(os.fsencode(self.directory.place(os.fsdecode(path))))
+
+
+class InProcessEnvironment(Protocol):
+    """Knows the other servers in this process."""
+
+    def reach(self, poller: MemoryPoller, host: str, port: int) -> socket.socket:
+        """Connect the server that owns the poller to an address. Raises OSError."""
+
+    def listen(
+        self, poller: MemoryPoller, addresses: list[str], port: int, backlog: int
+    ) -> list[socket.socket]:
+        """The listening sockets of the server that owns the poller. Raises ListenError."""
+
+
+class InProcessHost(Host):
+    """The process of another program, as the server's host."""
+
+    def __init__(
+        self,
+        directory: Directory,
+        log: Log,
+        poller: MemoryPoller,
+        environment: InProcessEnvironment,
+        seed: int,
+    ) -> None:
+        self.directory = directory
+        self.log = log
+        self.poller = poller
+        self.environment = environment
+        self.random = random.Random(seed)
+        self.is_interrupted: Callable[[], bool] = bool
+
+    def sleep(self, seconds: float) -> None:
+        """In short naps, so that a signal or the end of the test can cut it short."""
+        until_s = monotonic_s() + seconds
+        while (left_s := until_s - monotonic_s()) > 0 and not self.is_interrupted():
+            time.sleep(min(left_s, SLEEP_S))
+
+    def grant_descriptors(self, wanted: int) -> int:
+        return wanted
+
+    def random_bytes(self, count: int) -> bytes:
+        return self.random.randbytes(count)
+
+    def crash(self, how: bytes) -> NoReturn:
+        raise Killed(f"DEBUG {how.decode().upper()}")
+
+    def exit(self, status: int) -> NoReturn:
+        raise Killed(f"it was to exit with status {status}")
+
+    def place(self, name: str) -> str:
+        return self.directory.place(name)
+
+    def sync(self, descriptor: int) -> None:
+        """No power is lost in a test."""
+
+    def sync_directory(self, path: str) -> None:
+        """The same."""
+
+    def new_disk(self) -> Disk:
+        return InProcessDisk(self.directory)
+
+    def new_processes(self) -> Processes:
+        return InlineProcesses(0 if self.directory.is_own else secrets.randbits(48))  # others may share it
+
+    def new_pipe(self, add: Callable[[int, Endpoint], None], remove: Callable[[int], None]) -> ChildPipe:
+        return MemoryPipe()
+
+    def new_background(self) -> Background:
+        return InlineBackground()
+
+    def give_up(self, text: str) -> NoReturn:
+        raise Killed(text)
+
+    def new_poller(self) -> Poller:
+        return self.poller
+
+    def reach(self, host: bytes, port: int, source: bytes) -> socket.socket:
+        return self.environment.reach(self.poller, os.fsdecode(host), port)
+
+    def listen(self, addresses: list[str], port: int, backlog: int) -> list[socket.socket]:
+        return self.environment.listen(self.poller, addresses, port, backlog)

@@ -1,0 +1,518 @@
+"""Servers in this process. They share a clock and a network; the thread that needs them runs their loops.
+
+Owns: the servers, the lock around all of them, and the thread that serves sockets of the kernel, if there are
+any. The requests of a client without such a socket run at once, in the client's own thread.
+
+Invariants: a thread holds `lock` while it touches a server, and releases it while it waits. With a clock that
+leaps, only the caller's thread runs the servers, so that the same seed gives the same run.
+"""
+
+from __future__ import annotations
+
+import _thread
+import random
+import socket
+import threading
+import weakref
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from gossamer.base.compat import REDIS_72, Compat
+from gossamer.base.errors import CommandError
+from gossamer.config.file import FileError
+from gossamer.config.file import start as read_configuration
+from gossamer.resp.reply_reader import ErrorReply, ReplyReader
+from gossamer.server.clock import monotonic_s
+from gossamer.server.host import Host
+from gossamer.server.network.listener import printable_address
+from gossamer.server.process.system import resident_bytes
+from gossamer.server.server import Server
+from gossamer.testing.clock import TestClock
+from gossamer.testing.runtime.host import Directory, InProcessConfigBackend, InProcessHost, Killed, MemoryLog
+from gossamer.testing.runtime.logins import ForeignLogins
+from gossamer.testing.runtime.signals import SignalDeferral
+from gossamer.testing.transport.network import Kernel, MemoryPoller, MemorySocket, Network
+from gossamer.testing.transport.ports import LOCAL as LOCAL
+from gossamer.testing.transport.ports import Ports, socket_pair
+
+if TYPE_CHECKING:
+    from gossamer.server.sentinel.server import SentinelServer
+
+ITERATIONS_MAX = 10_000  # servers that are still busy after so many iterations have a bug
+STEP_US = 5000  # all timers due within one step run at its end
+SETTLED_S = 70  # longer than the fixed timeouts of Cluster and Sentinel
+BUSY_S = 0.005  # how long a thread waits before it looks again at a server that cannot run
+WORLDS: weakref.WeakSet[World] = weakref.WeakSet()
+
+T = TypeVar("T")
+M = TypeVar("M", bound="Member")
+
+
+class Member:
+    """One server of a world, of any kind. After `end()` it is gone; another may take its directory."""
+
+    server: Server | SentinelServer
+
+    def __init__(self, world: World, directory: Directory) -> None:
+        self.world = world
+        self.directory = directory
+        self.log = MemoryLog(directory, world.clock.time)
+        self.poller = MemoryPoller(world.find_kernel)
+        self.host = InProcessHost(directory, self.log, self.poller, world, world.random.getrandbits(64))
+        self.is_gone = False
+        self.is_paused = False
+        self.acts = False  # its loop runs now, and may be waiting for another server
+        self.logins: ForeignLogins | None = None
+        self.shield = SignalDeferral(self.runs_script, self.abort_script)
+        self.poller.while_busy = self.while_busy
+        self.host.is_interrupted = lambda: self.shield.deliver() or world.is_closing
+
+    def is_free(self) -> bool:
+        """Whether its loop may run now."""
+        return not (self.is_paused or self.acts)
+
+    def run(self, call: Callable[[], T]) -> T:
+        """Work inside the server, undisturbed by signal handlers and by clients that are collected as garbage."""
+        if self.acts:
+            return call()
+        return self.shield.run(lambda: self.act(call))
+
+    def act(self, call: Callable[[], T]) -> T:
+        self.acts = True
+        try:
+            return call()
+        finally:
+            self.acts = False
+
+    def iterate(self) -> None:
+        """Run one iteration of its loop."""
+        self.shield.run(self.iterate_loop)
+
+    def iterate_loop(self) -> None:
+        loop = self.server.loop
+        self.acts = True
+        self.poller.was_polled = False
+        try:
+            loop.iterate()
+        except BaseException as end:
+            self.log.warning(f"The server ends: {end}")
+            self.kill()
+            if not isinstance(end, Killed):
+                raise
+            return
+        finally:
+            self.acts = False
+        if loop.stopped:
+            self.end()
+
+    def execute(self, argv: list[bytes]) -> Any:
+        """Run a command with all rights. Raises CommandError."""
+        engine = self.server.engine
+        is_alone = not self.runs_script()  # else an iteration is under way, in another thread
+        client = engine.new_client()
+        client.address = b"127.0.0.1:0"
+        if client.flags:
+            client.act_as(engine.acl.open_user(), True)
+        try:
+            if is_alone:
+                engine.begin_iteration()
+            engine.execute(client, argv)
+            if is_alone:
+                engine.end_iteration()
+            reader = ReplyReader()
+            reader.feed(client.reply.out.getvalue())
+            reply = reader.next()
+        finally:
+            engine.free_client(client)
+        if is_alone and self.server.loop.stopped:
+            self.end()
+        if isinstance(reply, ErrorReply):
+            raise CommandError(reply.message)
+        return reply
+
+    def runs_script(self) -> bool:
+        return self.server.engine.scripts.running is not None
+
+    def abort_script(self) -> None:
+        running = self.server.engine.scripts.running
+        if running is not None:
+            running.killed = running.is_slow = True
+
+    def while_busy(self) -> None:
+        """A script has passed busy-reply-threshold: let other threads send their requests, such as SCRIPT KILL."""
+        if self.runs_script() and not self.shield.deliver():
+            self.world.arrived.wait(0.0001)
+            if self.world.kernel is not None:
+                self.world.kernel.share_out(self.world.kernel.poll(0))
+
+    def end(self) -> None:
+        """Send the last replies, then close every connection."""
+        if not self.is_gone:
+            self.is_gone = True
+            if self in self.world.members:
+                self.world.members.remove(self)
+            self.server.loop.stop()
+            self.server.close()
+
+    def kill(self) -> None:
+        """End at once: no reply is sent, nothing is saved."""
+        for client in self.server.engine.clients.values():
+            client.reply.out.truncate(0)
+        self.server.engine.effects.feeds = []
+        self.end()
+
+    def connect(self, ours: MemorySocket) -> None:
+        """Accept a client, whose end of the connection has no other end yet."""
+        theirs = MemorySocket(ours.remote, ours.local)
+        ours.peer, theirs.peer = theirs, ours
+        self.poller.register_socket(theirs)
+        peer, local = (printable_address(socket.AF_INET, end, None) for end in (theirs.remote, theirs.local))
+        self.run(lambda: self.server.acceptor.accept_connection(theirs, peer, local, False))
+
+
+class DataMember(Member):
+    """A server that holds data, not a Sentinel."""
+
+    server: Server
+
+    def __init__(self, world: World, directives: bytes, compat: Compat, directory: Directory) -> None:
+        """Raises FileError for wrong directives, LoadingFailed for damaged files."""
+        super().__init__(world, directory)
+        try:
+            config = read_configuration([b"-"], InProcessConfigBackend(directory, directives), compat)
+        except FileError as error:
+            error.args = (error.explained().strip(),)
+            raise
+        self.log.configure(config.choice("loglevel"), config.text("logfile"))
+        self.server = Server(config, self.log, world.clock, self.host)
+        self.server.engine.keyspace.modules.builds_at_once = True
+        self.server.engine.scripts.may_use_signals = False
+        self.server.engine.scripts.real_clock = world.clock.system
+        try:
+            self.run(self.start)
+        except BaseException:
+            self.end()
+            raise
+
+    def start(self) -> None:
+        server = self.server
+        server.listen()
+        server.memory.record_startup(resident_bytes())
+        self.log.server_started()
+        server.load(lambda: self.log.notice("Ready to accept connections"))
+        server.start()
+        while server.persistence.loading is not None:
+            server.loop.iterate()
+
+    def end(self) -> None:
+        super().end()
+        self.server.persistence.aof.detach()  # no process ends here, so the files must be closed
+        self.server.engine.scripts.flush()  # the garbage collector does not see through a Lua runtime
+        self.server.engine.functions.clear()
+
+    def save(self) -> None:
+        """Do with the disk what SHUTDOWN does. Raises OSError."""
+        if not self.is_gone and not self.run(lambda: self.server.persistence.before_shutdown(None, False)):
+            raise OSError("\n".join(["the server could not save its data:", *list(self.log.lines)[-5:]]))
+
+    def expire_due(self) -> None:
+        """Remove the keys whose time is up in this very millisecond; Redis keeps them until its end."""
+        engine = self.server.engine
+        if engine.debug.active_expire:
+            engine.begin_iteration()
+            engine.state.set_time(engine.state.now_ms + 1)
+            for _ in range(2):  # the first may only finish a sweep that had begun
+                self.server.cron.expire_cycle.sweep(1 << 40)
+            engine.end_iteration()
+
+    def settling_us(self) -> int:
+        """After how long all timeouts that run now have had their effect."""
+        engine, config = self.server.engine, self.server.config
+        settings = config.settings
+        seconds = [settings.repl_timeout, settings.timeout, *(point[0] for point in config.save_points())]
+        if settings.cluster_enabled:
+            seconds.append(10 * settings.cluster_node_timeout // 1000)
+        deadlines_ms = [
+            engine.pausing.until_ms,
+            *(client.blocked_until_ms for client in engine.clients.values()),
+        ]
+        seconds.append((max(deadlines_ms) - engine.loop_state.now_us // 1000) // 1000)
+        return max(SETTLED_S, max(seconds) + 10) * 1_000_000
+
+
+class World:
+    """Any number of servers, usually one.
+
+    It is large because time, waiting and the serving thread all go through its one lock.
+    """
+
+    def __init__(self, clock: TestClock | None = None, seed: int | None = None) -> None:
+        self.clock = clock or TestClock()
+        self.clock.on_shift = self.pass_time
+        self.seed = seed if seed is not None else random.SystemRandom().getrandbits(32)
+        self.random = random.Random(self.seed)
+        self.members: list[Member] = []
+        self.network = Network()
+        self.external_ports: set[int] | None = None  # the ports that other processes may use; None: all
+        self.ports = Ports()
+        self.lock = threading.RLock()
+        self.arrived = threading.Condition(self.lock)
+        self.waiting = 0  # threads that wait for `arrived`
+        self.kernel: Kernel | None = None
+        self.thread: threading.Lock | None = None  # held while the thread runs
+        self.alarm: tuple[socket.socket, socket.socket] | None = None  # wakes `thread`
+        self.external_targets: set[tuple[str, int]] = set()  # servers elsewhere that ours may replicate
+        self.is_sealed = False  # MIGRATE reaches no other server
+        self.is_closing = False
+        WORLDS.add(self)
+
+    def add(
+        self, directives: bytes = b"", compat: Compat = REDIS_72, directory: Directory | None = None
+    ) -> DataMember:
+        """Start a server. `directives` are lines of a configuration file."""
+        with self.lock:
+            return self.add_member(DataMember(self, directives, compat, directory or Directory()))
+
+    def add_member(self, member: M) -> M:
+        """Add a server, which runs with the others from now on."""
+        self.members.append(member)
+        return member
+
+    def member_at(self, port: int) -> Member | None:
+        """The server that listens at a port, or None."""
+        listener = self.network.listeners.get((LOCAL, port))
+        if listener is None:
+            return None
+        return next((member for member in self.members if member.poller is listener.poller), None)
+
+    def expect_foreign_login(self, sock: MemorySocket) -> None:
+        with self.lock:
+            for member in self.members:
+                if sock.peer is not None and sock.peer.owner is member.poller:
+                    member.logins = member.logins or ForeignLogins(member.server.engine)
+                    member.logins.expected.add(printable_address(socket.AF_INET, sock.local, None))
+
+    # -- turning ------------------------------------------------------------------------------------------
+
+    def iterate(self) -> None:
+        """Run the servers that have something to read, until none has. The caller holds the lock."""
+        iterations = 0
+        busy = True
+        while busy:
+            busy = False
+            for member in self.members:
+                if not (member.is_paused or member.acts) and member.poller.has_news():
+                    member.iterate()
+                    busy = True
+                    iterations += 1
+                    break
+            if iterations > ITERATIONS_MAX:
+                raise RuntimeError("the servers in this process never come to rest")
+
+    def iterate_due(self) -> None:
+        """loop_state(), and also run the servers that have a timer due."""
+        if self.clock.lags:
+            self.advance_until(int(self.clock.goal_us()))
+        self.act()
+
+    def act(self) -> None:
+        for member in list(self.members):
+            if member.is_free() and member.server.loop.timeout_s() == 0.0:
+                member.iterate()
+        self.iterate()
+
+    def advance_until(self, goal_us: int) -> None:
+        """Move a standing clock to `goal_us`, from one due timer to the next; run the servers each time."""
+        clock = self.clock
+        while (left_us := goal_us - int(clock.now_us())) > 0:
+            due_us = max(STEP_US, int(self.next_due_s() * 1_000_000))
+            clock.leap(min(left_us, due_us))
+            if due_us <= left_us:
+                self.act()
+
+    def next_due_s(self) -> float:
+        """How long it is until the next timer of any server is due."""
+        return min(
+            [member.server.loop.timeout_s() for member in self.members if member.is_free()], default=1.0
+        )
+
+    def pass_time(self, by_us: int) -> None:
+        """clock.shift(). Once several servers have settled, further heartbeats change nothing and are skipped."""
+        with self.lock:
+            members = [member for member in self.members if isinstance(member, DataMember)]
+            stepped_us = by_us
+            if members and (self.clock.lags or len(self.members) > 1):
+                stepped_us = min(by_us, max(member.settling_us() for member in members))
+            self.shift(stepped_us)
+            self.clock.skip(by_us - stepped_us)
+            for member in members:
+                if member.is_free() and not member.is_gone:
+                    member.run(member.expire_due)
+            self.iterate()
+
+    def shift(self, by_us: int) -> None:
+        """Let time pass: in one step for a single server, for several from one due timer to the next."""
+        with self.lock:
+            clock = self.clock
+            if clock.lags:
+                clock.shifted_us += by_us
+            elif len(self.members) > 1:
+                self.advance_until(int(clock.now_us()) + by_us)
+            else:
+                clock.leap(by_us)
+            self.iterate_due()
+
+    def wait_for(self, condition: Callable[[], bool], limit_s: float, what: str) -> None:
+        """Let time pass until the condition holds; this takes milliseconds of real time.
+
+        Raises TimeoutError after `limit_s` of the servers' time.
+        """
+        with self.lock:
+            self.iterate_due()
+            until_us = int(self.clock.now_us()) + int(limit_s * 1_000_000)
+            while not condition():
+                if self.clock.now_us() > until_us:
+                    raise TimeoutError(f"{limit_s:g} seconds of the servers' time were not enough for {what}")
+                self.shift(max(STEP_US, int(self.next_due_s() * 1_000_000)))
+
+    def delay(self, member: Member, seconds: float) -> None:
+        """Let all clients and servers wait."""
+        if seconds > 0:
+            if self.clock.leaps:
+                self.clock.leap(int(seconds * 1_000_000))
+            else:
+                member.host.sleep(seconds)
+
+    def look(self) -> None:
+        """Run what is due now, because a client waits for it."""
+        with self.lock:
+            if self.clock.leaps:
+                self.clock.leap(max(1, int(self.next_due_s() * 1_000_000)))
+            self.iterate_due()
+
+    def wait(self, sock: MemorySocket, timeout_s: float | None) -> None:
+        """Wait until something has arrived at the socket. Raises TimeoutError."""
+        with self.lock:
+            until_s = None if timeout_s is None else monotonic_s() + timeout_s
+            until_us = None if timeout_s is None else int(self.clock.now_us()) + int(timeout_s * 1_000_000)
+            while not sock.has_arrivals():
+                wait_s = self.next_due_s()
+                if self.clock.leaps and not any(member.runs_script() for member in self.members):
+                    if until_us is not None and self.clock.now_us() >= until_us:
+                        raise TimeoutError("timed out")
+                    self.clock.leap(max(1, int(wait_s * 1_000_000)))
+                elif wait_s > 0:
+                    if until_s is not None:
+                        wait_s = min(wait_s, until_s - monotonic_s())
+                        if wait_s <= 0:
+                            raise TimeoutError("timed out")
+                    self.waiting += 1
+                    try:
+                        self.arrived.wait(wait_s)
+                    finally:
+                        self.waiting -= 1
+                self.iterate_due()
+
+    def record_arrival(self) -> None:
+        """Wake the clients that wait: something has arrived for one of them."""
+        if self.waiting:
+            self.arrived.notify_all()
+
+    # -- connections --------------------------------------------------------------------------------------
+
+    def reach(self, poller: MemoryPoller, host: str, port: int) -> socket.socket:
+        """Connect one server to another."""
+        if (host, port) in self.external_targets:
+            return Host().reach(host.encode(), port, b"")
+        sock = self.network.connect(poller, (host, port))
+        poller.register_socket(sock)
+        return sock
+
+    def listen(
+        self, poller: MemoryPoller, addresses: list[str], port: int, backlog: int
+    ) -> list[socket.socket]:
+        """Let a server listen for the others here, and at a port of the kernel that was reserved for it."""
+        sockets: list[socket.socket] = []
+        if self.external_ports is None or port in self.external_ports:
+            sockets += self.ports.listen(addresses, port, backlog)
+        known = self.network.listeners.get((LOCAL, port))
+        if known is None or known.poller is not poller:  # once, however many addresses `bind` has
+            sockets.append(self.network.listen((LOCAL, port), poller))
+        return sockets
+
+    # -- the kernel's sockets -----------------------------------------------------------------------------
+
+    def find_kernel(self) -> Kernel:
+        if self.kernel is None:
+            self.kernel = Kernel()
+        return self.kernel
+
+    def serve(self) -> None:
+        """Start the thread that serves the kernel's sockets."""
+        with self.lock:
+            if self.thread is None:
+                self.alarm = socket_pair()
+                self.find_kernel().poller.set(self.alarm[0].fileno(), 1, False)
+                self.thread = _thread.allocate_lock()  # a threading.Thread does not survive gevent's patching
+                self.thread.acquire()
+                _thread.start_new_thread(self.work, (self.alarm, self.thread))
+
+    def work(self, alarm: object, running: threading.Lock) -> None:
+        kernel = self.find_kernel()
+        self.lock.acquire()
+        try:
+            while self.alarm is alarm:
+                self.iterate_due()
+                if any(member.poller.kernel_ready for member in self.members):  # of one that is paused
+                    self.arrived.wait(BUSY_S)
+                timeout_s = self.next_due_s()
+                self.lock.release()
+                try:
+                    ready = kernel.poll(timeout_s)
+                finally:
+                    self.lock.acquire()
+                kernel.share_out(ready)
+        finally:
+            self.lock.release()
+            running.release()
+
+    def rest(self) -> None:
+        """Stop the thread that serves the kernel's sockets, and whatever takes long in other threads."""
+        self.is_closing = True
+        for member in list(self.members):
+            member.abort_script()
+        thread, alarm = self.thread, self.alarm
+        if thread is None or alarm is None:
+            return
+        self.thread = self.alarm = None
+        alarm[1].send(b"!")
+        thread.acquire()
+        self.find_kernel().poller.remove(alarm[0].fileno())
+        for end in alarm:
+            end.close()
+
+    def end_members(self) -> None:
+        """End every server, after rest(). Those in a user's directory save first. Raises OSError."""
+        members = list(self.members)
+        try:
+            for member in members:
+                while member.runs_script():
+                    member.abort_script()
+                    self.arrived.wait(BUSY_S)
+                if isinstance(member, DataMember) and not member.directory.is_own:
+                    member.save()
+        finally:
+            for member in members:
+                member.end()
+            self.is_closing = False
+            self.external_targets = set()
+            if self.kernel is not None:
+                self.kernel.poller.close()
+                self.kernel = None
+
+    def close(self) -> None:
+        """End every server and the thread, and release the ports."""
+        self.rest()
+        with self.lock:
+            self.ports.close()
+            self.end_members()

@@ -1,0 +1,252 @@
+"""Connections of redis-py and valkey-py that lead to a server in this process, not through the kernel.
+
+Owns the few methods of these libraries that open a connection, and the pools that make such connections.
+Encoding, replies and retries are the libraries' own.
+
+Invariant: a client never holds a pool with another kind of connection at a moment when it could connect.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cache
+from typing import TYPE_CHECKING, Any
+
+import redis.asyncio.connection
+import redis.connection
+from redis.asyncio.client import Redis as AsyncRedis  # not `redis.Redis`, which tests often patch
+from redis.client import Redis
+from redis.connection import ConnectionPool
+
+from gossamer.testing.transport.sockets import NOT_SHORT, ClientReader, ClientSocket, ClientWriter
+
+Connect = Callable[[str, int], ClientSocket]  # to an address; raises ConnectionError
+GET_CONNECTION = ConnectionPool.get_connection
+if TYPE_CHECKING:
+    Mixin = Any  # the library's class that follows in the method resolution order
+else:
+    Mixin = object
+
+
+def address_of(connection: Any) -> tuple[str, int]:
+    """The address that the library wants to connect to."""
+    host = getattr(connection, "host", "") or getattr(connection, "path", "")
+    return str(host), int(getattr(connection, "port", 0) or 0)
+
+
+def open_socket(connection: Any, connect: Connect, any_login: bool, prefix: str = "_RESP") -> ClientSocket:
+    """Replaces `_connect()` of a synchronous connection. `any_login`: see logins.py."""
+    sock = connect(*address_of(connection))
+    sock.settimeout(connection.socket_timeout)
+    if any_login and (connection.password or connection.username or connection.credential_provider):
+        sock.world.expect_foreign_login(sock)
+    module = type(connection._parser).__module__
+    if module.endswith(
+        (".hiredis", ".libvalkey")
+    ):  # they may wait in the kernel, which does not know the socket
+        parsers = sys.modules[module.rpartition(".")[0]]
+        connection.set_parser(getattr(parsers, f"{prefix}{connection.protocol or 2}Parser"))
+    return sock
+
+
+def open_streams(connection: Any, connect: Connect, any_login: bool) -> None:
+    """Replaces `_connect()` of an asynchronous connection."""
+    sock = open_socket(connection, connect, any_login, "_AsyncRESP")
+    reader = ClientReader(sock.world)
+    connection._reader, connection._writer = reader, ClientWriter(sock, reader)
+
+
+def close_streams(connection: Any) -> None:
+    """Close an asynchronous connection at once, whether or not its event loop still runs."""
+    writer = getattr(connection, "_writer", None)
+    connection._reader = connection._writer = None
+    if writer is not None:
+        with suppress(RuntimeError):  # "Event loop is closed"
+            writer.close()
+
+
+class InProcess(Mixin):  # type: ignore[misc]
+    """Mixed in before a connection class of a library. TLS and unix sockets make no difference to it."""
+
+    reach: Connect
+    any_login = False
+
+    def __init__(self, *args: Any, connect: Connect | None = None, **options: Any) -> None:
+        kept = {name: value for name, value in options.items() if name[:3] != "ssl" and name != "path"}
+        super().__init__(*args, **kept)
+        if connect is not None:
+            self.reach = connect
+
+    def get_resolved_ip(self) -> str | None:
+        """No DNS lookup: the host is only a name."""
+        return None
+
+
+class SyncInProcess(InProcess):
+    def _connect(self) -> ClientSocket:
+        return open_socket(self, self.reach, self.any_login)
+
+    def connect(self) -> None:
+        if self._sock is None:  # the pool calls this before every command
+            super().connect()
+
+    def can_read(self, *timeout: Any, **options: Any) -> bool:
+        """Without a timeout, the pool only asks whether data is left over: no server has to run for that."""
+        sock: ClientSocket | None = self._sock
+        if timeout or options or sock is None or not sock.is_quiet():
+            return bool(super().can_read(*timeout, **options))
+        return False
+
+    def read_response(self, disable_decoding: bool = False, **options: Any) -> Any:
+        """A short reply that has arrived completely needs no parser. The library's parser reads all others."""
+        sock: ClientSocket | None = self._sock
+        if sock is not None and not self.health_check_interval:
+            value = sock.pop_short_reply()
+            if value is not NOT_SHORT:
+                return value if disable_decoding else self.encoder.decode(value)
+        try:
+            return super().read_response(disable_decoding=disable_decoding, **options)
+        finally:
+            unread_bytes = getattr(getattr(self._parser, "_buffer", None), "unread_bytes", None)
+            if sock is not None and self._sock is sock and unread_bytes is not None:
+                sock.was_read_in_part = unread_bytes() > 0
+
+
+class AsyncInProcess(InProcess):
+    async def _connect(self) -> None:
+        open_streams(self, self.reach, self.any_login)
+
+    async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
+        """Sending cannot time out here, so it needs no task to watch over it."""
+        writer: ClientWriter | None = self._writer
+        if (
+            writer is None
+            or writer.socket.ended
+            or self.health_check_interval
+            or not isinstance(command, list)
+        ):
+            await super().send_packed_command(command, check_health)
+            return
+        try:
+            with suppress(BrokenPipeError):  # reading the reply reports it
+                writer.writelines(command)
+            await writer.drain()
+        except BaseException:
+            await self.disconnect(nowait=True)  # the reply must not reach the next caller
+            raise
+
+    def __del__(self, _warnings: Any = None) -> None:
+        """No ResourceWarning: nothing leaks, and it would hit whichever test runs at that moment."""
+        close_streams(self)
+
+
+class MemoryConnection(SyncInProcess, redis.connection.Connection):
+    """A synchronous connection to a server in this process."""
+
+
+class AsyncMemoryConnection(AsyncInProcess, redis.asyncio.connection.Connection):
+    """An asynchronous connection to a server in this process."""
+
+
+class QuickPool(ConnectionPool):
+    """Lends an idle connection without probing it or recording metrics, which takes as long as a command."""
+
+    lent: Any = None  # the connection that took this way
+
+    def get_connection(self, *args: Any, **options: Any) -> Any:
+        if self.pid == os.getpid() and ConnectionPool.get_connection is GET_CONNECTION:  # unless patched
+            with self._lock:
+                idle: list[Any] = self._available_connections
+                if idle and self.lent is None and idle[-1]._sock is not None and idle[-1]._sock.is_quiet():
+                    self.lent = idle.pop()
+                    self._in_use_connections.add(self.lent)
+                    return self.lent
+        return super().get_connection(*args, **options)
+
+    def release(self, connection: Any) -> None:
+        if connection is self.lent:
+            with self._lock:
+                self.lent = None
+                if connection in self._in_use_connections:
+                    self._in_use_connections.remove(connection)
+                    self._available_connections.append(connection)
+                    return
+        super().release(connection)
+
+
+def adapt_new_pool(pool: Any, ours: type, added: dict[str, Any]) -> None:
+    """Change a pool that a client has just made for itself, and that has no connection yet."""
+    pool.connection_class = ours
+    pool.connection_kwargs.update(added)
+    if type(pool) is ConnectionPool and getattr(pool, "cache", None) is None:
+        pool.__class__ = QuickPool
+
+
+def bound_class(mixin: type, base: type, connect: Connect) -> type:
+    """A connection class that needs no `connect` argument: not every client passes unknown arguments on."""
+    return type(base.__name__, (mixin, base), {"reach": staticmethod(connect)})
+
+
+@cache
+def in_process_class(given: Any, ours: type) -> type:
+    """The class that takes the place of `given`. An application's own subclass keeps its other methods."""
+    if not isinstance(given, type) or given.__module__.partition(".")[0] in ("redis", "valkey"):
+        return ours
+    return given if issubclass(given, InProcess) else type(given.__name__, (ours.__bases__[0], given), {})
+
+
+def in_process_pool(pool: Any, ours: type, added: dict[str, Any], kind: Any = None) -> Any:
+    """A new pool with the settings of `pool`, which stays as it is: it may be connected to a real server."""
+    if kind is None:
+        library = sys.modules[ours.__bases__[-1].__module__]
+        blocks = isinstance(pool, library.BlockingConnectionPool)
+        kind = library.BlockingConnectionPool if blocks else library.ConnectionPool
+        added = {**added, "timeout": pool.timeout} if blocks else added
+    settings = {
+        name: value
+        for name, value in pool.connection_kwargs.items()
+        if name != "connection_pool" and "maint" not in name and not name.startswith("orig_")
+    }  # without what refers to the old pool or to its Sentinels
+    if getattr(pool, "cache", None) is not None:
+        settings["cache_config"] = pool.cache.config
+    if pool.max_connections < 1 << 31:  # which stands for no limit
+        settings["max_connections"] = pool.max_connections
+    return kind(connection_class=in_process_class(pool.connection_class, ours), **{**settings, **added})
+
+
+def new_client(connect: Connect, port: int, options: dict[str, Any]) -> Redis:
+    """A redis.Redis with redis-py's defaults, whose connections stay in this process."""
+    client: Redis = build_client(Redis, MemoryConnection, connect, {"port": port, **options})
+    return client
+
+
+def new_async_client(connect: Connect, port: int, options: dict[str, Any]) -> AsyncRedis:
+    """The same for asyncio. The client is bound to an event loop only by its first request."""
+    client: AsyncRedis = build_client(AsyncRedis, AsyncMemoryConnection, connect, {"port": port, **options})
+    return client
+
+
+def build_client(kind: type, ours: type, connect: Connect, options: dict[str, Any]) -> Any:
+    pool = options.get("connection_pool")
+    if pool is None:
+        draft = kind(**{"host": "127.0.0.1", **options, "single_connection_client": False})  # connects lazily
+        pool = draft.connection_pool
+        adapt_new_pool(pool, ours, {"connect": connect})
+        if not options.get("single_connection_client"):
+            return draft
+        draft.auto_close_connection_pool = False
+    else:
+        pool = in_process_pool(pool, ours, {"connect": connect})
+    client = kind(**{**options, "connection_pool": pool})
+    client.auto_close_connection_pool = True
+    return client
+
+
+def close_async(client: AsyncRedis) -> None:
+    """Close the client's connections at once, without an event loop."""
+    pool: Any = client.connection_pool
+    for connection in [*pool._available_connections, *pool._in_use_connections]:
+        close_streams(connection)

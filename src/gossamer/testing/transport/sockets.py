@@ -1,0 +1,202 @@
+"""The client's end of connections without the kernel: a blocking socket, and a pair of asyncio streams.
+
+Owns how long a caller waits, and lets time pass for the servers meanwhile. When a send returns, the servers
+have already handled the request.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import threading
+import types
+from collections.abc import Generator, Iterable
+from typing import Any
+
+from gossamer.testing.runtime.world import World
+from gossamer.testing.transport.network import Address, MemorySocket
+
+READ_BYTES = 1 << 20
+NOT_SHORT = object()
+NULLS = (b"$-1\r\n", b"_\r\n")
+
+
+class ClientSocket(MemorySocket):
+    """Looks like a connected socket to a synchronous client."""
+
+    def __init__(self, world: World, local: Address, remote: Address) -> None:
+        super().__init__(local, remote)
+        self.world = world
+        self.timeout_s: float | None = None
+        self.was_read_in_part = False  # the parser may hold bytes that follow the last reply
+        self.on_arrival = world.record_arrival
+
+    def sendall(self, data: Any, flags: int = 0) -> None:
+        world = self.world
+        with world.lock:
+            MemorySocket.send(self, data)
+            world.iterate()
+
+    def send(self, data: Any, flags: int = 0) -> int:
+        self.sendall(data)
+        return len(data)
+
+    def recv(self, size: int, flags: int = 0) -> bytes:
+        if not self.has_arrivals():
+            if self.timeout_s == 0:
+                self.world.look()
+                if not self.has_arrivals():
+                    raise BlockingIOError(errno.EAGAIN, "nothing has arrived")
+            self.world.wait(self, self.timeout_s)
+        self.was_read_in_part = True
+        return super().recv(size)
+
+    def is_quiet(self) -> bool:
+        """Whether it is open, and nothing is left to read."""
+        return not (self.inbox or self.ended or self.was_read_in_part)
+
+    def pop_short_reply(self) -> object:
+        """The next reply, if it is a string, a number or null and nothing else has arrived; else NOT_SHORT."""
+        inbox = self.inbox
+        if len(inbox) != 1 or self.offset or self.was_read_in_part:
+            return NOT_SHORT
+        data = inbox[0]
+        kind, end = data[:1], data.find(b"\r\n")
+        if kind == b"$" and data[1:2] != b"-" and len(data) == end + 4 + int(data[1:end]):
+            value: object = data[end + 2 : -2]
+        elif kind == b"+" and end == len(data) - 2:
+            value = data[1:-2]
+        elif kind == b":" and end == len(data) - 2:
+            value = int(data[1:-2])
+        elif data in NULLS:
+            value = None
+        else:
+            return NOT_SHORT
+        inbox.popleft()
+        return value
+
+    def recv_into(self, buffer: Any, nbytes: int = 0, flags: int = 0) -> int:
+        data = self.recv(nbytes or len(buffer))
+        buffer[: len(data)] = data
+        return len(data)
+
+    def settimeout(self, value: float | None) -> None:
+        self.timeout_s = value
+
+    def gettimeout(self) -> float | None:
+        return self.timeout_s
+
+    def setblocking(self, flag: bool) -> None:
+        self.timeout_s = None if flag else 0
+
+    def close(self) -> None:
+        with self.world.lock:
+            if not self.is_closed:
+                super().close()
+                self.world.iterate()
+
+
+class ClientReader(asyncio.StreamReader):
+    """The reading half for asyncio. While a client waits for data, the servers' timers go on."""
+
+    def __init__(self, world: World) -> None:
+        self.event_loop = asyncio.get_running_loop()
+        super().__init__(limit=READ_BYTES, loop=self.event_loop)
+        self.world = world
+        self.timer: asyncio.TimerHandle | None = None
+
+    def move_here(self) -> None:
+        """Use the current event loop: some programs, such as tests of web pages, have one per request."""
+        self.event_loop = self._loop = asyncio.get_running_loop()
+
+    async def _wait_for_data(self, func_name: str) -> None:
+        self.move_here()
+        self.begin_timer()
+        try:
+            await super()._wait_for_data(func_name)  # type: ignore[misc]
+        finally:
+            if self.timer is not None:
+                self.timer.cancel()
+                self.timer = None
+
+    def begin_timer(self) -> None:
+        wait_s = 0.0 if self.world.clock.leaps else self.world.next_due_s()
+        self.timer = self.event_loop.call_later(wait_s, self.on_timer)
+
+    def on_timer(self) -> None:
+        self.world.look()
+        self.begin_timer()
+
+
+class ClientWriter:
+    """The writing half, which owns the connection."""
+
+    def __init__(self, sock: MemorySocket, reader: ClientReader) -> None:
+        self.socket = sock
+        self.reader = reader
+        self.world = reader.world
+        self.transport = self  # redis-py calls transport.is_closing()
+        self.thread_id = threading.get_ident()
+        sock.on_arrival = self.on_arrival
+
+    def on_arrival(self) -> None:
+        loop = self.reader.event_loop
+        try:
+            if threading.get_ident() == self.thread_id or loop.is_closed():
+                self.hand_over()
+            else:
+                loop.call_soon_threadsafe(self.hand_over)
+        except RuntimeError:  # a task was left waiting in a loop that has been closed
+            if not loop.is_closed():
+                raise
+
+    def hand_over(self) -> None:
+        """Pass what has arrived to the reader."""
+        sock = self.socket
+        while sock.inbox:
+            self.reader.feed_data(sock.recv(READ_BYTES))
+        if sock.ended and not self.reader.at_eof():
+            self.reader.feed_eof()
+
+    def write(self, data: bytes) -> None:
+        self.writelines((data,))
+
+    def writelines(self, pieces: Iterable[bytes]) -> None:
+        self.reader.move_here()
+        self.thread_id = threading.get_ident()
+        with self.world.lock:
+            for piece in pieces:
+                self.socket.send(piece)
+            self.world.iterate()
+
+    @types.coroutine
+    def drain(self) -> Generator[None]:
+        """Everything has been delivered already. Other tasks run all the same, as with a server on a network."""
+        yield
+
+    def close_with_server(self, connection: Any) -> None:
+        """Keep a connection of the library until the server closes it: dropped earlier, it would warn."""
+
+        def on_arrival() -> None:
+            self.on_arrival()
+            if self.socket.ended and connection._writer is self:
+                connection._reader = connection._writer = None
+
+        self.socket.on_arrival = on_arrival
+        if self.socket.ended:
+            on_arrival()
+
+    def is_closing(self) -> bool:
+        return self.socket.is_closed
+
+    def close(self) -> None:
+        with self.world.lock:
+            if not self.socket.is_closed:
+                self.socket.close()
+                self.world.iterate()
+
+    async def wait_closed(self) -> None:
+        """Nothing to do: close() has already closed the connection."""
+
+    def get_extra_info(self, name: str, default: object = None) -> object:
+        return {"peername": self.socket.remote, "sockname": self.socket.local}.get(name, default)
