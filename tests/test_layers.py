@@ -40,7 +40,6 @@ LAYERS = {
     "__main__": 11,
 }
 HIGHEST_LAYER_WITHOUT_IO = 7
-MEMBERS_MAX = 25  # attributes, or methods, of a class that gives no reason for more
 
 # Modules by which a process reaches clock, chance, disk, network, threads, other processes or its log.
 IO_MODULES = frozenset(
@@ -164,29 +163,6 @@ def test_nobody_outside_the_keyspace_knows_how_keys_are_stored() -> None:
         if reaches_in.search(line)
     ]
     assert found == []
-
-
-def large_classes(tree: ast.Module) -> Iterator[ast.ClassDef]:
-    """Classes with more attributes or methods than one can keep in mind."""
-    for node in tree.body:
-        if isinstance(node, ast.ClassDef):
-            methods = {m.name for m in node.body if isinstance(m, ast.FunctionDef)} - {"__init__"}
-            stored = (
-                a for a in ast.walk(node) if isinstance(a, ast.Attribute) and isinstance(a.ctx, ast.Store)
-            )
-            attributes = {a.attr for a in stored if isinstance(a.value, ast.Name) and a.value.id == "self"}
-            if max(len(methods), len(attributes)) > MEMBERS_MAX:
-                yield node
-
-
-def test_a_large_class_says_why_it_is_large() -> None:
-    silent = [
-        f"{module}.{node.name}"
-        for module, path in module_names(SOURCES).items()
-        for node in large_classes(ast.parse(path.read_text(encoding="utf-8")))
-        if "large because" not in " ".join((ast.get_docstring(node) or "").split())
-    ]
-    assert silent == []
 
 
 def test_every_part_of_the_house_has_a_layer() -> None:

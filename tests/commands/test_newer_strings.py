@@ -3,7 +3,7 @@
 import pytest
 
 from gossamer.base.errors import CommandError
-from gossamer.commands import expiry, newer_strings, sets, string_conditions, strings
+from gossamer.commands import expiry, sets, strings
 from gossamer.commands.key_positions import find_keys, set_keys
 from support.caller import Caller
 
@@ -12,9 +12,7 @@ START_MS = 1_700_000_000_000
 
 @pytest.fixture
 def caller() -> Caller:
-    return Caller(
-        (strings.COMMANDS, newer_strings.COMMANDS, string_conditions.COMMANDS, expiry.COMMANDS, sets.COMMANDS)
-    )
+    return Caller((strings.COMMANDS, expiry.COMMANDS, sets.COMMANDS))
 
 
 def test_set_ifeq_sets_only_over_an_equal_value(caller: Caller) -> None:
@@ -114,7 +112,7 @@ def test_msetex_refuses(caller: Caller, line: str, message: str) -> None:
 
 
 def test_the_keys_of_msetex_are_every_other_argument() -> None:
-    declared = next(command for command in newer_strings.COMMANDS if command.name == b"msetex")
+    declared = next(command for command in strings.COMMANDS if command.name == b"msetex")
     for line, positions in (
         (b"MSETEX 2 a 1 b 2 EX 10", [2, 4]),
         (b"MSETEX 1 a 1 NX", [2]),

@@ -4,9 +4,7 @@ import random
 
 import pytest
 
-from gossamer.datatypes.packed_common import common_keys
-from gossamer.datatypes.packed_content import all_keys
-from gossamer.datatypes.packed_table import PackedTable
+from gossamer.datatypes.packed_table import PackedTable, all_keys, common_keys
 
 
 def table_of(keys: list[bytes]) -> PackedTable:

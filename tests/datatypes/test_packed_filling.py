@@ -4,9 +4,7 @@ import struct
 
 import pytest
 
-from gossamer.datatypes.packed_content import all_keys
-from gossamer.datatypes.packed_filling import fill_empty
-from gossamer.datatypes.packed_table import PackedTable
+from gossamer.datatypes.packed_table import PackedTable, all_keys, fill_empty
 
 
 @pytest.mark.parametrize("size", [0, 1, 8, 9, 64, 65, 1000])

@@ -11,16 +11,18 @@ from gossamer.base.rng import Random64
 from gossamer.datatypes.arena import charged_bytes
 from gossamer.datatypes.buckets import META_EXPIRE, META_KIND
 from gossamer.datatypes.overflow import OVERFLOW_BYTES, held_bytes
-from gossamer.datatypes.packed_content import all_items, all_keys, keys_in
-from gossamer.datatypes.packed_expiry import sweep
-from gossamer.datatypes.packed_random import find_random
 from gossamer.datatypes.packed_table import (
     EMPTY_BYTES,
     ENTRIES_PER_BUCKET,
     NEVER,
     SLOT_BYTES,
     PackedTable,
+    all_items,
+    all_keys,
+    find_random,
     heap_bytes,
+    keys_in,
+    sweep,
 )
 
 

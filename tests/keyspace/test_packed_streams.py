@@ -12,7 +12,7 @@ from gossamer.config.config import Config
 from gossamer.datatypes.stream_packing import GROUPS_MAX, PackedStream
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
-from gossamer.keyspace import storage
+from gossamer.keyspace import database as storage
 from gossamer.keyspace.defrag import Defragmenter
 from gossamer.keyspace.walker import Walker
 from gossamer.persistence.snapshot import SnapshotContent

@@ -9,10 +9,10 @@ from gossamer.base.clock import ManualClock
 from gossamer.base.limits import POLICIES
 from gossamer.datatypes.stream_packing import PackedStream
 from gossamer.datatypes.streams import Stream
-from gossamer.keyspace import storage
+from gossamer.keyspace import database as storage
+from gossamer.keyspace.database import FEW_STREAMS
 from gossamer.keyspace.defrag import MOVING, REGION_SHIFT, Defragmenter
 from gossamer.keyspace.expiry import ExpireCycle
-from gossamer.keyspace.storage import FEW_STREAMS
 from gossamer.persistence.aof_content import write_commands
 from gossamer.resp.parser import RequestParser
 from gossamer.server.assembly import assemble_engine

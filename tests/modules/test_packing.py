@@ -7,7 +7,7 @@ import pytest
 from gossamer.base.clock import ManualClock
 from gossamer.base.compat import REDIS_88
 from gossamer.config.config import Config
-from gossamer.keyspace.storage import FEW_MODULE_VALUES
+from gossamer.keyspace.database import FEW_MODULE_VALUES
 from gossamer.modules.probabilistic.top_k import SMALL_K
 from gossamer.server.assembly import assemble_engine
 from support.servers import start_gossamer

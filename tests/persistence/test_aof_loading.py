@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from gossamer.engine.snapshot_door import SnapshotBackend
+from gossamer.engine.interfaces import SnapshotBackend
 from gossamer.persistence.aof_format import ChecksumState
 from gossamer.persistence.aof_loading import AofLoadError, prepare
 from gossamer.rdb.writer import Writer

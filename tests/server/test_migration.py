@@ -11,7 +11,7 @@ import pytest
 from gossamer.base.compat import REDIS_72
 from gossamer.base.rng import Random64
 from gossamer.config.config import Config
-from gossamer.engine.migration_door import TargetLost
+from gossamer.engine.interfaces import TargetLost
 from gossamer.server.network.migration import IDLE_S, TARGETS_MAX, SocketTarget, SocketTargets
 
 

@@ -10,7 +10,7 @@ from gossamer.base.limits import Limits
 from gossamer.base.rng import Random64
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command
-from gossamer.datatypes.packed_content import all_items
+from gossamer.datatypes.packed_table import all_items
 from gossamer.datatypes.value import Value
 from gossamer.keyspace.events import NOTIFY_ALL, NOTIFY_NEW, KeyspaceListener
 from gossamer.keyspace.keyspace import Keyspace

@@ -36,7 +36,7 @@ def series_of(version: str) -> list[int]:
 
 @final
 class Compat:
-    """One emulated release. The class is large because it is the table.
+    """One emulated release.
 
     Valkey can pose as Redis in turn (extended-redis-compatibility): HELLO, INFO's redis_mode and the name in error
     texts are those of Redis then, and everything else stays.

@@ -41,10 +41,7 @@ SANITIZE_CLIENTS: Final = 2
 
 @final
 class Limits:
-    """Encoding thresholds and limits; a size of listpack lists is negative for a class of bytes (-1: 4 KiB ...).
-
-    It is large because each directive that bounds something has an attribute here.
-    """
+    """Encoding thresholds and limits; a size of listpack lists is negative for a class of bytes (-1: 4 KiB ...)."""
 
     def __init__(self) -> None:
         self.compat: Compat = REDIS_72

@@ -72,10 +72,7 @@ class ManualFailover:
 
 @final
 class Core:
-    """One node's view of the cluster, and its means to act.
-
-    It is large because the other modules are functions, and keep here what they must remember.
-    """
+    """One node's view of the cluster, and its means to act."""
 
     def __init__(self, state: State, backend: ClusterBackend, event_log: EventLog) -> None:
         self.state: State = state

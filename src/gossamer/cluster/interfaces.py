@@ -24,10 +24,7 @@ from gossamer.cluster.wire import Message
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ClusterBackend:
-    """Links and messages, the file, the data set, replication.
-
-    It is large because it is everything that the machine asks of the world, for the server and for the simulator.
-    """
+    """Links and messages, the file, the data set, replication."""
 
     # -- links --------------------------------------------------------------------------------------------
 

@@ -86,10 +86,7 @@ class Link:
 
 @final
 class Node:
-    """A member of the cluster, or one that is being met.
-
-    It is large because a node says much of itself on the bus, and nodes.conf keeps it.
-    """
+    """A member of the cluster, or one that is being met."""
 
     def __init__(self, node_id: bytes, flags: i64, created_ms: i64) -> None:
         # what every tick and packet reads stands together: a large cluster does not fit into the CPU's caches

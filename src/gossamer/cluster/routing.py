@@ -32,8 +32,8 @@ from gossamer.cluster.wire import NO_ID, PUBLISH, PUBLISHSHARD, TAKES_LIGHT, Mes
 from gossamer.commands.key_positions import find_keys
 from gossamer.commands.table import WRITE, Command
 from gossamer.engine.client import CLIENT_ASKING, Client
-from gossamer.engine.cluster_door import ClusterRouting
 from gossamer.engine.dispatch.request_flags import request_flags
+from gossamer.engine.interfaces import ClusterRouting
 from gossamer.engine.observation.command_log import wire_bytes
 from gossamer.engine.scripts.run import RUNNING_SCRIPTS, SLOT_UNKNOWN
 from gossamer.keyspace.state import KeyspaceState

@@ -19,8 +19,7 @@ from gossamer.base.intrinsics import upper
 from gossamer.base.numbers import NotANumber, is_int64, to_int64
 from gossamer.commands.session import Session
 from gossamer.commands.table import Command
-from gossamer.datatypes.packed_content import items_in, keys_in
-from gossamer.datatypes.packed_table import PackedTable
+from gossamer.datatypes.packed_table import PackedTable, items_in, keys_in
 from gossamer.keyspace.database import Database
 from gossamer.rdb.registry import registered_name
 from gossamer.resp.errors import INVALID_CURSOR, NOT_INTEGER, SYNTAX

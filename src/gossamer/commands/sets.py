@@ -23,7 +23,7 @@ from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes import intset, listpack
 from gossamer.datatypes.listpack_replies import write_bulk, write_run
-from gossamer.datatypes.packed_common import common_keys
+from gossamer.datatypes.packed_table import common_keys
 from gossamer.datatypes.sets import Set
 from gossamer.keyspace.database import NO_EXPIRE
 from gossamer.keyspace.events import NOTIFY_GENERIC, NOTIFY_SET

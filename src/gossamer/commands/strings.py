@@ -19,12 +19,12 @@ from gossamer.base.numbers import (
     add_long_double,
     format_int,
     format_int_with,
+    parse_int64,
 )
 from gossamer.commands.arguments import integer_argument
 from gossamer.commands.key_positions import set_keys
 from gossamer.commands.lcs import lcs
 from gossamer.commands.session import Session
-from gossamer.commands.string_conditions import COMPARISONS, holds
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes.value import KIND_STRING, KIND_STRING_EMBSTR
 from gossamer.keyspace.database import KEEP_EXPIRE, NO_EXPIRE
@@ -468,6 +468,147 @@ def incrbyfloat(session: Session, argv: list[bytes]) -> None:
     session.reply.bulk(text)
 
 
+# ------------------------------------------------------------------------------------------------------------
+# Compare-and-set on strings: the comparisons of SET, and DELEX, DELIFEQ and DIGEST.
+#
+# AOF and replicas get the outcome (SET or DEL), never the comparison.
+
+COMPARISONS: Final = frozenset((b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"))
+DIGEST_LENGTH: Final = 16
+
+
+def digest_of(value: bytes) -> bytes:
+    """The 64-bit XXH3 hash in hexadecimal."""
+    import xxhash
+
+    return xxhash.xxh3_64_hexdigest(value).encode()
+
+
+def holds(comparison: bytes, operand: bytes, value: bytes | None) -> bool:
+    """Whether one of COMPARISONS holds for a value. A missing key equals nothing."""
+    if value is not None and comparison.startswith(b"IFD"):
+        if len(operand) != DIGEST_LENGTH:
+            raise CommandError(b"ERR must be exactly 16 hexadecimal characters")
+        equal = digest_of(value) == operand.lower()
+    else:
+        equal = value == operand
+    return equal == comparison.endswith(b"EQ")
+
+
+def delete_if(session: Session, key: bytes, condition: bool) -> None:
+    if condition:
+        session.db.delete(key)
+        session.changed(key, NOTIFY_GENERIC, b"del")
+        session.propagate([b"DEL", key])
+    session.reply.integer(1 if condition else 0)
+
+
+def delifeq(session: Session, argv: list[bytes]) -> None:
+    """DELIFEQ key value"""
+    delete_if(session, argv[1], session.db.get_string_write(argv[1]) == argv[2])
+
+
+def delex(session: Session, argv: list[bytes]) -> None:
+    """DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]"""
+    if len(argv) != 2 and len(argv) != 4:
+        raise CommandError(wrong_arity(b"delex"))
+    key = argv[1]
+    matches = session.db.find_write(key)
+    if matches and len(argv) == 4:
+        if session.db.found_type_name() != b"string":
+            raise CommandError(b"ERR Key should be of string type if conditions are specified")
+        comparison = argv[2].upper()
+        if comparison not in COMPARISONS:
+            raise CommandError(b"ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")
+        matches = holds(comparison, argv[3], session.db.get_string_write(key))
+    delete_if(session, key, matches)
+
+
+def delex_keys(argv: list[bytes]) -> list[tuple[int, tuple[str, ...]]]:
+    compares = len(argv) > 2 and argv[2].upper() in COMPARISONS
+    flags: tuple[str, ...] = ("RW" if compares else "RM", "delete")
+    return [(1, flags)]
+
+
+def digest(session: Session, argv: list[bytes]) -> None:
+    """DIGEST key"""
+    value = session.db.get_string(argv[1])
+    session.reply.bulk_or_null(None if value is None else digest_of(value))
+
+
+_DELEX_KEYS: Final = (KeySpec("RW delete variable_flags", index=1),)
+
+
+# ------------------------------------------------------------------------------------------------------------
+# MSETEX (Redis 8.4, Valkey 9.1).
+#
+# Releases without it propagate older commands that have the same effect.
+
+_BAD_NUMKEYS: Final = b"ERR invalid numkeys value"
+_NOT_SET: Final = 0
+_SET: Final = 1
+
+
+def msetex(session: Session, argv: list[bytes]) -> None:
+    """MSETEX numkeys key value [key value ...] [NX | XX] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]"""
+    size: i64 = len(argv)
+    valkey_wording: bool = session.limits.compat.valkey_wording
+    is_integer, count = parse_int64(argv[1])
+    if not is_integer or not 1 <= count <= 0x7FFFFFFF:
+        raise CommandError(_BAD_NUMKEYS + (b" or out of range" if valkey_wording else b""))
+    if count > (size - 2) // 2:
+        raise CommandError(SYNTAX if valkey_wording else b"ERR wrong number of key-value pairs")
+    end: i64 = 2 + 2 * count
+    options = parse_string_options(session, argv, end, True)
+    if options.get or options.is_comparison():
+        raise CommandError(SYNTAX)
+    expire_ms: i64 = NO_EXPIRE
+    if options.unit:
+        expire_ms = parse_expire_at(options.time, options.unit, session.state.now_ms, b"msetex")
+    if (options.nx or options.xx) and not all_are(session, argv, end, options.xx):
+        session.reply.integer(_NOT_SET)
+        return
+    set_all(session, argv, end, options, expire_ms)
+    session.reply.integer(_SET)
+
+
+def all_are(session: Session, argv: list[bytes], end: i64, there: bool) -> bool:
+    """Whether all keys exist (`there` is True), or none does (False)."""
+    for index in range(2, end, 2):
+        if session.db.find_write(argv[index]) != there:
+            return False
+    return True
+
+
+def set_all(session: Session, argv: list[bytes], end: i64, options: StringOptions, expire_ms: i64) -> None:
+    for index in range(2, end, 2):
+        key = argv[index]
+        if options.unit:
+            set_expiring(session, key, argv[index + 1], expire_ms)
+        else:
+            overwrite(session, key, argv[index + 1], KEEP_EXPIRE if options.keepttl else NO_EXPIRE)
+    suffix = [b"PXAT", format_int(expire_ms)] if options.unit else [b"KEEPTTL"] if options.keepttl else []
+    if session.limits.compat.propagates_msetex:
+        session.propagate(argv if options.unit == b"PXAT" else argv[:end] + suffix)
+    elif not suffix:
+        session.propagate([b"MSET", *argv[2:end]])
+    else:
+        for index in range(2, end, 2):
+            session.propagate([b"SET", argv[index], argv[index + 1], *suffix])
+
+
+def set_expiring(session: Session, key: bytes, value: bytes, expire_ms: i64) -> None:
+    """Unlike SET, MSETEX stores a key whose time has passed; it expires like any other."""
+    session.replacing(key, b"string")
+    session.db.set_string(key, value, expire_ms, False)
+    expire_first: bool = session.limits.compat.msetex_expire_event_first
+    if expire_first:
+        session.notify(NOTIFY_GENERIC, b"expire", key)
+    session.changed(key, NOTIFY_STRING, b"set")
+    if not expire_first:
+        session.notify(NOTIFY_GENERIC, b"expire", key)
+
+
 _SET_NOTE: Final = b"RW and ACCESS due to the optional `GET` argument"
 _GETEX_NOTE: Final = b"RW and UPDATE because it changes the TTL"
 _READ: Final = (KeySpec("RO access", index=1),)
@@ -521,4 +662,19 @@ COMMANDS: Final = (
     Command(b"decrby", decrby, 3, "write denyoom fast", "string", _ACCESS_UPDATE),
     Command(b"incrbyfloat", incrbyfloat, 3, "write denyoom fast", "string", _ACCESS_UPDATE),
     Command(b"lcs", lcs, -3, "readonly", "string", (KeySpec("RO access", index=1, last=1),)),
+    Command(
+        b"delifeq", delifeq, 3, "write fast", "string", (KeySpec("RW access delete", index=1),), newer=True
+    ),
+    Command(b"delex", delex, -2, "write fast", "string", _DELEX_KEYS, key_finder=delex_keys, newer=True),
+    Command(b"digest", digest, 2, "readonly fast", "string", (KeySpec("RO access", index=1),), newer=True),
+    Command(
+        b"msetex",
+        msetex,
+        -4,
+        "write denyoom",
+        "string",
+        (KeySpec("OW update", index=1, count_at=0, first=1, step=2),),
+        (b"request_policy:multi_shard", b"response_policy:all_succeeded"),
+        newer=True,
+    ),
 )

@@ -12,10 +12,7 @@ from typing import final
 
 @final
 class Settings:
-    """One attribute for each directive that code reads. The values here are replaced as soon as there is a Config.
-
-    It is large because each such directive has an attribute.
-    """
+    """One attribute for each directive that code reads. The values here are replaced as soon as there is a Config."""
 
     def __init__(self) -> None:
         self.acl_pubsub_default: bytes = b""

@@ -14,8 +14,7 @@ from typing import Final
 from mypy_extensions import i64
 
 from gossamer.datatypes.buckets import META_OBJECT, merged
-from gossamer.datatypes.packed_expiry import sweep
-from gossamer.datatypes.packed_table import NEVER, PackedTable
+from gossamer.datatypes.packed_table import NEVER, PackedTable, sweep
 
 NO_FIELD: Final = -2
 NEVER_EXPIRES: Final = -1

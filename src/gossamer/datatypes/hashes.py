@@ -32,10 +32,14 @@ from gossamer.datatypes.field_expiry import (
     live_items,
     next_check_ms,
 )
-from gossamer.datatypes.packed_content import all_items, all_keys
-from gossamer.datatypes.packed_prefetch import TABLE_BYTES, prefetch_bucket
-from gossamer.datatypes.packed_random import find_random
-from gossamer.datatypes.packed_table import PackedTable
+from gossamer.datatypes.packed_table import (
+    TABLE_BYTES,
+    PackedTable,
+    all_items,
+    all_keys,
+    find_random,
+    prefetch_bucket,
+)
 from gossamer.datatypes.value import (
     BYTES_OVERHEAD,
     KIND_HASH_COMPACT,
@@ -57,10 +61,7 @@ MAX_LISTPACK_BYTES: Final = 1 << 30
 @final
 @mypyc_attr(acyclic=True)
 class Hash(Value):
-    """The value behind a hash key.
-
-    It is large because every operation of the commands stands here, for the packed form and for the large one.
-    """
+    """The value behind a hash key."""
 
     def __init__(self, limits: Limits) -> None:
         super().__init__()

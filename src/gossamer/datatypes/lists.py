@@ -41,10 +41,7 @@ PACKED: Final = 2
 @final
 @mypyc_attr(acyclic=True)
 class List(Value):
-    """A list. Indexes count from 0 and must be in range; commands resolve negative ones.
-
-    It is large because every operation of the commands stands here, for the packed form and for the large one.
-    """
+    """A list. Indexes count from 0 and must be in range; commands resolve negative ones."""
 
     def __init__(self, limits: Limits, packed: bytes) -> None:
         self.ref = -1

@@ -15,6 +15,8 @@ bucket or payload, so their pages stay shared with a forked child;
 `earliest[i]` (once any entry has an expire time) is at most the smallest expire time in bucket i.
 """
 
+from collections.abc import Iterator
+from math import sqrt
 from typing import Any, Final, final
 
 from librt.strings import BytesWriter, read_i64_le, write_i64_le
@@ -26,16 +28,20 @@ from mypy_extensions import i64, mypyc_attr
 from gossamer.base.build import compiled
 from gossamer.base.intrinsics import (
     cut,
+    detached,
     hash_of,
     lent,
     load,
     prefetch_item,
+    prefetch_object,
+    prefetch_slot,
     same_bytes,
     splice_item,
     store_in_item,
     write_number,
     write_span,
 )
+from gossamer.base.rng import Random64
 from gossamer.datatypes.arena import VALUE_MAX_BYTES, Arena, charged_bytes
 from gossamer.datatypes.buckets import (
     DIRECTORY_SLOT_BYTES,
@@ -56,7 +62,7 @@ from gossamer.datatypes.buckets import (
     reference_bytes,
 )
 from gossamer.datatypes.overflow import OVERFLOW_BYTES, SLOT_BYTES, OverflowStore, held_bytes
-from gossamer.datatypes.value import KIND_LAST_STRING, heap_bytes, in_heap
+from gossamer.datatypes.value import KIND_LAST_STRING, LIST_HEAD_BYTES, heap_bytes, in_heap
 
 ENTRIES_PER_BUCKET: Final = 8
 MIN_ENTRIES_PER_BUCKET: Final = 3
@@ -75,10 +81,7 @@ _NO_OVERFLOW: Final = OverflowStore()  # of every table that has nothing outside
 @final
 @mypyc_attr(acyclic=True)
 class PackedTable:
-    """bytes -> (kind, extra bytes, expire time in ms, payload).
-
-    It is large because what was found last is kept in its attributes, so that a look-up makes no object.
-    """
+    """bytes -> (kind, extra bytes, expire time in ms, payload)."""
 
     def __init__(self, extra_bytes: i64) -> None:
         self.extra: i64 = extra_bytes
@@ -592,3 +595,355 @@ class PackedTable:
     def found_key(self) -> bytes:
         """The key of the entry found last."""
         return self.key_at(lent(self.buckets[self.at_bucket]), self.at_entry)
+
+
+# ------------------------------------------------------------------------------------------------------------
+# The whole content of a packed table as lists: its keys, or keys and payloads in turn.
+#
+# Shares the layout of buckets.py. The order is that of the buckets; callers must not rely on it.
+
+
+def keys_in(table: PackedTable, index: i64, keys: list[bytes]) -> None:
+    """Append the keys of bucket `index`."""
+    bucket = detached(table.buckets[index])
+    slot: i64 = 0
+    entry: i64 = len(bucket)
+    while slot < entry:
+        entry -= entry_bytes(bucket, slot)
+        keys.append(table.key_at(bucket, entry))
+        slot += DIRECTORY_SLOT_BYTES
+
+
+def items_in(table: PackedTable, index: i64, flat: list[bytes]) -> None:
+    """Append key and payload (bytes) of each entry of bucket `index`, in turn."""
+    bucket = detached(table.buckets[index])
+    slot: i64 = 0
+    end: i64 = len(bucket)
+    while slot < end:
+        entry: i64 = end - entry_bytes(bucket, slot)
+        meta: i64 = bucket[entry + 1]
+        flat.append(table.key_at(bucket, entry))
+        if meta & META_OVERFLOW:
+            flat.append(table.overflow_payload(meta, reference_before(bucket, end)))
+        else:
+            flat.append(cut(bucket, key_start(bucket, entry, table.extra) + bucket[entry], end))
+        end = entry
+        slot += DIRECTORY_SLOT_BYTES
+
+
+def all_keys(table: PackedTable) -> list[bytes]:
+    """Every key."""
+    keys: list[bytes] = []
+    n: i64 = len(table.buckets)
+    i: i64 = 0
+    while i < n:
+        keys_in(table, i, keys)
+        i += 1
+    return keys
+
+
+def all_items(table: PackedTable) -> list[bytes]:
+    """key, payload, key, payload ... of every entry; the payloads must be bytes."""
+    flat: list[bytes] = []
+    n: i64 = len(table.buckets)
+    i: i64 = 0
+    while i < n:
+        items_in(table, i, flat)
+        i += 1
+    return flat
+
+
+def by_bucket(table: PackedTable, with_payloads: bool) -> Iterator[list[bytes]]:
+    """all_items() or all_keys() in parts."""
+    for index in range(len(table.buckets)):
+        part: list[bytes] = []
+        if with_payloads:
+            items_in(table, index, part)
+        else:
+            keys_in(table, index, part)
+        yield part
+
+
+# ------------------------------------------------------------------------------------------------------------
+# The keys that two packed tables share, found bucket by bucket without hashing any.
+#
+# Shares the layout of packed_table.py. Both tables place a key by the low bits of one hash, so the bucket in which a
+# key stands in one table leaves few buckets in which it can stand in the other.
+
+SIZES_APART_MAX: Final = (
+    4  # beyond this, hashing a key is less work than reading all buckets that may have it
+)
+
+
+def common_keys(small: PackedTable, large: PackedTable) -> list[bytes]:
+    """The keys of `small` that `large` has too, in the order of `small`. Both must hold keys without extra bytes."""
+    common: list[bytes] = []
+    count: i64 = len(small.buckets)
+    if len(large.buckets) > SIZES_APART_MAX * count:
+        for key in all_keys(small):
+            if large.find(key):
+                common.append(key)
+        return common
+    index: i64 = 0
+    while index < count:
+        # All keys of this bucket have hashes that are `index` modulo `span`.
+        span: i64 = small.mask + 1
+        if index < small.split or index >= span:
+            span *= 2
+        first: i64 = index
+        step: i64 = span
+        if span > large.mask:
+            first = large.bucket_of(index)
+            if span > large.mask + 1 or first >= large.split:
+                step = len(large.buckets)  # one bucket only
+        collect_common(small, index, large, first, step, common)
+        index += 1
+    return common
+
+
+def collect_common(
+    small: PackedTable, index: i64, large: PackedTable, first: i64, step: i64, common: list[bytes]
+) -> None:
+    """Append the keys of one bucket that are in the other table's buckets `first`, `first + step` ..."""
+    bucket = detached(small.buckets[index])
+    count: i64 = len(large.buckets)
+    slot: i64 = 0
+    entry: i64 = len(bucket)
+    while slot < entry:
+        entry -= entry_bytes(bucket, slot)
+        if bucket[entry + 1] & META_KEY_OBJECT:
+            key = small.key_at(bucket, entry)
+            if large.find(key):
+                common.append(key)
+        else:
+            start = key_start(bucket, entry, 0)
+            length: i64 = bucket[entry]
+            at: i64 = first
+            while at < count:
+                if bucket_has(lent(large.buckets[at]), bucket[slot], bucket, start, length):
+                    common.append(bucket[start : start + length])
+                    break
+                at += step
+        slot += DIRECTORY_SLOT_BYTES
+
+
+def bucket_has(bucket: bytes, tag: i64, data: bytes, start: i64, length: i64) -> bool:
+    """Whether a bucket has an entry whose key is data[start:start+length]."""
+    slot: i64 = 0
+    entry: i64 = len(bucket)
+    while slot < entry:
+        entry -= entry_bytes(bucket, slot)
+        if bucket[slot] == tag and bucket[entry] == length and not bucket[entry + 1] & META_KEY_OBJECT:
+            if same_bytes(bucket, key_start(bucket, entry, 0), data, start, length):
+                return True
+        slot += DIRECTORY_SLOT_BYTES
+    return False
+
+
+# ------------------------------------------------------------------------------------------------------------
+# Expire times across a whole packed table: the sweep for what is due, the live keys, the mean.
+#
+# Shares the layout of packed_table.py. A table knows the earliest expire time of each bucket and (except during
+# a sweep) of all. So a sweep reads only buckets with a due entry, and a table without due entries costs
+# nothing.
+
+
+def sweep(table: PackedTable, now_ms: i64, buckets: i64, keys: list[bytes]) -> bool:
+    """Look for entries whose expire time is before now, in at most `buckets` more buckets.
+
+    Appends the keys of the first bucket that has any; the caller must remove them. False when nothing more
+    can be due; else the next call goes on from here. (Removing keys shrinks the table, which can move due
+    entries to buckets that were passed already: then the next call begins at the first bucket again.)
+    """
+    at: i64 = table.sweep_at
+    n: i64 = len(table.earliest)
+    if at == 0:
+        if table.earliest_of_all >= now_ms:
+            return False
+        table.sweep_earliest = NEVER
+        table.earliest_of_all = NEVER
+    end: i64 = at + buckets
+    if end > n:
+        end = n
+    found: bool = False
+    while at < end and not found:
+        earliest: i64 = table.earliest[at]
+        if earliest < now_ms:
+            earliest = collect_expired(table, at, now_ms, keys)
+            found = len(keys) > 0
+        if earliest < table.sweep_earliest:
+            table.sweep_earliest = earliest
+        at += 1
+    if at < n:
+        table.sweep_at = at
+        return True
+    table.sweep_at = 0
+    if table.sweep_earliest < table.earliest_of_all:
+        table.earliest_of_all = table.sweep_earliest
+    return table.earliest_of_all < now_ms
+
+
+def collect_expired(table: PackedTable, index: i64, now_ms: i64, keys: list[bytes]) -> i64:
+    """Append the keys of bucket `index` that are due; answer the earliest expire time of the others."""
+    earliest: i64 = NEVER
+    there: bool = table.cursor_to_first(index)
+    while there:
+        expire: i64 = table.at_expire
+        if expire != 0:
+            if expire < now_ms:
+                keys.append(table.found_key())
+            elif expire < earliest:
+                earliest = expire
+        there = table.cursor_to_next()
+    table.earliest[index] = earliest
+    return earliest
+
+
+def average_expire_ms(table: PackedTable, wanted_buckets: i64) -> i64:
+    """Mean expire time of the entries that have one in the first buckets with any; NEVER without any."""
+    total: float = 0.0
+    count: i64 = 0
+    index: i64 = 0
+    while index < i64(len(table.earliest)) and wanted_buckets > 0:
+        if table.earliest[index] != NEVER:
+            wanted_buckets -= 1
+            there: bool = table.cursor_to_first(index)
+            while there:
+                if table.at_expire != 0:
+                    total += float(table.at_expire)
+                    count += 1
+                there = table.cursor_to_next()
+        index += 1
+    return i64(total / float(count)) if count else NEVER
+
+
+def live_keys_in(table: PackedTable, index: i64, now_ms: i64, keys: list[bytes]) -> None:
+    """Append those keys of bucket `index` whose expire time is not before now."""
+    there: bool = table.cursor_to_first(index)
+    while there:
+        if table.at_expire == 0 or table.at_expire >= now_ms:
+            keys.append(table.found_key())
+        there = table.cursor_to_next()
+
+
+# ------------------------------------------------------------------------------------------------------------
+# Filling a table at once, with keys that are all at hand.
+
+
+def fill_empty(table: PackedTable, keys: list[bytes], words: bytes) -> None:
+    """Add distinct keys to an empty table; the payload of each is its eight bytes of `words`.
+
+    Every bucket is written once.
+    """
+    size: i64 = len(keys)
+    count: i64 = (size + ENTRIES_PER_BUCKET - 1) // ENTRIES_PER_BUCKET
+    if count < 1:
+        count = 1
+    mask: i64 = 1
+    while 2 * mask <= count:
+        mask *= 2
+    table.mask = mask - 1
+    table.split = count - mask
+    table.buckets = [b""] * count
+    table.bytes_used += (heap_bytes(0) + 8) * (count - 1)
+    # The keys of each bucket as a chain of their numbers, which ascend.
+    first = vec[i64]([-1] * count)
+    hashes = vec[i64]([0] * size)
+    following = vec[i64]([0] * size)
+    i: i64 = size - 1
+    while i >= 0:
+        hashed: i64 = hash_of(keys[i])
+        hashes[i] = hashed
+        index = table.bucket_of(hashed)
+        following[i] = first[index]
+        first[index] = i
+        i -= 1
+    out = BytesWriter()
+    long_keys: list[int] = []
+    for index in range(count):
+        out.truncate(0)
+        i = first[index]
+        last: i64 = -1
+        while i >= 0:  # the directory; the chain is turned round for the entries
+            after: i64 = following[i]
+            length: i64 = len(keys[i])
+            if length > KEY_EMBED_MAX_BYTES:
+                long_keys.append(i)
+            else:
+                length += ENTRY_HEAD_BYTES + 8
+                write_number(out, DIRECTORY_SLOT_BYTES, hashes[i] >> TAG_SHIFT & 0xFF | length << 8)
+                following[i] = last
+                last = i
+            i = after
+        while last >= 0:
+            write_number(out, ENTRY_HEAD_BYTES, len(keys[last]))
+            out.write(keys[last])
+            write_i64_le(out, read_i64_le(words, 8 * last))
+            last = following[last]
+        table.set_bucket(index, in_heap(out.getvalue()))
+    table.count = size - len(long_keys)
+    for number in long_keys:
+        table.put(keys[number], words[8 * number : 8 * number + 8])
+
+
+# ------------------------------------------------------------------------------------------------------------
+# The way from a value to the bucket of one of its elements, for Value.prefetch().
+
+TABLE_BYTES: Final = 240
+
+
+def prefetch_bucket(table: PackedTable | None, step: i64, key: bytes) -> None:
+    """Steps 1 to 3. Step 0 fetches TABLE_BYTES of the table, and cannot be a call: passing the table would read it."""
+    if table is None:
+        return
+    if step == 1:
+        prefetch_object(table.buckets, LIST_HEAD_BYTES)
+    elif step == 2:
+        prefetch_slot(table.buckets, table.bucket_of(hash_of(key)))
+    else:
+        prefetch_item(table.buckets, table.bucket_of(hash_of(key)), BUCKET_TYPICAL_BYTES)
+
+
+# ------------------------------------------------------------------------------------------------------------
+# Choosing an entry of a packed table by chance, every one as likely as any other.
+#
+# Shares the layout of packed_table.py: linear hashing leaves some buckets that cover twice the hash space.
+
+
+def find_random(table: PackedTable, rng: Random64) -> None:
+    """Leave a uniformly chosen entry in the at_ fields, as find() does. The table must not be empty.
+
+    A point of the hash space and a place in its bucket are drawn until the place is taken. A bucket that
+    was not divided yet covers two points and has twice the places, so every entry is equally likely. The only
+    exceptions are entries beyond the places of their bucket, about one in 100,000.
+    """
+    if len(table.buckets) == 1:
+        cursor_to_nth(table, 0, lent(table.buckets[0]), rng.below(table.count))
+        return
+    mask: i64 = table.mask
+    split: i64 = table.split
+    points: i64 = 2 * mask + 2
+    # Chance spreads the entries over the points: allow four standard deviations above the mean.
+    density = float(table.count) / float(points)
+    places: i64 = i64(int(density + 4.0 * sqrt(density))) + 4
+    while True:
+        index: i64 = rng.next_u32() & (points - 1)
+        nth: i64 = 0
+        if index & mask < split:
+            nth = rng.below(places)
+        else:
+            index &= mask
+            nth = rng.below(2 * places)
+        if cursor_to_nth(table, index, lent(table.buckets[index]), nth):
+            return
+
+
+def cursor_to_nth(table: PackedTable, index: i64, bucket: bytes, nth: i64) -> bool:
+    """Leave the nth entry of bucket `index` in the at_ fields; False where it has fewer."""
+    slot: i64 = 0
+    end: i64 = len(bucket)
+    while nth > 0 and slot < end:
+        end -= entry_bytes(bucket, slot)
+        slot += DIRECTORY_SLOT_BYTES
+        nth -= 1
+    return table.cursor_to_slot(index, slot, end)

@@ -50,10 +50,7 @@ _ROOM: Final = QuicklistNode(b"", 0, 0, False)  # fills nodes[:first]; never rea
 @final
 @mypyc_attr(acyclic=True)
 class Quicklist:
-    """Elements in nodes. Indexes are counted from the first element and must be in range.
-
-    It is large because a list is read, changed and cut at both ends and in the middle.
-    """
+    """Elements in nodes. Indexes are counted from the first element and must be in range."""
 
     def __init__(self, limits: Limits) -> None:
         self.limits: Limits = limits

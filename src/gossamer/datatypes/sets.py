@@ -22,10 +22,7 @@ from gossamer.base.limits import Limits
 from gossamer.base.numbers import format_int, is_int64, to_int64
 from gossamer.base.rng import Random64
 from gossamer.datatypes import intset, listpack
-from gossamer.datatypes.packed_content import all_keys
-from gossamer.datatypes.packed_prefetch import TABLE_BYTES, prefetch_bucket
-from gossamer.datatypes.packed_random import find_random
-from gossamer.datatypes.packed_table import PackedTable
+from gossamer.datatypes.packed_table import TABLE_BYTES, PackedTable, all_keys, find_random, prefetch_bucket
 from gossamer.datatypes.value import (
     BYTES_OVERHEAD,
     KIND_OBJECT,
@@ -51,10 +48,7 @@ _INTEGER_BYTES: Final = 20  # the longest text of an integer
 @final
 @mypyc_attr(acyclic=True)
 class Set(Value):
-    """The value behind a set key. A fresh one is an empty intset.
-
-    It is large because every operation of the commands stands here, for the packed form and for the large one.
-    """
+    """The value behind a set key. A fresh one is an empty intset."""
 
     def __init__(self, limits: Limits) -> None:
         super().__init__()

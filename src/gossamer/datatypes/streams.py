@@ -81,10 +81,7 @@ class StreamEntry:
 @final
 @mypyc_attr(acyclic=True)
 class Stream(Value):
-    """The value behind a stream key.
-
-    It is large because entries, groups and what is pending change together.
-    """
+    """The value behind a stream key."""
 
     def __init__(self, nodes: list[bytes] | None = None) -> None:
         super().__init__()

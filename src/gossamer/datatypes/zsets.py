@@ -25,9 +25,7 @@ from gossamer.base.intrinsics import lent, prefetch_object, truncated
 from gossamer.base.limits import Limits
 from gossamer.base.numbers import format_double, format_double_17, format_int, is_integral_double
 from gossamer.datatypes import listpack
-from gossamer.datatypes.packed_filling import fill_empty
-from gossamer.datatypes.packed_prefetch import TABLE_BYTES, prefetch_bucket
-from gossamer.datatypes.packed_table import PackedTable
+from gossamer.datatypes.packed_table import TABLE_BYTES, PackedTable, fill_empty, prefetch_bucket
 from gossamer.datatypes.radix_order import positions_in_order
 from gossamer.datatypes.score_index import (
     AFTER_MEMBER,
@@ -149,10 +147,7 @@ def is_before(here: float, score: float, takes_equal: bool) -> bool:
 @final
 @mypyc_attr(acyclic=True)
 class ZSet(Value):
-    """The value behind a sorted-set key.
-
-    It is large because every operation of the commands stands here, for each form.
-    """
+    """The value behind a sorted-set key."""
 
     def __init__(self, limits: Limits) -> None:
         super().__init__()

@@ -157,9 +157,7 @@ class LoopState:
 
 class Client(Session):
     """What every part of the engine knows of a client; `client_id` is unique for the life of the server, 0 if hidden.
-
-    It is large because a connection has many sides: who it is, its transaction, its waits, its subscriptions. Each part
-    of the engine keeps here what it must find at once when the client's next request comes.
+    Each part of the engine keeps here what it must find at once when the client's next request comes.
     """
 
     def __init__(

@@ -40,7 +40,7 @@ from gossamer.engine.client import (
     is_blocked,
 )
 from gossamer.engine.clients.acknowledgements import Acknowledgements
-from gossamer.engine.clients.blocking import Blocking
+from gossamer.engine.clients.blocking import BlockedKeys, Blocking
 from gossamer.engine.clients.eviction import ClientMemory, request_bytes
 from gossamer.engine.clients.pausing import BY_FAILOVER, Pausing
 from gossamer.engine.clients.pubsub import PubSub
@@ -76,7 +76,6 @@ from gossamer.engine.server_flags import (
     SERVER_NO_TOUCH,
     ServerFlags,
 )
-from gossamer.engine.waiting_rooms import BlockedKeys
 from gossamer.keyspace.events import KeyspaceListener
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.keyspace.own_expiry import OwnExpiringKeys
@@ -102,8 +101,6 @@ class Engine:
     """One server's parts, joined.
 
     Each owns its state and was handed only those parts that it uses; what is left here is the path of a request.
-
-    It is large because this is the one place that knows all parts of a server.
     """
 
     def __init__(

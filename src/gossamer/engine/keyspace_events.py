@@ -12,13 +12,13 @@ from gossamer.base.lazy import Lazy
 from gossamer.base.limits import Limits
 from gossamer.commands.table import WRITE
 from gossamer.engine.client import LoopState
+from gossamer.engine.clients.blocking import BlockedKeys
 from gossamer.engine.clients.pubsub import PubSub
 from gossamer.engine.clients.tracking import Tracking
 from gossamer.engine.clients.watches import Watches
 from gossamer.engine.dispatch.effects import Effects
 from gossamer.engine.interfaces import Backends
 from gossamer.engine.observation.latency import LatencyMonitor
-from gossamer.engine.waiting_rooms import BlockedKeys
 from gossamer.keyspace.events import KeyspaceListener
 from gossamer.keyspace.module_states import ModuleStates
 from gossamer.keyspace.own_expiry import OwnExpiringKeys

@@ -22,8 +22,7 @@ from gossamer.base.limits import (
     POLICY_VOLATILE,
     Limits,
 )
-from gossamer.datatypes.packed_random import find_random
-from gossamer.datatypes.packed_table import NEVER
+from gossamer.datatypes.packed_table import NEVER, find_random
 from gossamer.keyspace.access import lfu_decayed, lru_idle_seconds
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.events import NOTIFY_EVICTED

@@ -18,8 +18,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.clock import Clock
-from gossamer.datatypes.packed_expiry import sweep
-from gossamer.datatypes.packed_table import PackedTable
+from gossamer.datatypes.packed_table import PackedTable, sweep
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.keyspace import Keyspace
 

@@ -21,8 +21,7 @@ from gossamer.datatypes.buckets import (
     TAG_SHIFT,
     reference_before,
 )
-from gossamer.datatypes.packed_prefetch import TABLE_BYTES
-from gossamer.datatypes.packed_table import PackedTable
+from gossamer.datatypes.packed_table import TABLE_BYTES, PackedTable
 from gossamer.datatypes.value import KIND_LAST_STRING, KIND_OBJECT, PREFETCH_STEPS, Value
 from gossamer.keyspace.slot_tables import GROUP_BITS, SlotTables
 

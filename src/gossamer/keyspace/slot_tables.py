@@ -18,8 +18,7 @@ from mypy_extensions import i64
 from gossamer.base.crc16 import SLOT_COUNT, key_slot
 from gossamer.datatypes.arena import charged_bytes
 from gossamer.datatypes.buckets import META_ARENA, META_KIND, META_OBJECT
-from gossamer.datatypes.packed_content import keys_in
-from gossamer.datatypes.packed_table import ACCESS_BYTES, PackedTable
+from gossamer.datatypes.packed_table import ACCESS_BYTES, PackedTable, keys_in
 from gossamer.datatypes.value import Value
 
 GROUP_BITS: Final = 4

@@ -24,10 +24,7 @@ LFU_INIT_VALUE: Final = 5
 
 @final
 class KeyspaceState:
-    """Shared by every Database of a Keyspace.
-
-    It is large because it holds all that the databases share, most of it counters of INFO.
-    """
+    """Shared by every Database of a Keyspace."""
 
     def __init__(self, limits: Limits, rng: Random64, listener: KeyspaceListener) -> None:
         self.limits: Limits = limits

@@ -14,7 +14,7 @@ from gossamer.datatypes.value import KIND_STRING
 
 @final
 class TimedHashes:
-    """Part of one Storage."""
+    """Part of one Database."""
 
     def __init__(self) -> None:
         self.hashes: PackedTable | None = None  # their keys; None until there is one

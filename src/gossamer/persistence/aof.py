@@ -71,10 +71,7 @@ class CloseTask(BackgroundTask):
 
 @final
 class AppendOnlyFile(WriteFeed):
-    """The file under way. `attach` gives it one; `flush` belongs to the end of each loop iteration.
-
-    It is large because writing, syncing and what went wrong with either are one state.
-    """
+    """The file under way. `attach` gives it one; `flush` belongs to the end of each loop iteration."""
 
     def __init__(
         self,

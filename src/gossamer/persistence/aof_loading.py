@@ -22,8 +22,7 @@ from gossamer.commands.table import Command
 from gossamer.config.config import Config
 from gossamer.engine.client import Client
 from gossamer.engine.engine import Engine
-from gossamer.engine.interfaces import WriteFeed
-from gossamer.engine.snapshot_door import SnapshotBackend
+from gossamer.engine.interfaces import SnapshotBackend, WriteFeed
 from gossamer.persistence.aof_format import (
     COMMAND,
     HISTORY_MARK,
@@ -195,8 +194,6 @@ class AofLoading:
     When it is done: `base_bytes` and `current_bytes` say how long the base and all files are now, `last_checksums`
     is the running check sum of the last increment, to go on writing it (None where there is no increment).
     `report` is that of a snapshot; its function libraries are loaded into the engine.
-
-    It is large because it loads piece by piece and keeps where it is between two pieces.
     """
 
     def __init__(self, engine: Engine, disk: Disk, config: Config, log: EventLog, manifest: Manifest) -> None:

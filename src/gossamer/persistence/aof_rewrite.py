@@ -76,10 +76,7 @@ def temporary_base(process_id: i64) -> str:
 
 @final
 class Rewrites:
-    """The files of the append only file, and how they become fewer.
-
-    It is large because each step of a rewrite can fail, and a state says what is left to do.
-    """
+    """The files of the append only file, and how they become fewer."""
 
     def __init__(
         self,

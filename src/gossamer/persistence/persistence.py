@@ -43,10 +43,7 @@ class LoadingFailed(ServerEnds):
 
 
 class Persistence:
-    """Owns the snapshots and the append only file of a server, and the loading at its start.
-
-    It is large because it is where snapshots, the append only file and loading meet.
-    """
+    """Owns the snapshots and the append only file of a server, and the loading at its start."""
 
     def __init__(
         self,

@@ -23,8 +23,8 @@ from gossamer.config.config import Config
 from gossamer.datatypes.back_lengths import UNKNOWN
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
+from gossamer.engine.interfaces import SnapshotBackend
 from gossamer.engine.observation.latency import LatencyMonitor
-from gossamer.engine.snapshot_door import SnapshotBackend
 from gossamer.keyspace.access import lfu_decayed, lru_idle_seconds
 from gossamer.keyspace.database import Database
 from gossamer.keyspace.keyspace import Keyspace

@@ -28,8 +28,7 @@ from gossamer.datatypes import listpack
 from gossamer.datatypes.back_lengths import is_ambiguous
 from gossamer.datatypes.field_expiry import NEVER_EXPIRES, earliest_expire_ms
 from gossamer.datatypes.hashes import Hash
-from gossamer.datatypes.packed_content import all_items, by_bucket, items_in
-from gossamer.datatypes.packed_table import PackedTable
+from gossamer.datatypes.packed_table import PackedTable, all_items, by_bucket, items_in
 from gossamer.datatypes.value import Value
 from gossamer.rdb.format import (
     TYPE_HASH,

@@ -37,8 +37,6 @@ class Input:
     `read(n)` gives up to n further bytes, none at the end. `total_bytes` is the size of the whole input where
     it is known (a file), or -1 (a socket): then a long value is taken in steps, so that memory grows with
     what has arrived, not with what was declared.
-
-    It is large because each kind of field in a file has a method that reads it.
     """
 
     def __init__(

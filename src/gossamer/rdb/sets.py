@@ -17,7 +17,7 @@ from gossamer.base.digests import Digest
 from gossamer.base.limits import Limits
 from gossamer.datatypes import intset
 from gossamer.datatypes.back_lengths import is_ambiguous
-from gossamer.datatypes.packed_content import by_bucket, keys_in
+from gossamer.datatypes.packed_table import by_bucket, keys_in
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.value import Value
 from gossamer.rdb.format import (

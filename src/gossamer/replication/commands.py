@@ -11,7 +11,7 @@ from gossamer.commands.table import Command
 from gossamer.datatypes.back_lengths import form_of_release
 from gossamer.engine.clients.listing import client_line
 from gossamer.engine.engine import Caller
-from gossamer.engine.replication_door import NO_REPLICATION
+from gossamer.engine.interfaces import NO_REPLICATION
 from gossamer.replication.failover import NOTHING
 from gossamer.replication.history import COPY_OPTION
 from gossamer.replication.primary_link import CONNECTED, NO_PRIMARY, STATE_NAMES

@@ -113,10 +113,7 @@ class ArrivingFile(InputFile):
 
 @final
 class IncomingSnapshot(LinkBackend):
-    """One server's side as a replica. `link` is the protocol.
-
-    It is large because it follows a snapshot from the connection through its check into the keyspace.
-    """
+    """One server's side as a replica. `link` is the protocol."""
 
     def __init__(
         self,

@@ -79,10 +79,7 @@ def no_failover_handler(well: bool) -> None:
 
 @final
 class PrimaryLink:
-    """The link of one server to its primary, if it has one.
-
-    It is large because the states of one connection follow each other here, each with what it hears.
-    """
+    """The link of one server to its primary, if it has one."""
 
     def __init__(self, engine: Engine, replicas: Replicas, backend: LinkBackend) -> None:
         self.engine: Engine = engine

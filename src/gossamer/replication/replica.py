@@ -26,7 +26,7 @@ WITHOUT_FUNCTIONS: Final = 2
 
 @final
 class Replica:
-    """One replica. It is large because it records its handshake, its probe, its snapshot and its offsets."""
+    """One replica."""
 
     def __init__(self, client: Client) -> None:
         self.client: Client = client

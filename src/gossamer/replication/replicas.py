@@ -20,8 +20,7 @@ from gossamer.config.config import bounded
 from gossamer.engine.client import CLIENT_REPLY_SUPPRESSED, Client
 from gossamer.engine.clients.pausing import BY_MIGRATION
 from gossamer.engine.engine import Engine
-from gossamer.engine.interfaces import InfoFields
-from gossamer.engine.replication_door import ReplicationBackend
+from gossamer.engine.interfaces import InfoFields, ReplicationBackend
 from gossamer.engine.server_flags import SERVER_TOO_FEW_REPLICAS
 from gossamer.replication.capabilities import Capabilities, explanation
 from gossamer.replication.replica import (
@@ -62,10 +61,7 @@ class TransferBackend:
 
 @final
 class Replicas(ReplicationBackend):
-    """All replicas of one server, by client id.
-
-    It is large because a replica is led from its first word to the stream in one place.
-    """
+    """All replicas of one server, by client id."""
 
     def __init__(self, engine: Engine, backend: TransferBackend, replication_id: bytes) -> None:
         self.engine: Engine = engine

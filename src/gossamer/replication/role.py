@@ -12,7 +12,7 @@ from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
 from gossamer.engine.engine import Engine
-from gossamer.engine.replication_door import RoleBackend
+from gossamer.engine.interfaces import RoleBackend
 from gossamer.replication.failover import Failover
 from gossamer.replication.position import Position
 from gossamer.replication.primary_link import NO_PRIMARY, PrimaryLink

@@ -27,10 +27,7 @@ _LATER_BULK_HEADS: Final = [b"\r\n$%d\r\n" % n for n in range(_SMALL)]  # behind
 
 @final
 class ReplyWriter:
-    """Appends replies to `out`; `protocol` is 2 or 3, `compat` chooses how doubles are spelled.
-
-    It is large because each type of reply has a method.
-    """
+    """Appends replies to `out`; `protocol` is 2 or 3, `compat` chooses how doubles are spelled."""
 
     def __init__(self, compat: Compat = REDIS_72) -> None:
         self.out: BytesWriter = BytesWriter()

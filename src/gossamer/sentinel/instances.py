@@ -173,10 +173,7 @@ class InstanceLink:
 
 
 class Instance:
-    """A watched primary, a replica of one, or another Sentinel of one.
-
-    It is large because a Sentinel remembers much of a server, and SENTINEL prints it.
-    """
+    """A watched primary, a replica of one, or another Sentinel of one."""
 
     def __init__(
         self, kind: int, name: bytes, address: Address, primary: Instance | None, now_ms: int

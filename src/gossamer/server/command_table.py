@@ -14,7 +14,6 @@ from gossamer.commands import (
     keys,
     list_moves,
     lists,
-    newer_strings,
     object,
     scan,
     sets,
@@ -26,7 +25,6 @@ from gossamer.commands import (
     stream_producers,
     stream_reads,
     streams,
-    string_conditions,
     strings,
     zset_combine,
     zset_pops,
@@ -63,8 +61,6 @@ def all_commands() -> tuple[Command, ...]:
     """Every command of a stand-alone server, group by group."""
     return (
         *strings.COMMANDS,
-        *newer_strings.COMMANDS,
-        *string_conditions.COMMANDS,
         *increx.COMMANDS,
         *hashes.COMMANDS,
         *hash_expiry.COMMANDS,

@@ -14,7 +14,7 @@ from mypy_extensions import i64
 from gossamer.base.errors import ProtocolError
 from gossamer.engine.client import Client
 from gossamer.engine.engine import Engine
-from gossamer.engine.scripts.debugger_backend import DebuggerBackend
+from gossamer.engine.interfaces import DebuggerBackend
 from gossamer.resp.parser import RequestParser
 from gossamer.server.log import Log
 from gossamer.server.network.connection import Connection, ConnectionTransport

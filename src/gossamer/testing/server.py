@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Self, cast
 
 from gossamer.base.errors import CommandError
 from gossamer.config.config import SetError
-from gossamer.engine.scripts.debugger_backend import DebuggerBackend
+from gossamer.engine.interfaces import DebuggerBackend
 from gossamer.replication.primary_link import CONNECTED
 from gossamer.testing.clock import TestClock
 from gossamer.testing.directives import NEED_A_PROCESS, OF_ONE_SERVER, Options, Value
@@ -43,10 +43,7 @@ watch_forks()
 
 
 class Server(Startable):
-    """One server in this process. `with Server(maxmemory="10mb") as server: ...`, or start() and stop().
-
-    The class is large because it offers everything that a test can do with a server.
-    """
+    """One server in this process. `with Server(maxmemory="10mb") as server: ...`, or start() and stop()."""
 
     def __new__(cls, *place: Any, process: bool = False, **options: Any) -> Self:
         """`process=True`: run the server in its own process."""

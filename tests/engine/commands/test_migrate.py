@@ -8,7 +8,7 @@ import pytest
 
 from gossamer.base.clock import ManualClock
 from gossamer.base.compat import REDIS_72, Compat
-from gossamer.engine.migration_door import MigrationTarget, MigrationTargets, TargetLost
+from gossamer.engine.interfaces import MigrationTarget, MigrationTargets, TargetLost
 from gossamer.rdb.payload import dump
 from support.engines import EngineClient, new_engine
 from support.fakes import Tape

@@ -16,7 +16,7 @@ from gossamer.cluster.migration import jobs as slot_jobs
 from gossamer.cluster.migration.job import ExportLink, ExportLinks, MigrationJob
 from gossamer.cluster.migration.jobs import SlotJobs
 from gossamer.cluster.nodes import Node
-from gossamer.engine.replication_door import ReplicationBackend
+from gossamer.engine.interfaces import ReplicationBackend
 from sim.cluster.data import Version, contains
 from sim.cluster.moves import drop_keys
 from sim.cluster.world import TICK_MS, Process, World

@@ -63,7 +63,7 @@ class ExportLinks:
 
 @final
 class MigrationJob:
-    """One migration, under way or over. It is large because it serves both ends, and two commands report it."""
+    """One migration, under way or over."""
 
     def __init__(self, name: bytes, is_import: bool, ranges: SlotRanges, unix_ms: i64) -> None:
         self.name: bytes = name

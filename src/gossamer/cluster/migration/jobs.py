@@ -77,10 +77,7 @@ NOT_PROCESSED: Final = b"Failed to process command during slot migration: "
 
 @final
 class SlotJobs:
-    """The migrations of one node, latest first.
-
-    It is large because both sides of a migration answer each other here, step by step.
-    """
+    """The migrations of one node, latest first."""
 
     def __init__(self, core: Core, engine: Engine) -> None:
         self.core: Core = core

@@ -1,7 +1,7 @@
 """MIGRATE: keys move to another server, each of them at once.
 
 Owns: the options, the requests that the target gets, what its replies mean for the keys here, and when a lost
-connection is tried once more. Must not know: sockets (migration_door.py), what a payload looks like (rdb/payload.py).
+connection is tried once more. Must not know: sockets (interfaces.py), what a payload looks like (rdb/payload.py).
 
 Invariants: a key is removed here only after the target has confirmed it. AOF and replicas get one DEL for all removed
 keys, even where a later key failed. The server does nothing else meanwhile, and no wait for the target is longer than
@@ -20,7 +20,7 @@ from gossamer.commands.key_positions import migrate_keys
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes.back_lengths import DESCRIPTION, LONG, UNKNOWN, form_of_server
 from gossamer.engine.engine import Caller
-from gossamer.engine.migration_door import NO_DATABASE, MigrationTarget, TargetLost
+from gossamer.engine.interfaces import NO_DATABASE, MigrationTarget, TargetLost
 from gossamer.keyspace.events import NOTIFY_GENERIC
 from gossamer.rdb.format import TYPE_HASH_2, TYPE_HASH_METADATA, VERSION_VALKEY, VERSION_WITH_FIELD_EXPIRY
 from gossamer.rdb.payload import dump

@@ -110,10 +110,7 @@ class Meter:
 
 @final
 class Statistics:
-    """The counters that no other part owns.
-
-    It is large because each counter of INFO has an attribute.
-    """
+    """The counters that no other part owns."""
 
     def __init__(self, now_us: i64) -> None:
         self.started_us: i64 = now_us

@@ -18,7 +18,7 @@ from gossamer.base.errors import CommandError
 from gossamer.base.numbers import is_int64, leading_integer
 from gossamer.base.quoting import quote
 from gossamer.engine.client import Client
-from gossamer.engine.scripts.debugger_backend import DebuggerBackend
+from gossamer.engine.interfaces import DebuggerBackend
 from gossamer.engine.scripts.lua import LuaDebugger
 from gossamer.engine.scripts.run import read_first_line
 from gossamer.engine.scripts.scripting import Script, Scripts

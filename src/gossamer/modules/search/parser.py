@@ -24,7 +24,7 @@ MAX_TERMS: Final = 32768
 
 @final
 class Parser:
-    """The class is large because it is the grammar: one method for each rule."""
+    """The grammar: one method for each rule."""
 
     def __init__(self, text: bytes, dialect: i64, params: dict[bytes, bytes], stopwords: set[bytes]) -> None:
         self.lexer: Lexer = Lexer(text, dialect)

@@ -44,7 +44,7 @@ _TERM_STEPS: Final = 400  # high, because it also bounds the memory of a plan
 
 @final
 class Planner:
-    """The class is large because it has a method for each kind of node."""
+    """Has a method for each kind of node."""
 
     def __init__(self, index: Index, options: QueryOptions, scorer_kind: i64) -> None:
         self.index: Index = index

@@ -34,10 +34,7 @@ class Stop(Exception):
 
 @dataclass
 class ClusterOptions:
-    """The options of all verbs; each verb uses only some of them. Names and defaults are redis-cli's.
-
-    It is large because each option of the commands has an attribute.
-    """
+    """The options of all verbs; each verb uses only some of them. Names and defaults are redis-cli's."""
 
     seeds: Sequence[Address] = ()
     access: Access = field(default_factory=Access)

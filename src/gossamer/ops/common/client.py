@@ -106,10 +106,7 @@ def embedded_hint(address: Address) -> str:
 
 
 class Connection:
-    """One connection. `call` sends a request and returns the reply; an error reply is raised as Refused.
-
-    It is large because every byte that a tool sends must pass its guard, whatever the transport or reply style.
-    """
+    """One connection. `call` sends a request and returns the reply; an error reply is raised as Refused."""
 
     def __init__(self, address: Address, access: Access | None = None, timeout_s: float = TIMEOUT_S) -> None:
         self.address = address

@@ -9,10 +9,7 @@ Number = float | None  # None: not known yet
 
 @dataclass
 class Row:
-    """One server, in numbers that people compare.
-
-    It is large because each column of the monitor has an attribute.
-    """
+    """One server, in numbers that people compare."""
 
     address: str
     system: str

@@ -173,10 +173,7 @@ class NamesScreen(ModalScreen[str]):
 
 
 class StatScreen(App[None]):
-    """The main screen of the monitor.
-
-    It is large because every key that can be pressed has a method.
-    """
+    """The main screen of the monitor."""
 
     TITLE = "gossamer stat"
     ENABLE_COMMAND_PALETTE = False

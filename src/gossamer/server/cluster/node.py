@@ -48,10 +48,7 @@ PORT_MAX: Final = 65535
 
 @final
 class SystemClusterBackend(ClusterBackend):
-    """Lets the parts of this server do what the machine asks for.
-
-    It is large because the backend that it implements is.
-    """
+    """Lets the parts of this server do what the machine asks for."""
 
     def __init__(self, node: ClusterNode) -> None:
         self.node: ClusterNode = node

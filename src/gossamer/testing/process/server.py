@@ -30,7 +30,7 @@ RUNNING: set[ProcessServer] = set()  # a dropped server goes on, with its files,
 
 
 class ProcessServer(Server):
-    """For a real `kill -9`, for workers that fork, for measuring. It is large because Server is."""
+    """For a real `kill -9`, for workers that fork, for measuring."""
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)

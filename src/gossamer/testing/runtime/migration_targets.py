@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from gossamer.engine.migration_door import MigrationTarget, MigrationTargets
+from gossamer.engine.interfaces import MigrationTarget, MigrationTargets
 from gossamer.server.network.migration import SocketTarget
 from gossamer.testing.runtime.world import LOCAL, World
 from gossamer.testing.transport.sockets import ClientSocket

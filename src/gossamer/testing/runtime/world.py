@@ -241,10 +241,7 @@ class DataMember(Member):
 
 
 class World:
-    """Any number of servers, usually one.
-
-    It is large because time, waiting and the serving thread all go through its one lock.
-    """
+    """Any number of servers, usually one."""
 
     def __init__(self, clock: TestClock | None = None, seed: int | None = None) -> None:
         self.clock = clock or TestClock()
