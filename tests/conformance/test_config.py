@@ -41,6 +41,7 @@ OURS = {
     "aof-checksum-enabled",
     "aof-load-skip-failed",
     "builtin-modules",
+    "search-split-lines",
     "safe-start-delay",
     "safe-start-guard",
     "safe-start-replicas",

@@ -63,6 +63,7 @@ class Limits:
         self.stream_idmp_duration: i64 = 100
         self.stream_idmp_maxsize: i64 = 100
         self.builtin_modules: i64 = 1
+        self.search_split_lines: i64 = 0
         self.allow_newer_data: i64 = 0
         self.rdb_version: i64 = 10
         self.rdb_version_check: i64 = 0  # 0: strict; 1: relaxed

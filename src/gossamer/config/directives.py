@@ -159,6 +159,7 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     # Ours.
     choice("compat", COMPATS.index(REDIS_72), COMPAT_CHOICES, IMMUTABLE),
     limited(yes_no("builtin-modules", True, IMMUTABLE), "builtin_modules"),
+    limited(yes_no("search-split-lines", False), "search_split_lines"),
     limited(RdbVersion("rdb-version", 10, VERSION_OLDEST_WRITTEN, VERSION_VALKEY), "rdb_version"),
     yes_no("aof-load-skip-failed", False),
     yes_no("aof-checksum-enabled", False),

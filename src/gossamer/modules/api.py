@@ -130,7 +130,7 @@ def require_all_slots(session: Session, name: bytes) -> None:
     if cluster is not None and not cluster.holds_all_slots() and not session.state.is_replaying():
         raise CommandError(
             b"ERR %b is not supported in a cluster unless this shard serves all slots: its result would be partial"
-            % name.upper()
+            % name
         )
 
 

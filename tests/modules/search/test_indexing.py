@@ -247,3 +247,31 @@ def test_a_dump_of_redis_stack_loads_and_eviction_is_followed(tmp_path):
         ask(client, "CONFIG SET maxmemory-policy allkeys-random maxmemory 1")
         wait_until(lambda: ask(client, "DBSIZE") == 0, 30)
         assert ask(client, f"FT.SEARCH {name} *") == [0]
+
+
+def test_queries_are_answered_in_full_while_an_index_is_changed():
+    client = new_client()
+    engine = client.engine
+    ask(client, "FT.CREATE i SCHEMA t TEXT")
+    for number in range(4500):
+        client.call("HSET", number, "t", "boy" if number % 3 else "child", "u", "new", "n", number)
+
+    def count(query, *options):
+        script = "return redis.call('FT.SEARCH', 'i', unpack(ARGV))"  # a script cannot wait
+        return client.call("EVAL", script, 0, query, "LIMIT", 0, 0, *options).plain()
+
+    ask(client, "FT.SYNUPDATE i group boy child")
+    assert (count("child"), count("child", "VERBATIM"), info(client)[b"indexing"]) == ([4500], [1500], 1)
+    ask(client, "FT.ALTER i SCHEMA ADD u TEXT n NUMERIC")
+    waiters = []
+    for request in ("FT.SEARCH i @t|u:new LIMIT 0 0", "FT.SEARCH i * FILTER n 0 inf LIMIT 0 0"):
+        waiters.append(engine.new_client())
+        engine.execute(waiters[-1], request.encode().split())
+    rounds = 0
+    while info(client)[b"indexing"]:
+        assert count("boy") == count("@t:child") == count("*") == [4500]
+        rounds += 1
+        engine.end_iteration()
+    assert rounds > 3
+    assert [parse_one(waiter.reply.out.getvalue()).plain() for waiter in waiters] == [[4500], [4500]]
+    assert count("child") == count("new") == [4500]

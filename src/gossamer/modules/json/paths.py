@@ -136,7 +136,10 @@ class _Parser:
     def path(self) -> list[Term]:
         steps = self.steps()
         if self.at < len(self.text):
-            raise self.fail(b"EOI, '..'")
+            error = self.fail(b"EOI, '..'")
+            if self.code() > 127:
+                raise CommandError(error.message + b" Write a name with such characters as ['name'].")
+            raise error
         return steps
 
     def steps(self) -> list[Term]:

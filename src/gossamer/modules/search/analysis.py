@@ -8,7 +8,7 @@ from gossamer.base.intrinsics import truncated
 from gossamer.modules.search.postings import MAX_FREQUENCY, DocumentWriter, Postings, field_bit
 from gossamer.modules.search.schema import Field, Schema, load_part
 from gossamer.modules.search.stemming import stem
-from gossamer.modules.search.tokenizer import split_ideographs, tokenize
+from gossamer.modules.search.tokenizer import LOCALIZED, localize, split_ideographs, tokenize, written_words
 
 MIN_STEM_BYTES: Final = 4
 MIN_PHONETIC_BYTES: Final = 3
@@ -21,11 +21,16 @@ def phonetic_term(word: bytes) -> bytes:
 
 
 def synonym_terms(schema: Schema, word: bytes) -> list[bytes]:
-    return [b"~" + group for group in schema.synonyms[word]] if word in schema.synonyms else []
+    return [b"~" + group for group in schema.groups_of[word]] if word in schema.groups_of else []
 
 
 def add_text(
-    writer: DocumentWriter, schema: Schema, field: Field, values: list[bytes], language: bytes
+    writer: DocumentWriter,
+    schema: Schema,
+    field: Field,
+    values: list[bytes],
+    language: bytes,
+    splits_lines: bool,
 ) -> None:
     writer.field = field.text_number
     writer.bit = field_bit(field.text_number)
@@ -34,25 +39,37 @@ def add_text(
     for number, value in enumerate(values):
         if number:
             writer.position += VALUE_GAP
-        words: list[bytes] = [value] if field.index_empty and not value else tokenize(value)
-        _add_words(
-            writer,
-            schema,
-            field,
-            split_ideographs(words) if value and language == b"chinese" else words,
-            language,
-        )
+        words: list[bytes] = [value] if field.index_empty and not value else tokenize(value, splits_lines)
+        localized = words
+        if len(value) and language == b"chinese":
+            words = split_ideographs(words)
+            localized = words
+        elif len(value) and language in LOCALIZED:
+            localized = [localize(word, language) for word in written_words(value, splits_lines)]
+        _add_words(writer, schema, field, words, localized, language)
 
 
 def _add_words(
-    writer: DocumentWriter, schema: Schema, field: Field, words: list[bytes], language: bytes
+    writer: DocumentWriter,
+    schema: Schema,
+    field: Field,
+    words: list[bytes],
+    localized: list[bytes],
+    language: bytes,
 ) -> None:
+    """A word whose localized form differs is indexed under both, so that a query in any language finds it."""
     index = writer.index
+    is_localized = localized is not words
+    at: i64 = -1
     has_synonyms = len(schema.synonyms) > 0
     for word in words:
+        at += 1
+        other = localized[at] if is_localized and localized[at] != word else None
+        if other is not None and other in schema.stop_terms:
+            continue
         postings = index.terms.get(word)
         if postings is None:
-            if word in schema.stopwords:
+            if word in schema.stop_terms:
                 continue
             postings = index.term(word, False)
         writer.position += 1
@@ -61,8 +78,15 @@ def _add_words(
         size: i64 = len(word)
         if size >= MIN_STEM_BYTES and not field.nostem:
             _add_stem(writer, postings, language)
+        if other is not None:
+            postings = index.term(other, False)
+            writer.add(postings, writer.weight)
+            if language == b"turkish" and len(other) >= MIN_STEM_BYTES and not field.nostem:
+                _add_stem(writer, postings, language)  # the other stemmers give both forms one stem
         if has_synonyms:
-            for term in synonym_terms(schema, word):
+            for term in synonym_terms(
+                schema, word if other is None or other not in schema.groups_of else other
+            ):
                 writer.add(index.term(term, True), writer.weight)
         if len(field.phonetic) and size >= MIN_PHONETIC_BYTES:
             term = phonetic_term(word)

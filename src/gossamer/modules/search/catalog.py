@@ -12,7 +12,7 @@ from gossamer.keyspace.keyspace import Keyspace
 from gossamer.modules.api import ModuleState, may_access_prefix, module_state, require_all_slots
 from gossamer.modules.search.documents import LAST_SERIAL
 from gossamer.modules.search.index import Index
-from gossamer.modules.search.schema import VECTOR, Schema
+from gossamer.modules.search.schema import VECTOR, Schema, load_part
 
 SLICE_WORK: Final = 20_000  # about a millisecond
 COMMAND_WORK: Final = 600_000  # what a command builds itself, so that a small index is ready at once
@@ -30,6 +30,7 @@ class Catalog(ModuleState):
         self.discarded: list[Any] = []  # containers of dropped indexes, which are emptied in slices
         self.discarded_bytes: i64 = 0
         self.profiled: list[object] | None = None  # receives the Result of a query within FT.PROFILE
+        self.splits_lines: bool = keyspace.state.limits.search_split_lines != 0
         self.default_scorer: bytes = b""  # empty: that of the emulated release
         self.settings: dict[bytes, int] = {
             b"DEFAULT_DIALECT": 1,
@@ -48,6 +49,8 @@ class Catalog(ModuleState):
     def create(self, schema: Schema, scan: bool) -> Index:
         index = Index(schema)
         index.used_ms = self.keyspace.state.now_ms
+        index.lacks_documents = scan
+        index.splits_lines = self.splits_lines
         self.indexes[schema.name] = index
         for alias in schema.aliases:
             self.aliases[alias] = schema.name
@@ -58,6 +61,17 @@ class Catalog(ModuleState):
     def revise(self, index: Index, rescan: bool) -> None:
         index.revise(rescan)
         self.unsettled[index] = None
+
+    def follow_directives(self) -> None:
+        """Index all text again after a CONFIG SET of search-split-lines."""
+        splits_lines = self.keyspace.state.limits.search_split_lines != 0
+        if splits_lines != self.splits_lines:
+            self.splits_lines = splits_lines
+            for index in self.indexes.values():
+                index.splits_lines = splits_lines
+                if index.schema.text_fields:
+                    self.revise(index, True)
+                    index.build(self.keyspace.databases[0], COMMAND_WORK)
 
     def drop(self, index: Index) -> None:
         del self.indexes[index.schema.name]
@@ -186,7 +200,9 @@ def drop_command(index: Index) -> list[bytes]:
 
 
 def catalog_of(session: Session) -> Catalog:
-    return module_state(session, Catalog)
+    catalog = module_state(session, Catalog)
+    catalog.follow_directives()
+    return catalog
 
 
 def check_access(session: Session, schema: Schema, for_write: bool) -> None:
@@ -208,15 +224,28 @@ def find_index(session: Session, name: bytes, unknown: bytes) -> Index:
     return index
 
 
-def waits_for_index(session: Session, name: bytes) -> bool:
-    """Block the client while an index is being built. If True, the command must return; it is run again."""
+def waits_for_index(session: Session, name: bytes, words: list[bytes] | None = None) -> bool:
+    """Block the client while a scan has yet to supply what it asks for. If True, the command must return.
+
+    It is run again later. `words` are a query and its options. Raises CommandError if they need a new field and the
+    client cannot wait.
+    """
     index = catalog_of(session).find(name)
     if index is None or not index.building:
         return False
-    if index.scanned == 0:
+    if not index.lacks_documents:
+        if not words or not index.pending_fields:
+            return False
+        if not load_part("field_references").names_any(words, index.pending_fields):
+            return False
+    if index.scanned == 0 or (session.deny_blocking and not index.lacks_documents):
         index.build(session.keyspace.databases[0], COMMAND_WORK)
-    if session.deny_blocking or not is_building(index):
+    if not is_building(index):
         return False
+    if session.deny_blocking:
+        if index.lacks_documents:
+            return False  # open_index() refuses
+        raise still_building(name)
     session.block([], 0)
     session.block_polls = True
     return True
@@ -226,14 +255,18 @@ def is_building(index: Index) -> bool:
     return index.building
 
 
+def still_building(name: bytes) -> CommandError:
+    return CommandError(b"TRYAGAIN Index " + name + b" is still being built, and this command cannot wait")
+
+
 def open_index(session: Session, name: bytes) -> Index:
     """An index to query: one that covers every key."""
-    require_all_slots(session, b"search")
+    require_all_slots(session, b"FT.SEARCH or any other query of an index")
     index = find_index(session, name, name + b": no such index")
     if session.db.index != 0:
         raise CommandError(b"Cannot query an index on db != 0")
-    if index.building:
+    if index.lacks_documents:
         index.build(session.db, COMMAND_WORK)
-    if is_building(index):
-        raise CommandError(b"TRYAGAIN Index " + name + b" is still being built, and this command cannot wait")
+        if is_building(index):
+            raise still_building(name)
     return index

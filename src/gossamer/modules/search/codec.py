@@ -19,7 +19,6 @@ from gossamer.modules.search.schema import (
     plugin_of,
 )
 from gossamer.modules.search.sources import json_reader
-from gossamer.modules.search.tokenizer import fold
 
 _CLEARED_BY = {b"NOOFFSETS": 0x1, b"NOFIELDS": 0x2, b"NOFREQS": 0x10, b"NOHL": 0x40}
 _SET_BY = {b"MAXTEXTFIELDS": 0x80, b"SKIPINITIALSCAN": 0x1000}
@@ -98,10 +97,9 @@ def _read_schema(reader: FieldReader) -> Schema:
     schema.score = reader.double()
     schema.language = LANGUAGES[reader.unsigned()]
     if flags & _STOPWORDS:
-        schema.custom_stopwords = True
-        schema.stopwords = {fold(reader.string()) for _ in range(reader.count())}
+        schema.set_stopwords([reader.string() for _ in range(reader.count())])
     for _ in range(reader.count() if flags & _SYNONYMS else 0):
-        word = fold(_read_name(reader))
+        word = _read_name(reader)
         for group in _read_names(reader):
             schema.add_synonym(word, group)
     timeout_ms = reader.signed()

@@ -7,6 +7,7 @@ from gossamer.modules.search.arguments import Arguments, bad_argument, number_or
 from gossamer.modules.search.schema import (
     GEO,
     GEOSHAPE,
+    LANGUAGE_CHOICES,
     LANGUAGES,
     NUMERIC,
     TAG,
@@ -18,7 +19,6 @@ from gossamer.modules.search.schema import (
     plugin_of,
 )
 from gossamer.modules.search.sources import json_reader
-from gossamer.modules.search.tokenizer import fold
 
 MAX_TEMPORARY_S = 2**40
 INDEX_FLAGS = (b"NOFREQS", b"NOFIELDS", b"NOOFFSETS", b"NOHL", b"MAXTEXTFIELDS")
@@ -45,6 +45,8 @@ def parse_schema(argv: list[bytes]) -> Schema:
         if not args.more():
             raise CommandError(b"No schema found")
         _parse_index_option(schema, args)
+    if schema.custom_stopwords:
+        schema.set_stopwords(list(schema.stopwords))
     if b"NOOFFSETS" in schema.flags:
         schema.flags.add(b"NOHL")
     for name in SPECIAL_FIELDS:
@@ -70,7 +72,7 @@ def _parse_index_option(schema: Schema, args: Arguments) -> None:
     elif word == b"LANGUAGE":
         schema.language = args.value_of(word).lower()
         if schema.language not in LANGUAGES:
-            raise CommandError(b"Invalid language")
+            raise CommandError(b"Invalid language; " + LANGUAGE_CHOICES)
     elif word == b"SCORE":
         schema.score = number_or_nan(args.value_of(word))
         if not 0 <= schema.score <= 1:
@@ -80,7 +82,7 @@ def _parse_index_option(schema: Schema, args: Arguments) -> None:
         if not 0 < schema.temporary_s <= MAX_TEMPORARY_S:
             raise bad_argument(word, b"Value is outside acceptable bounds")
     elif word == b"STOPWORDS":
-        schema.stopwords = {fold(each) for each in args.counted(word)}
+        schema.stopwords = set(args.counted(word))
         schema.custom_stopwords = True
     else:
         raise CommandError(b"Unknown argument `%b`" % given[:128])

@@ -11,9 +11,11 @@ from gossamer.modules.search.numeric import NumericIndex
 from gossamer.modules.search.postings import MAX_OCCURRENCES, DocumentWriter, InvertedIndex
 from gossamer.modules.search.schema import GEO, GEOSHAPE, NUMERIC, TAG, VECTOR, Field, load_part, plugin_of
 from gossamer.modules.search.sources import geohash_of, json_reader, json_scalars, number_of, tags_of
-from gossamer.modules.search.tokenizer import fold
+from gossamer.modules.search.tokenizer import fold, lower, spellings
 
 _NO_VALUES: Final[list[bytes]] = []
+_SHOWN: Final = b"="
+_HIDDEN: Final = b"!"
 
 
 @final
@@ -45,8 +47,9 @@ class Prepared:
 class FieldIndex:
     """The words of a TEXT field are not here, but in the index that all TEXT fields share."""
 
-    def __init__(self, field: Field, documents: Documents) -> None:
+    def __init__(self, field: Field, documents: Documents, language: bytes) -> None:
         self.field: Field = field
+        self.language: bytes = language
         self.failures: Failures = Failures()
         self.missing: set[int] = set()
         self.sort_texts: list[bytes | None] = []
@@ -75,7 +78,7 @@ class FieldIndex:
         prepared.values = values
         if self.tags is not None and not field.noindex:
             prepared.content = tags_of(field, values)
-            if len(prepared.content) > MAX_OCCURRENCES:
+            if 5 * len(prepared.content) > MAX_OCCURRENCES:
                 raise CommandError(b"Document has too many tags")
         elif self.numbers is not None and values:
             prepared.content = [
@@ -90,21 +93,52 @@ class FieldIndex:
         if field.sortable and prepared.values and field.kind != NUMERIC:
             while len(self.sort_texts) <= doc:
                 self.sort_texts.append(None)
-            text = prepared.values[0] if field.unf else fold(prepared.values[0])
+            text = prepared.values[0] if field.unf else lower(prepared.values[0], self.language)
             self.sort_texts[doc] = text
             self.sort_bytes += len(text) + BYTES_OVERHEAD
         if prepared.content is None:
             return
         if self.tags is not None:
-            writer = DocumentWriter(self.tags, doc)
-            tags: list[bytes] = prepared.content
-            for tag in tags:
-                writer.add(self.tags.term(tag, False), 1)
-            writer.finish()
+            self.add_tags(self.tags, doc, prepared.content)
         elif self.numbers is not None:
             self.numbers.add(doc, prepared.content)
         else:
             self.plugin.add(doc, prepared.content)
+
+    def add_tags(self, index: InvertedIndex, doc: i64, tags: list[bytes]) -> None:
+        """Where a tag's spellings differ from its lower case, derived terms tell tag_values() what to list."""
+        writer = DocumentWriter(index, doc)
+        shown: list[bytes] = []
+        hidden: list[bytes] = []
+        for tag in tags:
+            if self.field.case_sensitive or (tag.isascii() and self.language != b"turkish"):
+                term = tag if self.field.case_sensitive else fold(tag)
+                writer.add(index.term(term, False), 1)
+                shown.append(term)
+                continue
+            written = lower(tag, self.language)
+            terms = spellings(tag, self.language)
+            shown.append(written)
+            for term in terms:
+                writer.add(index.term(term, False), 1)
+                if term != written:
+                    hidden.append(term)
+            if written not in terms:
+                writer.add(index.term(_SHOWN + written, True), 1)
+        if hidden:
+            for term in set(hidden) - set(shown):
+                writer.add(index.term(_HIDDEN + term, True), 1)
+        writer.finish()
+
+    def tag_values(self, index: InvertedIndex) -> list[bytes]:
+        values = index.vocabulary.with_prefix(b"")
+        if not index.derived:
+            return values
+        listed = set(values)
+        for term, postings in index.derived.items():
+            if term.startswith(_HIDDEN) and index.terms[term[1:]].live == postings.live:
+                listed.discard(term[1:])
+        return sorted(listed | {term[1:] for term in index.derived if term.startswith(_SHOWN)})
 
     def remove(self, doc: i64) -> None:
         if self.field.index_missing:

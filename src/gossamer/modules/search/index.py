@@ -31,10 +31,17 @@ class Index:
         documents = Documents()
         self.documents: Documents = documents
         self.text: InvertedIndex = InvertedIndex(documents)
-        self.fields: list[FieldIndex] = [FieldIndex(field, documents) for field in schema.fields]
+        self.fields: list[FieldIndex] = [
+            FieldIndex(field, documents, schema.language) for field in schema.fields
+        ]
         self.failures: Failures = Failures()
         self.revision: i64 = 0  # of the schema; part of each fingerprint
         self.building: bool = False
+        # What the scan that is under way has yet to supply. Other queries need not wait for it.
+        self.lacks_documents: bool = False
+        self.pending_fields: list[Field] = []
+        self.pending_groups: set[bytes] = set()  # of synonyms
+        self.splits_lines: bool = False
         self.cursor: i64 = 0
         self.scanned: i64 = 0
         self.work: i64 = 0
@@ -46,7 +53,7 @@ class Index:
 
     def add_fields(self, fields: list[Field]) -> None:
         self.schema.check_fields(fields)
-        self.fields += [FieldIndex(field, self.documents) for field in fields]
+        self.fields += [FieldIndex(field, self.documents, self.schema.language) for field in fields]
         self.schema.add_fields(fields)
 
     def revise(self, rescan: bool) -> None:
@@ -70,6 +77,10 @@ class Index:
             for key in keys:
                 if self.schema.covers(key) and db.locate(key):
                     self.update(key, db.found_value(), db.found_expire())
+        if not self.building:
+            self.lacks_documents = False
+            self.pending_fields = []
+            self.pending_groups = set()
 
     def update(self, key: bytes, value: object, deadline: i64) -> None:
         """A key with one of the prefixes has this value now; None if it is gone."""
@@ -144,7 +155,9 @@ class Index:
         writer = DocumentWriter(self.text, doc)
         for field in self.schema.text_fields:
             if not field.noindex:
-                add_text(writer, self.schema, field, prepared[field.number].values, language)
+                add_text(
+                    writer, self.schema, field, prepared[field.number].values, language, self.splits_lines
+                )
         writer.finish()
         self.documents.set_length(doc, float(writer.length), float(writer.peak))
 

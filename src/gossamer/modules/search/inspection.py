@@ -146,13 +146,14 @@ def tag_values(session: Session, argv: list[bytes]) -> None:
     field = find_index(session, argv[1], b"Unknown Index name").schema.by_name.get(argv[2])
     if field is None:
         raise CommandError(b"No such field")
-    if waits_for_index(session, argv[1]):
+    if waits_for_index(session, argv[1], [b"", argv[2]]):
         return
-    tags = open_index(session, argv[1]).fields[field.number].tags
-    if tags is None:
+    part = open_index(session, argv[1]).fields[field.number]
+    if part.tags is None:
         raise CommandError(b"Not a tag field")
-    session.reply.set(len(tags.terms))
-    session.reply.bulks(tags.vocabulary.with_prefix(b""))
+    values = part.tag_values(part.tags)
+    session.reply.set(len(values))
+    session.reply.bulks(values)
 
 
 def synonym_dump(session: Session, argv: list[bytes]) -> None:

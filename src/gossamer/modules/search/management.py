@@ -17,7 +17,6 @@ from gossamer.modules.search.catalog import (
 )
 from gossamer.modules.search.definition import parse_fields, parse_schema
 from gossamer.modules.search.index import Index
-from gossamer.modules.search.tokenizer import fold
 
 UNKNOWN_INDEX = b"Unknown index name"
 
@@ -45,7 +44,7 @@ def _revise(session: Session, index: Index, rescan: bool) -> None:
 
 
 def create(session: Session, argv: list[bytes]) -> None:
-    require_all_slots(session, argv[0])
+    require_all_slots(session, argv[0].upper())
     if session.db.index != 0:
         raise CommandError(b"Cannot create index on db != 0")
     catalog = catalog_of(session)
@@ -53,7 +52,9 @@ def create(session: Session, argv: list[bytes]) -> None:
         return _refuse(session, argv, b"Index already exists")
     schema = parse_schema(argv)
     check_access(session, schema, schema.temporary_s > 0)
-    _revise(session, catalog.create(schema, False), b"SKIPINITIALSCAN" not in schema.flags)
+    index = catalog.create(schema, False)
+    index.lacks_documents = b"SKIPINITIALSCAN" not in schema.flags
+    _revise(session, index, index.lacks_documents)
     return _done(session, [b"FT._CREATEIFNX", *argv[1:]])
 
 
@@ -66,9 +67,10 @@ def alter(session: Session, argv: list[bytes]) -> None:
     if not args.accept(b"ADD"):
         raise CommandError(b"Unknown action passed to ALTER SCHEMA")
     fields = parse_fields(args, index.schema.on_json)
-    index.add_fields(
-        [field for field in fields if not (_is_lenient(argv) and field.name in index.schema.by_name)]
-    )
+    fields = [field for field in fields if not (_is_lenient(argv) and field.name in index.schema.by_name)]
+    index.add_fields(fields)
+    if rescan:
+        index.pending_fields += fields
     _revise(session, index, rescan)
     _done(session, [b"FT._ALTERIFNX", *argv[1:]])
 
@@ -152,6 +154,8 @@ def synonym_update(session: Session, argv: list[bytes]) -> None:
     args = Arguments(argv, 3)
     rescan = not args.accept(b"SKIPINITIALSCAN")
     for word in argv[args.at :]:
-        index.schema.add_synonym(fold(word), argv[2])
+        index.schema.add_synonym(word, argv[2])
+    if rescan:
+        index.pending_groups.add(argv[2])
     _revise(session, index, rescan)
     _done(session, argv)

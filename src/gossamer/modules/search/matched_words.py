@@ -4,29 +4,34 @@ from typing import Any
 
 from gossamer.modules.search.analysis import phonetic_term, synonym_terms
 from gossamer.modules.search.operators import Operator, Term
+from gossamer.modules.search.planner import Planner
 from gossamer.modules.search.query import Result
 from gossamer.modules.search.stemming import stem
-from gossamer.modules.search.tokenizer import tokenize
+from gossamer.modules.search.tokenizer import spellings, written_words
 
 
-def matched_terms(operator: Operator, doc: int) -> set[bytes]:
+def matched_terms(planner: Planner, operator: Operator, doc: int) -> set[bytes]:
+    """The characters of a Chinese word are joined by NUL, so that they are marked only together."""
     if operator.kind in (b"NOT", b"TAG") or not operator.probe(doc, True, []):
         return set()
+    if operator in planner.chinese_words:
+        return {b"\0".join(planner.chinese_words[operator])}
     if isinstance(operator, Term):
         return {operator.label}
     operator.budget.spend(100 * len(operator.children))
-    return {term for child in operator.children for term in matched_terms(child, doc)}
+    return {term for child in operator.children for term in matched_terms(planner, child, doc)}
 
 
 def highlight(highlighter: Any, result: Result, doc: int, fields: dict[bytes, bytes | None]) -> None:
-    index = result.planner.index
+    index, language = result.planner.index, result.planner.language
     texts = {name: value for name, value in fields.items() if value is not None}
-    terms = matched_terms(result.root, doc)
+    terms = matched_terms(result.planner, result.root, doc)
     marks = {term[:1] for term in terms}
     if marks & {b"+", b"~", b"<"}:
-        for word in {word for text in texts.values() for word in tokenize(text)}:
-            derived = [b"+" + stem(word, result.planner.language), *synonym_terms(index.schema, word)]
+        written = {word for text in texts.values() for word in written_words(text, index.splits_lines)}
+        for word in {term for each in written for term in spellings(each, language)}:
+            derived = [b"+" + stem(word, language), *synonym_terms(index.schema, word)]
             if not terms.isdisjoint(derived) or (b"<" in marks and phonetic_term(word) in terms):
                 terms.add(word)
-    highlighter.apply(index, terms, texts)
+    highlighter.apply(index, language, terms, texts)
     fields.update(texts)

@@ -8,7 +8,7 @@ from gossamer.base.errors import CommandError
 from gossamer.base.numbers import parse_int64
 from gossamer.modules.search.arguments import Arguments, bad_argument
 from gossamer.modules.search.catalog import Catalog
-from gossamer.modules.search.schema import LANGUAGES
+from gossamer.modules.search.schema import LANGUAGE_CHOICES, LANGUAGES
 from gossamer.modules.search.scoring import SCORERS
 from gossamer.modules.search.syntax import QueryNode
 
@@ -68,7 +68,7 @@ class QueryOptions:
         elif word == b"LANGUAGE":
             self.language = args.value_of(word).lower()
             if self.language not in LANGUAGES:
-                raise CommandError(b"No such language")
+                raise CommandError(b"No such language; " + LANGUAGE_CHOICES)
         elif word == b"EXPANDER":
             self.expander = args.value_of(word).upper()
             if self.expander not in (b"DEFAULT", b"SYNONYM", b"SBSTEM", b"PHONETIC"):

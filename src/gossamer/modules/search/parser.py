@@ -14,7 +14,7 @@ from gossamer.modules.search import syntax
 from gossamer.modules.search.arguments import number_or_nan
 from gossamer.modules.search.lexer import ARROW, END, FIELD, NUMBER, PARAMETER, PATTERN, QUOTED, WORD, Lexer
 from gossamer.modules.search.syntax import QueryNode, circle_node, joined, range_node, wrapped
-from gossamer.modules.search.tokenizer import fold, tokenize, unescape
+from gossamer.modules.search.tokenizer import fold, localize, unescape, written_words
 
 MAX_QUERY_BYTES: Final = 1024 * 1024
 MAX_PARAMETER_BYTES: Final = 16 * 1024 * 1024  # over all uses
@@ -31,6 +31,8 @@ class Parser:
         self.legacy: bool = dialect == 1
         self.params: dict[bytes, bytes] = params
         self.stopwords: set[bytes] = stopwords
+        self.language: bytes = b""
+        self.splits_lines: bool = False
         self.depth: i64 = 0
         self.terms: i64 = 0
         self.parameter_bytes: i64 = 0
@@ -202,13 +204,20 @@ class Parser:
                 node = joined(syntax.AND, node, self.word())
         return node
 
+    def folded(self, node: QueryNode) -> QueryNode:
+        node.localized = localize(node.text, self.language)
+        node.text = fold(node.text)
+        return node
+
+    def is_stopword(self, node: QueryNode) -> bool:
+        return node.text in self.stopwords or node.localized in self.stopwords
+
     def word(self) -> QueryNode:
         """A stop word is left out, unless it is a parameter: then `@user:$name` would stop filtering."""
         is_literal = self.lexer.kind != PARAMETER
-        node = self.term()
-        node.text = fold(node.text)
+        node = self.folded(self.term())
         node.negated = self.negated
-        if is_literal and node.kind == syntax.TERM and node.text in self.stopwords:
+        if is_literal and node.kind == syntax.TERM and self.is_stopword(node):
             node.kind = syntax.EMPTY
         return node
 
@@ -218,7 +227,7 @@ class Parser:
             distance += 1
         if not self.at_word():
             raise self.lexer.unexpected()
-        node = QueryNode(syntax.FUZZY, fold(self.term().text))
+        node = self.folded(QueryNode(syntax.FUZZY, self.term().text))
         node.count = distance
         for _ in range(distance):
             self.lexer.expect(ord("%"))
@@ -229,10 +238,11 @@ class Parser:
         if not text:
             self.require_dialect_2(b"an empty string")
             return self.term()
-        words = tokenize(text)
+        words = written_words(text, self.splits_lines)
         self.count_terms(len(words))
         node = QueryNode(syntax.PHRASE, b"")
-        node.children = [QueryNode(syntax.TERM, word) for word in words if word not in self.stopwords]
+        terms = [self.folded(QueryNode(syntax.TERM, word)) for word in words]
+        node.children = [term for term in terms if not self.is_stopword(term)]
         self.lexer.advance()
         return node
 

@@ -24,10 +24,11 @@ from gossamer.modules.search.operators import (
 )
 from gossamer.modules.search.options import QueryOptions
 from gossamer.modules.search.postings import InvertedIndex, Postings
+from gossamer.modules.search.schema import load_part
 from gossamer.modules.search.scoring import Scorer
 from gossamer.modules.search.stemming import stem
 from gossamer.modules.search.syntax import QueryNode
-from gossamer.modules.search.tokenizer import fold, split_ideographs
+from gossamer.modules.search.tokenizer import spellings, split_ideographs
 from gossamer.modules.search.vocabulary import Budget
 
 PATTERN_NAMES: Final = {
@@ -42,6 +43,10 @@ _NEEDS_INDEXEMPTY: Final = b"Use `INDEXEMPTY` in field creation in order to inde
 _TERM_STEPS: Final = 400  # high, because it also bounds the memory of a plan
 
 
+def _spellings_of(node: QueryNode) -> list[bytes]:
+    return [node.text] if node.localized == node.text else [node.text, node.localized]
+
+
 @final
 class Planner:
     """Has a method for each kind of node."""
@@ -53,6 +58,7 @@ class Planner:
         self.budget: Budget = Budget(options.timeout_ms)
         self.language: bytes = options.language or index.schema.language
         self.distances: dict[bytes, dict[int, float]] = {}
+        self.chinese_words: dict[Operator, list[bytes]] = {}  # the characters of each, for highlighting
 
     def nothing(self) -> Operator:
         return Operator(self.scorer, self.budget, b"EMPTY", 0)
@@ -88,9 +94,11 @@ class Planner:
         if kind == syntax.TERM:
             return self.word(node, scope, weight)
         if syntax.PREFIX <= kind <= syntax.FUZZY:
-            return self.pattern(node, node.text, self.index.text, scope, weight)
+            if self.language == b"chinese" and split_ideographs([node.text]) != [node.text]:
+                return self.chinese_pattern(node, scope, weight)
+            return self.pattern(node, _spellings_of(node), self.index.text, scope, weight)
         if kind == syntax.PHRASE:
-            return self.phrase([child.text for child in node.children], scope, weight)
+            return self.phrase(node.children, scope, weight)
         if syntax.AND <= kind <= syntax.OPTIONAL:
             return self.combined(node, [self.plan(child, scope, weight) for child in node.children])
         if kind == syntax.TAGS:
@@ -126,6 +134,19 @@ class Planner:
             return children[0] if children else self.nothing()
         return Union(self.scorer, self.budget, children, b"")
 
+    def best_of(self, children: list[Operator], label: bytes) -> Operator:
+        """A union of alternatives for one word, of which only the best counts for a score."""
+        children = [child for child in children if child.estimate]
+        if len(children) < 2:
+            return children[0] if children else self.nothing()
+        return Union(self.scorer, self.budget, children, label)
+
+    def any_term(self, inverted: InvertedIndex, words: list[bytes], scope: Scope, weight: float) -> Operator:
+        if len(words) == 1:
+            return self.term(inverted, inverted.terms.get(words[0]), scope, weight)
+        terms = [self.term(inverted, inverted.terms.get(word), scope, weight) for word in words]
+        return self.best_of(terms, b"ANY - " + words[0])
+
     def term(
         self, inverted: InvertedIndex, postings: Postings | None, scope: Scope, weight: float
     ) -> Operator:
@@ -150,35 +171,74 @@ class Planner:
             elif node.phonetic:
                 raise CommandError(b"field does not support phonetics")
         if self.options.expands(b"SYNONYM"):
-            for group in synonym_terms(self.index.schema, word):
+            known = node.localized if node.localized in self.index.schema.groups_of else word
+            for group in synonym_terms(self.index.schema, known):
                 terms.append((group, True))
         if word and self.options.expands(b"SBSTEM") and not all(field.nostem for field in scope.fields):
             root = stem(word, self.language)
             terms.append((b"+" + root, True))
             if root != word:
                 terms.append((root, False))
+            if node.localized != word and self.language == b"turkish":
+                root = stem(node.localized, self.language)
+                terms += [(b"+" + root, True), (root, False)]
         return terms
 
     def word(self, node: QueryNode, scope: Scope, weight: float) -> Operator:
         if not node.text and not any(field.index_empty for field in scope.fields):
             raise CommandError(_NEEDS_INDEXEMPTY)
         if self.language == b"chinese" and not node.text.isascii():
-            return self.phrase([node.text], scope, weight)
+            terms = [self.chinese_word(split_ideographs([node.text]), 0, scope, weight)]
+        else:
+            terms = [self.any_term(self.index.text, _spellings_of(node), scope, weight)]
         text = self.index.text
-        terms = [self.term(text, text.terms.get(node.text), scope, weight)]
         for word, is_derived in self.expansions(node, scope):
-            terms.append(
-                self.term(text, (text.derived if is_derived else text.terms).get(word), scope, weight)
-            )
+            is_group = is_derived and word.startswith(b"~")
+            if is_group and (self.language == b"chinese" or word[1:] in self.index.pending_groups):
+                terms.append(self.synonyms(word[1:], scope, weight))
+            else:
+                terms.append(
+                    self.term(text, (text.derived if is_derived else text.terms).get(word), scope, weight)
+                )
         return self.union(terms)
 
-    def phrase(self, words: list[bytes], scope: Scope, weight: float) -> Operator:
+    def synonyms(self, group: bytes, scope: Scope, weight: float) -> Operator:
+        """The words of a group, where its own term is incomplete: during a scan, and for Chinese words."""
+        words = self.index.schema.members[group]
+        if self.language != b"chinese":
+            return self.any_term(self.index.text, words, scope, weight)
+        found = [self.chinese_word(split_ideographs([word]), 0, scope, weight) for word in words]
+        return self.best_of(found, b"ANY - " + words[0])
+
+    def phrase(self, words: list[QueryNode], scope: Scope, weight: float) -> Operator:
         if self.language == b"chinese":
-            words = split_ideographs(words)
+            return self.chinese_word(split_ideographs([word.text for word in words]), 0, scope, weight)
         text = self.index.text
         return self.intersection(
-            [self.term(text, text.terms.get(word), scope, weight) for word in words], 0, True
+            [self.any_term(text, _spellings_of(word), scope, weight) for word in words], 0, True
         )
+
+    def chinese_word(self, pieces: list[bytes], slop: i64, scope: Scope, weight: float) -> Operator:
+        """Characters in order. A piece with `*` or `?` is a pattern for a word of another script."""
+        text = self.index.text
+        pieces = [piece for piece in pieces if piece not in self.index.schema.stop_terms]
+        terms: list[Operator] = []
+        for piece in pieces:
+            if piece not in text.terms and (piece.find(b"*") >= 0 or piece.find(b"?") >= 0):
+                terms.append(self.pattern(QueryNode(syntax.WILDCARD, piece), [piece], text, scope, weight))
+            else:
+                terms.append(self.term(text, text.terms.get(piece), scope, weight))
+        word = self.intersection(terms, slop, True)
+        if slop == 0 and len(terms) > 1 and all(isinstance(term, Term) for term in terms):
+            self.chinese_words[word] = pieces
+        return word
+
+    def chinese_pattern(self, node: QueryNode, scope: Scope, weight: float) -> Operator:
+        found: list[Operator] = []
+        for pieces, slop in load_part("chinese").sequences(node):
+            self.budget.spend(_TERM_STEPS * len(pieces))
+            found.append(self.chinese_word(pieces, slop, scope, weight))
+        return self.best_of(found, PATTERN_NAMES[node.kind] + b" - " + node.text)
 
     def matching_words(self, node: QueryNode, text: bytes, inverted: InvertedIndex) -> list[bytes]:
         vocabulary = inverted.vocabulary
@@ -206,11 +266,15 @@ class Planner:
         return [word for chunk in vocabulary.chunks for word in chunk if word.find(text) >= 0]
 
     def pattern(
-        self, node: QueryNode, text: bytes, inverted: InvertedIndex, scope: Scope, weight: float
+        self, node: QueryNode, texts: list[bytes], inverted: InvertedIndex, scope: Scope, weight: float
     ) -> Operator:
+        """`texts` are the spellings of the pattern."""
         if scope.bits == 0:
             return self.nothing()
+        text = texts[0]
         words = self.matching_words(node, text, inverted)
+        if len(texts) > 1:
+            words = sorted(set(words + self.matching_words(node, texts[1], inverted)))
         limit = self.options.settings[b"MAXEXPANSIONS"]
         if len(words) > limit:
             raise CommandError(b"`%b` expands to more than %d terms (MAXEXPANSIONS)" % (text[:64], limit))
@@ -223,11 +287,11 @@ class Planner:
             return self.nothing()
         children: list[Operator] = []
         for child in node.children:
-            text = child.text if part.field.case_sensitive else fold(child.text)
+            texts = [child.text] if part.field.case_sensitive else spellings(child.text, part.language)
             if child.kind != syntax.TERM:
-                children.append(self.pattern(child, text, part.tags, _TAG_SCOPE, weight))
-            elif text or part.field.index_empty:
-                children.append(self.term(part.tags, part.tags.terms.get(text), _TAG_SCOPE, weight))
+                children.append(self.pattern(child, texts, part.tags, _TAG_SCOPE, weight))
+            elif child.text or part.field.index_empty:
+                children.append(self.any_term(part.tags, texts, _TAG_SCOPE, weight))
             else:
                 raise CommandError(_NEEDS_INDEXEMPTY)
         return self.union(children)

@@ -50,8 +50,11 @@ class Result:
 
 
 def parse_query(index: Index, text: bytes, options: QueryOptions) -> QueryNode:
-    stopwords: set[bytes] = set() if options.no_stopwords else index.schema.stopwords
-    return Parser(text, options.dialect, options.params, stopwords).parse()
+    stopwords: set[bytes] = set() if options.no_stopwords else index.schema.stop_terms
+    parser = Parser(text, options.dialect, options.params, stopwords)
+    parser.language = options.language or index.schema.language
+    parser.splits_lines = index.splits_lines
+    return parser.parse()
 
 
 def _plan(planner: Planner, node: QueryNode) -> Operator:

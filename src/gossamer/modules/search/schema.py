@@ -6,6 +6,7 @@ from typing import Any, Final, final
 from mypy_extensions import i64
 
 from gossamer.base.errors import CommandError
+from gossamer.modules.search.tokenizer import lower, spellings
 
 TEXT: Final = b"TEXT"
 TAG: Final = b"TAG"
@@ -27,6 +28,8 @@ _STOPWORDS: Final = (
     b"these they this to was will with"
 )
 LANGUAGES: Final = _LANGUAGES.split()  # in the order of their numbers in an RDB file
+
+LANGUAGE_CHOICES: Final = b"the languages are " + b", ".join(sorted(LANGUAGES))
 
 
 def load_part(name: str) -> Any:
@@ -76,11 +79,14 @@ class Schema:
         self.flags: set[bytes] = set()  # options without a value, such as NOFREQS
         self.temporary_s: i64 = 0
         self.stopwords: set[bytes] = set(_STOPWORDS.split())
+        self.stop_terms: set[bytes] = self.stopwords  # their spellings
         self.custom_stopwords: bool = False
         self.fields: list[Field] = []
         self.text_fields: list[Field] = []
         self.by_name: dict[bytes, Field] = {}
         self.synonyms: dict[bytes, list[bytes]] = {}  # word -> its groups
+        self.groups_of: dict[bytes, list[bytes]] = {}  # the same for each spelling
+        self.members: dict[bytes, list[bytes]] = {}  # group -> the spellings of its words
         self.most_groups: i64 = 0  # of one word
         self.aliases: list[bytes] = []
 
@@ -108,11 +114,23 @@ class Schema:
         if len(self.text_fields) > 32:
             self.flags.add(b"MAXTEXTFIELDS")  # Redis needs it to load the index
 
-    def add_synonym(self, word: bytes, group: bytes) -> None:
+    def set_stopwords(self, words: list[bytes]) -> None:
+        """The language must be known."""
+        self.custom_stopwords = True
+        self.stopwords = {lower(word, self.language) for word in words}
+        self.stop_terms = {term for word in self.stopwords for term in spellings(word, self.language)}
+
+    def add_synonym(self, given: bytes, group: bytes) -> None:
+        word = lower(given, self.language)
         groups = self.synonyms.setdefault(word, [])
         if group not in groups:
             groups.append(group)
-            self.most_groups = max(self.most_groups, i64(len(groups)))
+        for term in spellings(word, self.language):
+            groups = self.groups_of.setdefault(term, [])
+            if group not in groups:
+                groups.append(group)
+                self.members.setdefault(group, []).append(term)
+                self.most_groups = max(self.most_groups, i64(len(groups)))
 
     def covers(self, key: bytes) -> bool:
         return any(key.startswith(prefix) for prefix in self.prefixes)

@@ -21,7 +21,7 @@ _LOAD_STEPS: Final = 50
 
 
 def search(session: Session, argv: list[bytes]) -> None:
-    if waits_for_index(session, argv[1]):
+    if waits_for_index(session, argv[1], argv[2:]):
         return
     request = Request(catalog_of(session))
     request.parse(argv)

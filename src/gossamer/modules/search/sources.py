@@ -11,7 +11,6 @@ from gossamer.datatypes.module_values import ModuleValue
 from gossamer.modules.search.arguments import number_or_nan
 from gossamer.modules.search.schema import NUMERIC, TAG, Field
 from gossamer.modules.search.syntax import is_place
-from gossamer.modules.search.tokenizer import fold
 
 _json: Final[list[Any]] = []
 
@@ -89,7 +88,7 @@ def json_scalars(field: Field, texts: list[bytes]) -> list[bytes]:
 def tags_of(field: Field, values: list[bytes]) -> list[bytes]:
     if field.separator:
         values = [tag.strip() for value in values for tag in value.split(field.separator)]
-    return [tag if field.case_sensitive else fold(tag) for tag in values if tag or field.index_empty]
+    return [tag for tag in values if tag or field.index_empty]
 
 
 def number_of(value: bytes) -> float:

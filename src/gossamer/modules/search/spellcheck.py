@@ -5,6 +5,7 @@ from typing import Final
 
 from gossamer.modules.api import CommandError, Session, module_state
 from gossamer.modules.search.arguments import Arguments
+from gossamer.modules.search.casing import displayed
 from gossamer.modules.search.catalog import catalog_of, open_index, waits_for_index
 from gossamer.modules.search.dictionaries import Dictionaries
 from gossamer.modules.search.operators import Scope
@@ -47,7 +48,7 @@ def _words(planner: Planner, node: QueryNode, scope: Scope) -> Iterator[tuple[by
     """The plain words of a query, each with the fields that it is sought in."""
     scope = planner.narrowed(scope, node.scope)
     if node.kind == TERM:
-        yield node.text, scope
+        yield node.localized if node.localized in planner.index.text.terms else node.text, scope
     elif node.kind != TAGS:
         for child in node.children:
             yield from _words(planner, child, scope)
@@ -59,7 +60,7 @@ def _frequency(planner: Planner, word: bytes, scope: Scope) -> int:
 
 
 def spellcheck(session: Session, argv: list[bytes]) -> None:
-    if waits_for_index(session, argv[1]):
+    if waits_for_index(session, argv[1], argv[2:]):
         return
     index = open_index(session, argv[1])
     options = QueryOptions(catalog_of(session))
@@ -67,21 +68,21 @@ def spellcheck(session: Session, argv: list[bytes]) -> None:
     planner = Planner(index, options, UNSCORED)
     budget = planner.budget
     budget.spend((len(included) + len(excluded)) * STEPS_PER_WORD)
-    accepted = set(map(fold, excluded)) | index.schema.stopwords
+    accepted = set(map(fold, excluded)) | index.schema.stop_terms
     spellings = {fold(word): word for word in sorted(included)}
     extra = Vocabulary()
     for word in spellings:
         extra.add(word)
     corrections: Corrections = {}
     for word, scope in _words(planner, parse_query(index, argv[2], options), planner.whole_scope()):
-        if word in accepted or word in corrections or _frequency(planner, word, scope):
+        if word in accepted or displayed(word) in corrections or _frequency(planner, word, scope):
             continue
         scores = {spellings[each]: 0.0 for each in extra.similar(word, distance, budget)}
         for each in index.text.vocabulary.similar(word, distance, budget):
             if frequency := _frequency(planner, each, scope):
-                scores[each] = frequency / int(index.documents.count)
+                scores[displayed(each)] = frequency / int(index.documents.count)
         budget.spend(len(scores) * STEPS_PER_WORD)
-        corrections[word] = sorted(scores.items(), key=lambda pair: (-pair[1], pair[0]))
+        corrections[displayed(word)] = sorted(scores.items(), key=lambda pair: (-pair[1], pair[0]))
     (_write_map if session.reply.protocol == 3 else _write_array)(session.reply, corrections)
 
 

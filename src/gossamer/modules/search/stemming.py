@@ -5,6 +5,8 @@ from typing import Any
 import Stemmer
 
 _MAX_WORD_BYTES = 256
+# Since Snowball 3, `dutch` is another algorithm than the one that Redis Stack uses.
+_ALGORITHMS = {b"dutch": "dutch_porter"}
 _stemmers: dict[bytes, Any] = {}
 
 
@@ -13,7 +15,7 @@ def stem(word: bytes, language: bytes) -> bytes:
         return word
     stemmer = _stemmers.get(language)
     if stemmer is None:
-        stemmer = _stemmers[language] = Stemmer.Stemmer(language.decode(), 0)
+        stemmer = _stemmers[language] = Stemmer.Stemmer(_ALGORITHMS.get(language, language.decode()), 0)
     try:
         result: str = stemmer.stemWord(word.decode())
     except UnicodeDecodeError:

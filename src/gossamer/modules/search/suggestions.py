@@ -23,6 +23,7 @@ from gossamer.modules.api import (
     save,
 )
 from gossamer.modules.search.arguments import Arguments
+from gossamer.modules.search.casing import caseless
 from gossamer.modules.search.declarations import SUGGESTIONS
 
 TEXT_LIMIT: Final = 1024
@@ -33,7 +34,7 @@ TRIM_RATIO: Final = 10
 
 
 def _folded(text: bytes) -> str:
-    return text.decode(errors="surrogateescape").lower()
+    return text.decode().lower() if text.isascii() else caseless(text.decode(errors="surrogateescape"))
 
 
 def _single(number: float) -> float:
@@ -93,7 +94,7 @@ class Suggestions:
             weight = EXACT_WEIGHT if folded == wanted else self.entries[text][0]
             if at not in exact:
                 weight = _single(weight * FUZZY_FACTOR)
-            yield weight / math.sqrt(1 + abs(len(folded) - len(prefix))), text
+            yield weight / math.sqrt(1 + abs(len(text.decode(errors="surrogateescape")) - len(prefix))), text
 
 
 class SuggestionsCodec(Codec):

@@ -39,6 +39,7 @@ class QueryNode:
     def __init__(self, kind: i64, text: bytes) -> None:
         self.kind: i64 = kind
         self.text: bytes = text  # a word or pattern; from TAGS on, the name of a field
+        self.localized: bytes = text  # of a word or pattern: its spelling in the query's language
         self.children: list[QueryNode] = []
         self.scope: list[bytes] | None = None  # the TEXT fields that it is restricted to
         self.numbers: list[

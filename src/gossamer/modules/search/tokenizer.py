@@ -6,6 +6,7 @@ from librt.strings import BytesWriter
 from mypy_extensions import i64, u8
 
 from gossamer.base.intrinsics import cut
+from gossamer.modules.search import casing
 
 LETTER: Final = 0
 SEPARATOR: Final = 1
@@ -23,6 +24,8 @@ def _class_of(code: int) -> int:
 
 
 CLASSES: Final = bytes([_class_of(code) for code in range(256)])
+_CLASSES_SPLITTING_LINES: Final = CLASSES[:10] + bytes([SEPARATOR] * 4) + CLASSES[14:]  # \n \v \f \r
+LOCALIZED: Final = frozenset((b"turkish", b"greek", b"german", b"armenian"))  # see casing.py
 
 
 def characters(text: bytes) -> str:
@@ -34,18 +37,36 @@ def encoded(text: str) -> bytes:
 
 
 def fold(text: bytes) -> bytes:
-    """Lower case, in every script. Bytes that are not UTF-8 stay."""
+    """The form that is matched, whatever the case and the script. Bytes that are not UTF-8 stay."""
     at: i64 = 0
     size: i64 = len(text)
     has_capitals = False
     while at < size:
         code: i64 = text[at]
         if code > 127:
-            return encoded(characters(text).lower())
+            return encoded(casing.folded(characters(text)))
         if 65 <= code <= 90:
             has_capitals = True
         at += 1
     return text.lower() if has_capitals else text
+
+
+def lower(text: bytes, language: bytes) -> bytes:
+    """Lower case as it is written, for replies and definitions."""
+    return text.lower() if text.isascii() else encoded(casing.lowered(characters(text), language))
+
+
+def localize(text: bytes, language: bytes) -> bytes:
+    """fold() by the rules of a language."""
+    if language not in LOCALIZED or (text.isascii() and (language != b"turkish" or text.find(b"I") < 0)):
+        return fold(text)
+    return encoded(casing.localized(characters(text), language))
+
+
+def spellings(text: bytes, language: bytes) -> list[bytes]:
+    """The one or two forms under which a word is indexed and sought."""
+    folded, localized = fold(text), localize(text, language)
+    return [folded] if folded == localized else [folded, localized]
 
 
 def unescape(text: bytes, in_document: bool) -> bytes:
@@ -66,9 +87,11 @@ def unescape(text: bytes, in_document: bool) -> bytes:
     return out.getvalue()
 
 
-def _scan(text: bytes, spans: list[tuple[bytes, int, int]] | None) -> list[bytes]:
+def _scan(
+    text: bytes, splits_lines: bool, folds: bool, spans: list[tuple[bytes, int, int]] | None
+) -> list[bytes]:
     words: list[bytes] = []
-    classes = CLASSES
+    classes = _CLASSES_SPLITTING_LINES if splits_lines else CLASSES
     at: i64 = 0
     size: i64 = len(text)
     while at < size:
@@ -85,7 +108,8 @@ def _scan(text: bytes, spans: list[tuple[bytes, int, int]] | None) -> list[bytes
         if seen:
             word = unescape(word, True)
         if len(word):
-            word = fold(word)
+            if folds:
+                word = fold(word)
             words.append(word)
             if spans is not None:
                 spans.append((word, int(start), int(at)))
@@ -93,22 +117,33 @@ def _scan(text: bytes, spans: list[tuple[bytes, int, int]] | None) -> list[bytes
     return words
 
 
-def tokenize(text: bytes) -> list[bytes]:
-    return _scan(text, None)
+def tokenize(text: bytes, splits_lines: bool) -> list[bytes]:
+    return _scan(text, splits_lines, True, None)
 
 
-def token_spans(text: bytes) -> list[tuple[bytes, int, int]]:
-    """Each word with the range of the text that it came from."""
+def written_words(text: bytes, splits_lines: bool) -> list[bytes]:
+    """The words of tokenize() in their original case."""
+    return _scan(text, splits_lines, False, None)
+
+
+def token_spans(text: bytes, splits_lines: bool) -> list[tuple[bytes, int, int]]:
+    """Each word in its original case, with the range of the text that it came from."""
     spans: list[tuple[bytes, int, int]] = []
-    _scan(text, spans)
+    _scan(text, splits_lines, False, spans)
     return spans
+
+
+def stands_alone(letter: str) -> bool:
+    """Whether a character of Chinese text is never a part of a longer word: an ideograph or punctuation."""
+    code: i64 = ord(letter)
+    return code >= 0x2E80 or 0x2000 <= code < 0x2070 or code == 0xB7
 
 
 def split_ideographs(words: list[bytes]) -> list[bytes]:
     """Chinese has no spaces, so each character is indexed as a word, and a word is sought as a phrase."""
     pieces: list[str] = []
     for letter in characters(b"\0".join(words)):
-        if ord(letter) < 0x2E80:
+        if not stands_alone(letter):
             pieces.append(letter)
         else:
             pieces.append("\0" + letter + "\0" if letter.isalnum() else "\0")

@@ -186,7 +186,7 @@ def select(
 
     One that the user may not read is left out, or is an error if `strict`.
     """
-    require_all_slots(session, command)
+    require_all_slots(session, command.upper())
     index = module_state(session, LabelIndex).complete(session.db)
     found: dict[bytes, bytes] = {}
     for key in sorted(list(index.labels) if expressions is None else _matching(index, expressions)):

@@ -25,6 +25,7 @@ from gossamer.ops.cluster.joining import absent_nodes, next_step
 from gossamer.ops.cluster.members import forget_everywhere
 from gossamer.ops.cluster.placement import are_numbered, staying
 from gossamer.ops.cluster.plan import refusal
+from gossamer.ops.cluster.search_warnings import warn_before_assigning
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.steps import (
@@ -234,6 +235,9 @@ class Agent:
                 by_id[one].cluster("MEET", *by_id[other].bus())
         elif isinstance(step, Assign):
             for node_id, slots in step.slots.items():
+                warn_before_assigning(
+                    self.session, by_id[node_id], by_id[node_id].me.slot_count() + len(slots)
+                )
                 by_id[node_id].cluster("ADDSLOTS", *slots)
         elif isinstance(step, Migrate):
             Mover(self.session, view).carry_out(step.moves)

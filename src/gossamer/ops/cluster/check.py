@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from gossamer.ops.cluster.search_warnings import warn_of_unusable_indexes
 from gossamer.ops.cluster.session import ClusterSession
 from gossamer.ops.cluster.view import ClusterView, Member, ranges_of, ranges_text, slots_of
 from gossamer.ops.common.client import Refused
@@ -125,6 +126,7 @@ def check(session: ClusterSession, view: ClusterView, quiet: bool = False) -> Fi
         session.print_line()
     else:
         session.print_line(f"[OK] All {SLOTS} slots covered.")
+    warn_of_unusable_indexes(session, view)
     return findings
 
 

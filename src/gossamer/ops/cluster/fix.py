@@ -15,6 +15,7 @@ from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_checks import product_of
 from gossamer.ops.cluster.plan import Move, refusal
 from gossamer.ops.cluster.rolling import best_replica
+from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.slot_mover import Mover, demand
 from gossamer.ops.cluster.takeover import refuse_diverged
@@ -193,6 +194,10 @@ class Fixer:
         """Make a node the owner of a slot with a new config epoch, against all other claims."""
         if could_undo_failover(self.view, owner):
             require_contact(self.view, owner)
+        others = [member for member in self.view.primaries() if member is not owner]
+        warn_before_moves(
+            self.session, self.view, [Move(slot, each.node_id, owner.node_id) for each in others]
+        )
         for member in self.view.primaries():
             ignoring(member, "already unassigned", "DELSLOTS", slot)
         owner.cluster("ADDSLOTS", slot)

@@ -14,6 +14,7 @@ from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.create import NOT_EMPTY, is_empty, knows_all, replicate, wait_to_join
 from gossamer.ops.cluster.move_checks import copy_functions
 from gossamer.ops.cluster.plan import Journal, refusal
+from gossamer.ops.cluster.search_warnings import warn_before_new_shard
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, address_at, join_member, place
 from gossamer.ops.common.client import Refused, Unreachable
@@ -41,6 +42,8 @@ def run_add_node(session: ClusterSession) -> int:
             return 1
         others = [member for member in view.members if place(member.address) != place(new)]
         primary = chosen_primary(session, view, others, str(begun.get("primary") or ""))
+        if primary is None:
+            warn_before_new_shard(session, view)
         member = connect_new(session, view, new)
         try:
             if not is_empty(member) and begun.get("id") != member.node_id:

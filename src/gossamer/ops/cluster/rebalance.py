@@ -13,6 +13,7 @@ from typing import Final
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal, Move, cost_of, key_sizes, moves_json, moves_to_journal
 from gossamer.ops.cluster.reshard import carry_out, moves_left, report_cost
+from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member, counts_by_database
@@ -70,6 +71,7 @@ def move_batches(
     """Print the plan and carry it out, one pair of nodes after the other."""
     moves = [move for batch in batches for move in batch]
     report_cost(session, cost_of(view, moves))
+    warn_before_moves(session, view, moves)
     session.document["plan"] = moves_json(moves)
     if not session.options.dry_run:
         problem = journal.write({"moves": moves_to_journal(moves)})

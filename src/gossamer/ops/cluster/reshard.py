@@ -20,6 +20,7 @@ from gossamer.ops.cluster.plan import (
     moves_json,
     moves_to_journal,
 )
+from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.slot_mover import Mover
 from gossamer.ops.cluster.view import ClusterView, Member
@@ -205,6 +206,7 @@ def report_plan(
     for move in moves:
         session.print_line(f"    Moving slot {move.slot} from {move.source}")
     report_cost(session, cost_of(view, moves))
+    warn_before_moves(session, view, moves)
     session.document["plan"] = moves_json(moves)
 
 

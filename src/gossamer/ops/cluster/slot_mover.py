@@ -21,6 +21,7 @@ from gossamer.ops.cluster.epoch_guard import could_undo_failover, require_contac
 from gossamer.ops.cluster.key_mover import KeyMover
 from gossamer.ops.cluster.move_checks import Balance, check_memory, check_target, copy_functions
 from gossamer.ops.cluster.plan import Move
+from gossamer.ops.cluster.search_warnings import warn_before_moves
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import ClusterView, Member, counts, counts_by_database, wait_for
 from gossamer.ops.common.client import Refused, Unreachable, Word
@@ -50,6 +51,7 @@ class Mover:
         self.begun_s = self.reported_s = time.monotonic()
         self.done, self.total = 0, len(moves)
         try:
+            warn_before_moves(self.session, self.view, moves)
             for _, group in groupby(moves, key=lambda move: (move.source, move.target)):
                 batch = list(group)
                 source, target = self.ends(batch[0])

@@ -15,7 +15,7 @@ from gossamer.resp.writer import ReplyWriter
 
 
 def aggregate(session: Session, argv: list[bytes]) -> None:
-    if waits_for_index(session, argv[1]):
+    if waits_for_index(session, argv[1], argv[2:]):
         return
     index = open_index(session, argv[1])
     options = QueryOptions(catalog_of(session))

@@ -1,0 +1,64 @@
+"""Warns where search indexes stop answering: they do so only in a shard that serves all slots."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from gossamer.ops.cluster.plan import Move
+from gossamer.ops.cluster.session import ClusterSession
+from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.common.client import Refused, text_of
+from gossamer.ops.common.discovery import SLOTS
+from gossamer.ops.data.server_info import number_in, search_indexes_of
+
+RULE = "search (FT.*) works only in a shard that serves all slots"
+
+
+def indexes_of(member: Member) -> str:
+    """Describes the indexes of a Gossamer node; empty if it has none, or is another product."""
+    try:
+        count = number_in(member.info("modules"), "search_number_of_indexes")
+        if not count or "gossamer_version" not in member.info("server"):
+            return ""
+    except Refused:  # a user who may not read that section
+        return ""
+    try:
+        return f"the search indexes {', '.join(map(text_of, search_indexes_of(member)))}"
+    except Refused:
+        return f"{count} search indexes"
+
+
+def warn(session: ClusterSession, text: str) -> None:
+    """Once in a run, and in the JSON document too."""
+    warnings = session.document.setdefault("warnings", [])
+    assert isinstance(warnings, list)
+    if text not in warnings:
+        warnings.append(text)
+        session.print_error(f"[WARNING] {text}")
+
+
+def warn_before_moves(session: ClusterSession, view: ClusterView, moves: Sequence[Move]) -> None:
+    sources = {move.source for move in moves}
+    for member in view.primaries():
+        if member.node_id in sources and member.me.slot_count() == SLOTS and (indexes := indexes_of(member)):
+            warn(
+                session,
+                f"Moving slots away from {member} turns off {indexes}: {RULE}, and indexes do not move with slots.",
+            )
+
+
+def warn_before_new_shard(session: ClusterSession, view: ClusterView) -> None:
+    for member in view.primaries():
+        if member.me.slot_count() == SLOTS and (indexes := indexes_of(member)):
+            warn(session, f"{member} has {indexes}. Giving slots to the new node will turn them off: {RULE}.")
+
+
+def warn_before_assigning(session: ClusterSession, member: Member, slot_count: int) -> None:
+    """The member is about to own this many slots."""
+    if slot_count < SLOTS and (indexes := indexes_of(member)):
+        warn(session, f"{member} has {indexes}, which cannot be queried: {RULE}.")
+
+
+def warn_of_unusable_indexes(session: ClusterSession, view: ClusterView) -> None:
+    for member in view.primaries():
+        warn_before_assigning(session, member, member.me.slot_count() - len(member.me.migrating))
