@@ -104,6 +104,7 @@ def test_dutch_has_the_stems_of_redis_stack():
 
 def test_line_breaks_divide_words_only_on_request():
     client = indexed("english", "name: Alice\r\nscore: 85")
+    client.engine.config.attach(client.engine.limits)  # as a server does
     assert (found(client, "alice"), found(client, "alicescore")) == ("", "a")
     client.call("CONFIG", "SET", "search-split-lines", "yes")
     assert (found(client, '"alice\nscore"'), found(client, "alicescore")) == ("a", "")

@@ -24,7 +24,7 @@ from gossamer.ops.data.dataset import (
     loss_lines,
 )
 from gossamer.ops.data.destination import Destination
-from gossamer.ops.data.indexes import carry_indexes
+from gossamer.ops.data.indexes import carry_indexes, warn_of_shards
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.replica_feed import Gap, ReplicaFeed
@@ -113,7 +113,9 @@ class ShardCopy:
         reader = DataReader([part], copy.applier.scope, ledger, copy.reporter.progress)
         destination = Destination(copy.writing, ledger, True, copy.reporter.allows_loss)
         with closing(destination), closing(reader.entries()) as entries:
-            for entry in entries:
+            for number, entry in enumerate(entries):
+                if number == 0:
+                    warn_of_shards(copy.writing, reader.extras, copy.applier.scope, copy.reporter.print_line)
                 if self.stopping.is_set():
                     raise DataError("stopped before everything was copied")
                 if self.origin.owns(entry.key):

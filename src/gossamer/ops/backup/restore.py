@@ -29,7 +29,7 @@ from gossamer.ops.data.destination import (
     check_databases,
 )
 from gossamer.ops.data.digest import WITH_FIELD_EXPIRY, digest_of
-from gossamer.ops.data.indexes import carry_indexes
+from gossamer.ops.data.indexes import carry_indexes, warn_of_shards
 from gossamer.ops.data.live_source import is_forbidden
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import SystemRouter
@@ -284,7 +284,9 @@ class ServerRestore:
     def write_keys(self, reader: DataReader, destination: Destination) -> None:
         current = self.done
         with closing(timed_entries(reader, self.options.ttl)) as entries:
-            for entry in entries:
+            for number, entry in enumerate(entries):
+                if number == 0:
+                    warn_of_shards(self.router, reader.extras, self.scope, self.print_line)
                 if len(reader.databases) > 1 and self.options.needs_one_database():
                     self.scope.for_one_database(reader.databases)  # a pipe could not be checked in advance
                 if reader.index > current:

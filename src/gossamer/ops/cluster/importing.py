@@ -14,6 +14,7 @@ from itertools import groupby
 from typing import Final
 
 from gossamer.ops.cluster.check import check
+from gossamer.ops.cluster.search_warnings import warn
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.view import place
 from gossamer.ops.common.client import Refused, Unreachable, text_of
@@ -29,7 +30,7 @@ from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import NoDatabase, Router, SystemRouter
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
 from gossamer.ops.data.series_rules import RULES, recover_rules
-from gossamer.ops.data.server_info import databases_of, info_of
+from gossamer.ops.data.server_info import databases_of, info_of, search_indexes_of
 from gossamer.ops.data.writer import KeyWriter, TrialWriter
 
 BATCH_KEYS: Final = 100
@@ -118,6 +119,13 @@ class Import:
     def plan(self) -> None:
         if info_of(self.source, "cluster").get("cluster_enabled") == "1":
             raise Stop("[ERR] The source node should not be a cluster node.")
+        with suppress(Refused):  # a user who may not list them
+            if names := search_indexes_of(self.source):
+                listed = b", ".join(names).decode(errors="replace")
+                warn(
+                    self.session,
+                    f"The search indexes {listed} are not imported, so their queries will miss these keys.",
+                )
         databases = self.databases() or {0: 0}
         try:
             for db_index in databases:

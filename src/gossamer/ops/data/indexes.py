@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -9,7 +10,7 @@ from gossamer.ops.common.client import Refused, Reply, pairs, text_of
 from gossamer.ops.data.dataset import Scope
 from gossamer.ops.data.extras import LOST_MODULE_DATA, Commands, Extras
 from gossamer.ops.data.router import TRANSIENT, Router, RouterLink
-from gossamer.ops.data.server_info import search_indexes_of
+from gossamer.ops.data.server_info import info_of, search_indexes_of
 from gossamer.rdb.conversion import Losses
 
 PROBE: Final = b"gossamer:restore:probe"
@@ -25,6 +26,19 @@ def carry_indexes(router: Router, extras: Extras, scope: Scope, replaces: bool, 
             reasons = set(router.on_primaries(partial(define, commands, replaces)).values())
         for reason in reasons - {""}:
             losses.add(f"{LOST_MODULE_DATA} ({reason})", label)
+
+
+def warn_of_shards(router: Router, extras: Extras, scope: Scope, print_line: Callable[[str], None]) -> None:
+    """Before the first key is written. A snapshot has its indexes before its keys."""
+    names = sorted(extras.index_names()) if len(router.addresses) > 1 and scope.covers_db(0) else []
+    if names and any(
+        "gossamer_version" in each
+        for each in router.on_primaries(lambda link: info_of(link, "server")).values()
+    ):
+        print_line(
+            f"warning: the search indexes {', '.join(map(text_of, names))} will not exist in the target: "
+            "search (FT.*) works only in a shard that serves all slots"
+        )
 
 
 def define(commands: Commands, replaces: bool, link: RouterLink) -> str:

@@ -29,7 +29,12 @@ def aggregate(session: Session, argv: list[bytes]) -> None:
     if plan.adds_scores:
         table.put(b"__score", scores)
     if any(MATCHED_TERMS in step.expression.names for step in plan.evaluations):
-        table.columns[MATCHED_TERMS] = [tuple(sorted(matched_terms(result.root, doc))) for doc in docs]
+        table.columns[MATCHED_TERMS] = [
+            tuple(
+                sorted(term.replace(b"\0", b"") for term in matched_terms(result.planner, result.root, doc))
+            )
+            for doc in docs
+        ]
     for step in plan.steps:
         table = step.run(session, table)
     cursor = Cursor(table, options.dialect, plan.page_rows or table.count, plan.idle_ms)
