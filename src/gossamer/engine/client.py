@@ -3,7 +3,7 @@
 It owns the client's own state and no behaviour of commands. Sockets are behind ClientTransport, which the server
 layer implements; an in-process client has the transport that does nothing.
 
-Invariants: `gate` is non-zero exactly when some state makes the engine look closer before it runs a command;
+Invariants: `flags` is non-zero exactly when some state makes the engine look closer before it runs a command;
 a client whose reply buffer was written outside its own command stands in the iteration's `pending` list.
 """
 

@@ -126,7 +126,7 @@ class KeyRecords(RawValueHandler):
 
 @final
 class _NullVisitor(KeyStatsVisitor):
-    """Does nothing: the measurer needs a visitor, but the facts are read from the measurer directly."""
+    """Does nothing: the measurer needs a visitor, but the statistics are read from the measurer directly."""
 
     def on_key_stats(self, key: bytes, stats: KeyStats, attributes: KeyAttributes) -> None:
         pass

@@ -47,7 +47,7 @@ from gossamer.sentinel.voting import elected_leader
 
 SANE_PING_PERIODS: Final = 5
 SANE_INFO_PERIODS: Final = 3
-INFO_WAIT_MS: Final = 300  # how long to wait for newer facts about the replicas
+INFO_WAIT_MS: Final = 300  # how long to wait for newer INFO from the replicas
 FIRST_INFO_WAIT_MS: Final = 2000  # how long to wait until any replica is eligible
 LINK_DOWN_FACTOR: Final = 10  # for how many down-after periods a replica may have been without its primary
 

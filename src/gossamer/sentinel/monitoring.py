@@ -35,7 +35,7 @@ def info_period_ms(core: SentinelCore, instance: Instance) -> int:
     """How often an instance is sent INFO: more often to replicas while their primary fails.
 
     Each of them may be promoted then, or follow the wrong primary. This begins with the first suspicion, so
-    that fresh facts are there when a replica has to be chosen.
+    that the INFO is recent when a replica has to be chosen.
     """
     primary = instance.primary
     if primary is not None and instance.flags & REPLICA:

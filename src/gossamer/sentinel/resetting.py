@@ -24,7 +24,7 @@ from gossamer.sentinel.links import close_link, release
 
 
 def reset_primary(core: SentinelCore, primary: Instance, with_sentinels: bool, tell: bool) -> None:
-    """Forget the replicas, a failover, the facts from INFO and, if `with_sentinels`, other Sentinels."""
+    """Forget the replicas, a failover, what INFO reported and, if `with_sentinels`, other Sentinels."""
     now = core.now_ms
     for replica in primary.replicas.values():
         release(core, replica)

@@ -563,7 +563,7 @@ static PyMethodDef bridge_methods[] = {
 
 static PyTypeObject bridge_type = {
     PyVarObject_HEAD_INIT(NULL, 0)
-    .tp_name = "gossamer.engine.scripts.lua_bridge.Door",
+    .tp_name = "gossamer.engine.scripts.lua_bridge.Bridge",
     .tp_basicsize = sizeof(Bridge),
     .tp_flags = Py_TPFLAGS_DEFAULT,
     .tp_new = bridge_new,

@@ -33,7 +33,7 @@ FLAG_NAMES: Final = {
 }
 
 SLOT_UNKNOWN: Final = -2
-REPLICATE_ALL: Final = 3  # TARGET_AOF | TARGET_REPLICAS of doors.py
+REPLICATE_ALL: Final = 3  # TARGET_AOF | TARGET_REPLICAS of engine/interfaces.py
 
 
 @final

@@ -1,6 +1,6 @@
 """Help on commands for users of the shell: syntax, summary, and the argument that comes next.
 
-Owns how syntax is written. The facts are the same as in the reply to COMMAND DOCS.
+Owns how syntax is written. The content is the same as in the reply to COMMAND DOCS.
 """
 
 from __future__ import annotations
