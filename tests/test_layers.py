@@ -1,4 +1,4 @@
-"""The order of the house: imports point down only, without cycles, and nothing below the server does I/O.
+"""The layers: imports point down only, without cycles, and nothing below the server does I/O.
 
 The table is ARCHITECTURE.md's. An import inside a function or under TYPE_CHECKING counts like any other: what is
 forbidden is the knowledge, not only the loading. Who needs three things of an owner is handed those three.
@@ -96,7 +96,7 @@ def all_uses(root: Path) -> list[Use]:
 
 
 def part_of(module: str) -> str | None:
-    """The part of the house that a module belongs to; None for the package itself and for foreign modules."""
+    """The top-level package that a module belongs to; None for the package itself and for foreign modules."""
     parts = module.split(".")
     return parts[1] if parts[0] == "gossamer" and len(parts) > 1 else None
 
@@ -154,7 +154,8 @@ def uses() -> list[Use]:
 
 
 def test_nobody_outside_the_keyspace_knows_how_keys_are_stored() -> None:
-    reaches_in = re.compile(r"\b(?:db|database|databases\[[^]]*\])\.(?:table|by_slot|values_bytes)\b")
+    members = "table|tables|table_of|by_slot|enter|enter_random|values_bytes|keep_access|insert_value"
+    reaches_in = re.compile(rf"(?:db|database|databases\[[^]]*\])\.(?:{members})\b")
     found = [
         f"{module}: {line.strip()}"
         for module, path in module_names(SOURCES).items()
@@ -165,7 +166,63 @@ def test_nobody_outside_the_keyspace_knows_how_keys_are_stored() -> None:
     assert found == []
 
 
-def test_every_part_of_the_house_has_a_layer() -> None:
+def test_outside_the_keyspace_the_cursor_is_used_only_by_methods_that_check_it() -> None:
+    modules = module_names(SOURCES)
+    tree = ast.parse(modules["gossamer.keyspace.database"].read_text(encoding="utf-8"))
+    unchecked = {
+        node.name
+        for node in ast.walk(tree)
+        if isinstance(node, ast.FunctionDef)
+        and "found" in node.name
+        and "check_cursor(" not in ast.unparse(node)
+    }
+    assert "discard_found" in unchecked and "found_value" not in unchecked
+    call = re.compile(rf"(?<!table)\.(?:{'|'.join(unchecked)})\(")
+    found = [
+        f"{module}: {match[0]}"
+        for module, path in modules.items()
+        if part_of(module) not in ("keyspace", "datatypes")
+        for match in call.finditer(path.read_text(encoding="utf-8"))
+    ]
+    assert found == []
+
+
+def test_lower_layers_import_only_the_catalog_of_modules_by_name() -> None:
+    named = {
+        match[1]
+        for module, path in module_names(SOURCES).items()
+        if LAYERS.get(part_of(module) or "", LAYERS["modules"]) < LAYERS["modules"]
+        for match in re.finditer(r'Lazy\("([\w.]+):', path.read_text(encoding="utf-8"))
+    }
+    assert named == {"catalog"}
+
+
+def test_c_code_makes_only_the_system_calls_that_the_architecture_lists() -> None:
+    call = re.compile(
+        r"(?<![\w.>])(f?open|f?read|f?write|f?printf|socket|connect|recv\w*|send\w*|sigaction|signal|timer_\w+"
+        r"|clock_gettime|gettimeofday|time|rand|random|getrandom|fork)\("
+    )
+    found = {
+        (path.name, name)
+        for path in (SOURCES / "gossamer").rglob("*.[ch]")
+        for name in call.findall(re.sub(r"/\*.*?\*/", "", path.read_text(encoding="utf-8"), flags=re.S))
+    }
+    assert found == {
+        *[("intrinsics.h", name) for name in ("recv", "send", "sendmsg")],
+        *[("lua_watch.h", name) for name in ("sigaction", "timer_create", "timer_delete", "timer_settime")],
+    }
+
+
+def test_only_the_server_calls_the_intrinsics_that_use_a_socket() -> None:
+    users = {
+        part_of(module)
+        for module, path in module_names(SOURCES).items()
+        if re.search(r"intrinsics import (\([^)]*|.*)\b(receive|transmit)", path.read_text(encoding="utf-8"))
+    }
+    assert users == {"server"}
+
+
+def test_every_package_has_a_layer() -> None:
     parts = {part_of(module) for module in module_names(SOURCES)} - {None}
     assert parts <= set(LAYERS)
 

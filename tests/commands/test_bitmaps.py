@@ -76,13 +76,13 @@ def test_a_long_string_is_changed_in_place() -> None:
     caller.call("SET", "k", bytes(100_000))
     caller.call("SETBIT", "k", "799999", "1")
     db.find(b"k")
-    buffer = db.found_buffer()
+    buffer = db.found_buffer(b"k")
     for bit in range(1000):
         assert caller.call("SETBIT", "k", str(bit * 7), "1") == 0
         assert caller.call("GETBIT", "k", str(bit * 7)) == 1
     caller.line("BITFIELD k SET u32 #20 4294967295")
     db.find(b"k")
-    assert db.found_buffer() is buffer
+    assert db.found_buffer(b"k") is buffer
     assert caller.call("BITCOUNT", "k", "640", "671", "BIT") == 32
     assert caller.call("BITPOS", "k", "1", "-100") == 799_999
     assert caller.call("BITPOS", "k", "0", "80", "83") == -1

@@ -92,12 +92,12 @@ def test_a_long_string_grows_by_small_appends_without_being_rebuilt() -> None:
     caller.call("SET", "k", b"x" * 3000)
     caller.call("APPEND", "k", "first")
     session.db.find(b"k")
-    buffer = session.db.found_buffer()
+    buffer = session.db.found_buffer(b"k")
     for n in range(100):
         assert caller.call("APPEND", "k", b"12345") == 3005 + 5 * (n + 1)
         assert caller.call("SETRANGE", "k", "7", b"y") == 3005 + 5 * (n + 1)
     session.db.find(b"k")
-    assert session.db.found_buffer() is buffer
+    assert session.db.found_buffer(b"k") is buffer
     value = caller.call("GET", "k")
     assert value == b"x" * 7 + b"y" + b"x" * 2992 + b"first" + b"12345" * 100
     assert caller.call("GETRANGE", "k", "-7", "-1") == b"4512345"

@@ -4,12 +4,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from gossamer.base.build import compiled
 from gossamer.base.errors import CommandError
+from gossamer.base.intrinsics import hash_of
 from gossamer.base.limits import Limits
 from gossamer.base.rng import Random64
 from gossamer.datatypes.packed_table import EMPTY_BYTES
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.strings import BUFFER_MIN_BYTES
+from gossamer.datatypes.value import KIND_STRING
 from gossamer.keyspace.database import KEEP_EXPIRE, NO_EXPIRE, Database
 from gossamer.keyspace.events import NOTIFY_KEY_MISS, NOTIFY_NEW, KeyspaceListener
 from gossamer.keyspace.keyspace import Keyspace
@@ -172,7 +175,7 @@ def test_a_string_command_on_another_type_is_refused() -> None:
         (b"large", large_set(database)),
     ):
         database.store(name, value)
-        assert database.find(name) and database.found_type_name() != b"string"
+        assert database.find(name) and database.found_type_name(name) != b"string"
         for ask in (database.get_string, database.get_string_write):
             with pytest.raises(CommandError):
                 ask(name)
@@ -253,8 +256,60 @@ def test_a_string_changed_in_place_reads_as_one_that_is_rebuilt(steps: list[tupl
             model = model[:offset].ljust(offset, b"\0") + piece + model[offset + len(piece) :]
             assert database.overwrite_found(b"k", offset, piece) == len(model)
         assert database.get_string(b"k") == model
-        assert database.found_string_length() == len(model)
-        assert database.found_string_cut(1, 9) == model[1:9]
+        assert database.found_string_length(b"k") == len(model)
+        assert database.found_string_cut(b"k", 1, 9) == model[1:9]
         assert database.expire_time(b"k") == NOW_MS + 7
     database.delete(b"k")
     assert own_bytes(database) == EMPTY_BYTES
+
+
+CURSOR_USES = {
+    "value": lambda database, key: database.found_value(key),
+    "type": lambda database, key: database.found_type_name(key),
+    "length": lambda database, key: database.found_string_length(key),
+    "append": lambda database, key: database.append_found(key, b"tail"),
+    "replace": lambda database, key: database.replace_found_string(key, KIND_STRING, b"new", NO_EXPIRE),
+}
+CURSOR_MOVES = {
+    "another key": lambda database: database.find(b"b"),
+    "a miss": lambda database: database.find(b"c"),
+    "an insertion": lambda database: database.set_string(b"c", b"3", NO_EXPIRE, False),
+    "a deletion": lambda database: database.delete(b"b"),
+}
+interpreted_only = pytest.mark.skipif(compiled(), reason="compiled code does not check the cursor")
+
+
+@interpreted_only
+@pytest.mark.parametrize("by_slot", [False, True])
+@pytest.mark.parametrize("move", CURSOR_MOVES)
+@pytest.mark.parametrize("use", CURSOR_USES)
+def test_using_the_cursor_after_it_has_moved_raises(use: str, move: str, by_slot: bool) -> None:
+    database = make_keyspace().databases[0]
+    if by_slot:
+        database.keep_by_slot()
+    database.set_string(b"a", b"1", NO_EXPIRE, False)
+    database.set_string(b"b", b"2", NO_EXPIRE, False)
+    assert database.find(b"a")
+    CURSOR_MOVES[move](database)
+    with pytest.raises(AssertionError, match="look the key up again"):
+        CURSOR_USES[use](database, b"a")
+    assert database.get_string(b"a") == b"1"
+    CURSOR_USES[use](database, b"a")
+
+
+@interpreted_only
+@pytest.mark.parametrize("move", CURSOR_MOVES)
+def test_inserting_at_the_position_of_another_look_up_raises(move: str) -> None:
+    database = make_keyspace().databases[0]
+    for number in range(100):
+        database.set_string(b"filler:%d" % number, b"", NO_EXPIRE, False)
+    database.set_string(b"b", b"2", NO_EXPIRE, False)
+    # A miss of another key leaves a valid position if bucket and tag are the same, so choose a key where they differ.
+    key = next(key for key in (b"new:%d" % n for n in range(9)) if (hash_of(key) ^ hash_of(b"c")) & 7)
+    assert not database.find(key)
+    CURSOR_MOVES[move](database)
+    with pytest.raises(AssertionError, match="look the key up again"):
+        database.insert_string(key, KIND_STRING, b"1", NO_EXPIRE)
+    assert not database.find(key)
+    database.insert_string(key, KIND_STRING, b"1", NO_EXPIRE)
+    assert database.get_string(key) == b"1"

@@ -45,7 +45,7 @@ def test_replies_are_those_of_values_that_are_never_packed(monkeypatch):
 def test_packed_arrays_are_counted():
     def check(engine):
         for database in engine.keyspace.databases[:2]:
-            values = [database.found_value() for key in database.keys() if database.locate(key)]
+            values = [database.found_value(key) for key in database.keys() if database.locate(key)]
             assert database.packed_arrays == sum(getattr(value, "ref", 0) < 0 for value in values)
 
     run(ARRAYS, [], check)

@@ -97,7 +97,7 @@ def test_replies_are_those_of_values_that_are_held(writes, reads, seed=1):
         packed.clock.advance_ms(1)
     assert steps_with_packed > 400
     for database in packed.engine.keyspace.databases[:2]:
-        values = [database.found_value() for key in database.keys() if database.locate(key)]
+        values = [database.found_value(key) for key in database.keys() if database.locate(key)]
         assert database.held_module_values == sum(value.ref >= 0 for value in values)
 
 

@@ -68,6 +68,8 @@ INTRINSIC PyObject *intrinsic_cut(PyObject *data, int64_t start, int64_t end) {
     return is_outside(v.size, start, end - start) ? NULL : PyBytes_FromStringAndSize(v.at + start, end - start);
 }
 
+INTRINSIC char intrinsic_is_interpreted(void) { return 0; }
+
 INTRINSIC char intrinsic_same_bytes(PyObject *data, int64_t at, PyObject *other, int64_t other_at, int64_t length) {
     if (is_outside(Py_SIZE(data), at, length) || is_outside(Py_SIZE(other), other_at, length)) return 2;
     const char *a = PyBytes_AS_STRING(data) + at, *b = PyBytes_AS_STRING(other) + other_at;

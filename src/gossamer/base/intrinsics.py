@@ -14,6 +14,12 @@ from typing import Any
 from librt.strings import BytesWriter
 from mypy_extensions import i64
 
+
+def is_interpreted() -> bool:
+    """A constant False in compiled code, so the C compiler removes a check that depends on it."""
+    return True
+
+
 # -- reading without writing ------------------------------------------------------------------------------
 # A page in which a reference count changes is no longer shared between the server and its forked child.
 

@@ -84,7 +84,7 @@ def memory_of(client: Caller, slots: list[int]) -> list[int]:
             measured = 0
             for key in keys:
                 if database.locate(key):
-                    measured += int(database.found_bytes())
+                    measured += int(database.found_bytes(key))
             if keys:
                 sizes[slot] += measured * int(database.count_in_slot(slot)) // len(keys)
     return sizes

@@ -104,9 +104,9 @@ def setbit(session: Session, argv: list[bytes]) -> None:
         return
     db.make_found_raw(key)
     byte: i64 = 0
-    longer: bool = at >= db.found_string_length()
+    longer: bool = at >= db.found_string_length(key)
     if not longer:
-        byte = byte_found(db, at)
+        byte = byte_found(db, key, at)
     old: i64 = (byte >> shift) & 1
     if longer or old != bit:
         db.overwrite_found(key, at, _BYTE[(byte & ~(i64(1) << shift)) | (bit << shift)])
@@ -116,12 +116,13 @@ def setbit(session: Session, argv: list[bytes]) -> None:
 
 def getbit(session: Session, argv: list[bytes]) -> None:
     """GETBIT key offset"""
+    key = argv[1]
     offset: i64 = bit_offset(session, argv[2], 0)
     db = session.db
     at: i64 = offset >> 3
     bit: i64 = 0
-    if db.find_read(argv[1]) and at < db.found_string_length():
-        byte: i64 = byte_found(db, at)
+    if db.find_read(key) and at < db.found_string_length(key):
+        byte: i64 = byte_found(db, key, at)
         bit = (byte >> (7 - (offset & 7))) & 1
     session.reply.integer(bit)
 
@@ -183,6 +184,7 @@ class BitRange:
 
 def bitcount(session: Session, argv: list[bytes]) -> None:
     """BITCOUNT key [start [end [BYTE | BIT]]]; the end may be left out in Valkey"""
+    key = argv[1]
     size: i64 = len(argv)
     compat: Compat = session.limits.compat
     db = session.db
@@ -195,10 +197,10 @@ def bitcount(session: Session, argv: list[bytes]) -> None:
             wanted.parse_unit(argv, 4)
         wanted.parse_numbers(argv, 2)
         wanted.parse_unit(argv, 4)
-    if not db.find_read(argv[1]):
+    if not db.find_read(key):
         session.reply.integer(0)
         return
-    length: i64 = db.found_string_length()
+    length: i64 = db.found_string_length(key)
     if not compat.bit_range_parsed_first:
         if size > 5 or size == 3:
             raise CommandError(SYNTAX)
@@ -212,27 +214,27 @@ def bitcount(session: Session, argv: list[bytes]) -> None:
     if wanted.start > wanted.end:
         session.reply.integer(0)
         return
-    total: i64 = db.found_string_ones(wanted.start, wanted.end + 1)
+    total: i64 = db.found_string_ones(key, wanted.start, wanted.end + 1)
     if wanted.first_mask:
-        total -= count_bits(_BYTE[byte_found(db, wanted.start) & wanted.first_mask], 0, 1)
+        total -= count_bits(_BYTE[byte_found(db, key, wanted.start) & wanted.first_mask], 0, 1)
     if wanted.last_mask:
-        total -= count_bits(_BYTE[byte_found(db, wanted.end) & wanted.last_mask], 0, 1)
+        total -= count_bits(_BYTE[byte_found(db, key, wanted.end) & wanted.last_mask], 0, 1)
     session.reply.integer(total)
 
 
-def byte_found(db: Database, at: i64) -> i64:
+def byte_found(db: Database, key: bytes, at: i64) -> i64:
     """One byte of the string found last."""
-    return db.found_string_number(at, 1)
+    return db.found_string_number(key, at, 1)
 
 
-def find_found(db: Database, start: i64, stop: i64, bit: i64) -> i64:
+def find_found(db: Database, key: bytes, start: i64, stop: i64, bit: i64) -> i64:
     """The position of the first bit equal to `bit` in a part of the string found last."""
-    plain = db.found_plain_string()
+    plain = db.found_plain_string(key)
     if plain is not None:
         return find_bit(plain, start, stop, bit)
     while start < stop:
         until: i64 = start + _CHUNK_BYTES if start + _CHUNK_BYTES < stop else stop
-        at: i64 = find_bit(db.found_string_cut(start, until), 0, until - start, bit)
+        at: i64 = find_bit(db.found_string_cut(key, start, until), 0, until - start, bit)
         if at != NOT_FOUND:
             return 8 * start + at
         start = until
@@ -241,6 +243,7 @@ def find_found(db: Database, start: i64, stop: i64, bit: i64) -> i64:
 
 def bitpos(session: Session, argv: list[bytes]) -> None:
     """BITPOS key bit [start [end [BYTE | BIT]]]"""
+    key = argv[1]
     compat: Compat = session.limits.compat
     db = session.db
     bit: i64 = integer_argument(argv[2])
@@ -249,17 +252,17 @@ def bitpos(session: Session, argv: list[bytes]) -> None:
     wanted = BitRange()
     if compat.bit_range_parsed_first:
         parse_bitpos_range(wanted, argv)
-    if not db.find_read(argv[1]):
+    if not db.find_read(key):
         session.reply.integer(-1 if bit else 0)
         return
-    length: i64 = db.found_string_length()
+    length: i64 = db.found_string_length(key)
     if not compat.bit_range_parsed_first:
         parse_bitpos_range(wanted, argv)
     wanted.cut(length)
     if wanted.start > wanted.end:
         session.reply.integer(-1)
         return
-    found: i64 = find_in_range(db, wanted, bit)
+    found: i64 = find_in_range(db, key, wanted, bit)
     if found == NOT_FOUND and bit == 0 and not wanted.has_end:
         found = 8 * length  # the string counts as followed by zeros
     session.reply.integer(found)
@@ -274,22 +277,22 @@ def parse_bitpos_range(wanted: BitRange, argv: list[bytes]) -> None:
     wanted.parse_numbers(argv, 3)
 
 
-def find_in_range(db: Database, wanted: BitRange, bit: i64) -> i64:
+def find_in_range(db: Database, key: bytes, wanted: BitRange, bit: i64) -> i64:
     """The position of the first bit equal to `bit` in the range; bits outside the range are masked."""
     start: i64 = wanted.start
     end: i64 = wanted.end
     byte: i64
     if wanted.first_mask and start < end:
-        byte = masked(byte_found(db, start), wanted.first_mask, bit)
+        byte = masked(byte_found(db, key, start), wanted.first_mask, bit)
         at: i64 = find_bit(_BYTE[byte], 0, 1, bit)
         if at != NOT_FOUND:
             return 8 * start + at
         start += 1
         wanted.first_mask = 0
     outside: i64 = wanted.first_mask | wanted.last_mask
-    at = find_found(db, start, end if outside else end + 1, bit)
+    at = find_found(db, key, start, end if outside else end + 1, bit)
     if at == NOT_FOUND and outside:
-        byte = masked(byte_found(db, end), outside, bit)
+        byte = masked(byte_found(db, key, end), outside, bit)
         at = find_bit(_BYTE[byte], 0, 1, bit)
         if at != NOT_FOUND:
             at += 8 * end
@@ -481,10 +484,10 @@ def run_field_operations(session: Session, key: bytes, operations: list[FieldOpe
     length: i64 = 0
     if needed == 0:
         if db.find_read(key):
-            length = db.found_string_length()
+            length = db.found_string_length(key)
     else:
         if db.find_write(key):
-            length = db.found_string_length()
+            length = db.found_string_length(key)
             db.make_found_raw(key)
         else:
             db.set_string(key, b"", NO_EXPIRE, True)
@@ -536,7 +539,7 @@ def field_at(db: Database, key: bytes, length: i64, operation: FieldOperation) -
     if first >= length:
         return 0
     db.find(key)
-    piece = db.found_string_cut(first, stop if stop < length else length)
+    piece = db.found_string_cut(key, first, stop if stop < length else length)
     if stop > length:
         piece += bytes(stop - length)
     return field_in(piece, operation.offset & 7, operation.bits, operation.signed)
@@ -545,7 +548,7 @@ def field_at(db: Database, key: bytes, length: i64, operation: FieldOperation) -
 def write_field(db: Database, key: bytes, operation: FieldOperation, value: int) -> None:
     first: i64 = operation.first_byte()
     db.find(key)
-    piece = db.found_string_cut(first, operation.last_byte() + 1)
+    piece = db.found_string_cut(key, first, operation.last_byte() + 1)
     db.overwrite_found(key, first, piece_with_field(piece, operation.offset & 7, operation.bits, value))
 
 

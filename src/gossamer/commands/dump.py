@@ -140,7 +140,7 @@ def restore(session: Session, argv: list[bytes]) -> None:
         if session.listener.wants_effects():  # otherwise it is like loading a file
             session.check_newer_data(b"this value")
         session.state.may_need_newer_rdb = True
-    old_type = db.found_type_name() if options.replace and db.locate(key) else b""
+    old_type = db.found_type_name(key) if options.replace and db.locate(key) else b""
     replaced = options.replace and db.delete_any(key)
     expire_ms: i64 = NO_EXPIRE
     if ttl_ms > 0:

@@ -52,44 +52,44 @@ _DENSE_HEAD: Final = 0x4C4C5948  # "HYLL" and the encoding 0, little-endian
 _SELF_TEST_ELEMENTS: Final = 5000
 
 
-def check_found(db: Database) -> bytes:
+def check_found(db: Database, key: bytes) -> bytes:
     """The header of the HyperLogLog found last; raises CommandError where the string is none."""
-    size: i64 = db.found_string_length()
-    head = db.found_string_cut(0, HEADER_BYTES if size > HEADER_BYTES else size)
+    size: i64 = db.found_string_length(key)
+    head = db.found_string_cut(key, 0, HEADER_BYTES if size > HEADER_BYTES else size)
     if not is_hyperloglog(head, size):
         raise CommandError(_NOT_ONE)
     return head
 
 
-def is_found_dense(db: Database) -> bool:
+def is_found_dense(db: Database, key: bytes) -> bool:
     """Whether the string found last is a dense HyperLogLog."""
-    return db.found_string_length() == DENSE_BYTES and db.found_string_number(0, 5) == _DENSE_HEAD
+    return db.found_string_length(key) == DENSE_BYTES and db.found_string_number(key, 0, 5) == _DENSE_HEAD
 
 
-def found_whole(db: Database) -> bytes:
+def found_whole(db: Database, key: bytes) -> bytes:
     """The whole of the string found last."""
-    plain = db.found_plain_string()
-    return plain if plain is not None else db.found_buffer().value()
+    plain = db.found_plain_string(key)
+    return plain if plain is not None else db.found_buffer(key).value()
 
 
-def found_registers(db: Database) -> bytes:
+def found_registers(db: Database, key: bytes) -> bytes:
     try:
-        return registers_of(found_whole(db))
+        return registers_of(found_whole(db, key))
     except CorruptedHyperLogLog:
         raise CommandError(_CORRUPTED) from None
 
 
-def found_estimate(db: Database) -> i64:
+def found_estimate(db: Database, key: bytes) -> i64:
     try:
-        return estimate(found_whole(db))
+        return estimate(found_whole(db, key))
     except CorruptedHyperLogLog:
         raise CommandError(_CORRUPTED) from None
 
 
-def unite_found(db: Database, union: Union) -> None:
+def unite_found(db: Database, key: bytes, union: Union) -> None:
     """Raise the registers of `union` to those of the string found last, where these are higher."""
     try:
-        union.add(found_whole(db))
+        union.add(found_whole(db, key))
     except CorruptedHyperLogLog:
         raise CommandError(_CORRUPTED) from None
 
@@ -106,12 +106,12 @@ def pfadd(session: Session, argv: list[bytes]) -> None:
         data, raised = added_to_sparse(session, EMPTY, argv)
         raised += 1
         db.insert_string(key, KIND_STRING_RAW, marked_stale(data), NO_EXPIRE)
-    elif is_found_dense(db):
+    elif is_found_dense(db, key):
         raised = add_to_found(db, argv)
     else:
-        check_found(db)
+        check_found(db, key)
         db.make_found_raw(key)
-        data, raised = added_to_sparse(session, found_whole(db), argv)
+        data, raised = added_to_sparse(session, found_whole(db, key), argv)
         if raised > 0:
             db.replace_found_string(key, KIND_STRING_RAW, marked_stale(data), KEEP_EXPIRE)
     if raised > 0:
@@ -121,19 +121,20 @@ def pfadd(session: Session, argv: list[bytes]) -> None:
 
 def add_to_found(db: Database, argv: list[bytes]) -> i64:
     """Add the elements from argv[2] on to the dense string found last; answer how many raised a register."""
+    key = argv[1]
     raised: i64 = 0
     for i in range(2, len(argv)):
         place: i64 = place_of(argv[i])
         position = word_position(place >> 6)
-        old = db.found_string_number(position, 2)
+        old = db.found_string_number(key, position, 2)
         new = raised_word(old, place >> 6, place & 63)
         if new != old:
-            db.overwrite_found(argv[1], position, number_bytes(2, new))
+            db.overwrite_found(key, position, number_bytes(2, new))
             raised += 1
     if raised > 0:
-        last = db.found_string_number(STALE_AT, 1)
+        last = db.found_string_number(key, STALE_AT, 1)
         if not last & STALE:
-            db.overwrite_found(argv[1], STALE_AT, number_bytes(1, last | STALE))
+            db.overwrite_found(key, STALE_AT, number_bytes(1, last | STALE))
     return raised
 
 
@@ -190,12 +191,12 @@ def pfcount(session: Session, argv: list[bytes]) -> None:
     if not db.find_read(key):
         session.reply.integer(0)
         return
-    cached: i64 = read_i64_le(check_found(db), CARDINALITY_AT)
+    cached: i64 = read_i64_le(check_found(db, key), CARDINALITY_AT)
     db.make_found_raw(key)
     if cached >= 0:
         session.reply.integer(cached)
         return
-    cardinality: i64 = found_estimate(db)
+    cardinality: i64 = found_estimate(db, key)
     db.overwrite_found(key, CARDINALITY_AT, number_bytes(8, cardinality))
     session.changed(key, 0, b"")
     session.reply.integer(cardinality)
@@ -209,8 +210,8 @@ def merged_registers(session: Session, argv: list[bytes], first: i64) -> bytes:
     i: i64 = first
     while i < size:
         if db.find_read(argv[i]):
-            check_found(db)
-            unite_found(db, union)
+            check_found(db, argv[i])
+            unite_found(db, argv[i], union)
         i += 1
     return union.value()
 
@@ -224,18 +225,18 @@ def pfmerge(session: Session, argv: list[bytes]) -> None:
     i: i64 = 1
     while i < size:
         if db.find_read(argv[i]):
-            if is_dense(check_found(db)):
+            if is_dense(check_found(db, argv[i])):
                 dense = True
-            unite_found(db, union)
+            unite_found(db, argv[i], union)
         i += 1
     key = argv[1]
     found: bool = db.find_write(key)
     if dense:
         data = with_header(
-            marked_stale(db.found_string_cut(0, HEADER_BYTES) if found else EMPTY), union.value()
+            marked_stale(db.found_string_cut(key, 0, HEADER_BYTES) if found else EMPTY), union.value()
         )
     else:
-        old = found_whole(db) if found else EMPTY
+        old = found_whole(db, key) if found else EMPTY
         data = marked_stale(sparse_raised_to(old, union.value(), session.limits.hll_sparse_max_bytes))
     if found:
         db.replace_found_string(key, KIND_STRING_RAW, data, KEEP_EXPIRE)
@@ -255,11 +256,11 @@ def pfdebug(session: Session, argv: list[bytes]) -> None:
     key = argv[2]
     if not db.find_write(key):
         raise CommandError(_NO_SUCH_KEY)
-    dense: bool = is_dense(check_found(db))
+    dense: bool = is_dense(check_found(db, key))
     db.make_found_raw(key)
     word = argv[1].upper()
     if word == b"GETREG":
-        registers = found_registers(db)
+        registers = found_registers(db, key)
         if not dense:
             make_dense(session, key, registers)
         reply.array(REGISTERS)
@@ -270,12 +271,12 @@ def pfdebug(session: Session, argv: list[bytes]) -> None:
     elif word == b"DECODE":
         if dense:
             raise CommandError(_NOT_SPARSE)
-        reply.bulk(decoded(found_whole(db)))
+        reply.bulk(decoded(found_whole(db, key)))
     elif word == b"ENCODING":
         reply.simple(b"dense" if dense else b"sparse")
     elif word == b"TODENSE":
         if not dense:
-            make_dense(session, key, found_registers(db))
+            make_dense(session, key, found_registers(db, key))
         reply.integer(0 if dense else 1)
     else:
         raise CommandError(b"ERR Unknown PFDEBUG subcommand '" + argv[1].partition(b"\0")[0] + b"'")
@@ -290,7 +291,7 @@ def decoded(data: bytes) -> bytes:
 
 def make_dense(session: Session, key: bytes, registers: bytes) -> None:
     """Give the sparse HyperLogLog found last its dense form."""
-    data = dense_of(found_whole(session.db), registers)
+    data = dense_of(found_whole(session.db, key), registers)
     session.db.replace_found_string(key, KIND_STRING_RAW, data, KEEP_EXPIRE)
     session.changed(key, 0, b"")
 

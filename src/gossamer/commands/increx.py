@@ -137,7 +137,7 @@ def add_float(session: Session, key: bytes, options: Options) -> None:
 def store(session: Session, key: bytes, text: bytes, options: Options, expire_ms: i64) -> None:
     db = session.db
     exists = db.exists(key)
-    had_expiry = exists and db.found_expire() != 0
+    had_expiry = exists and db.found_expire(key) != 0
     if had_expiry and b"ENX" in options:
         expire_ms = KEEP_EXPIRE
     if expire_ms > 0 and session.is_past(expire_ms):

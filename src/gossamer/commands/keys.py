@@ -52,8 +52,9 @@ def touch(session: Session, argv: list[bytes]) -> None:
 
 def type_command(session: Session, argv: list[bytes]) -> None:
     """TYPE key"""
+    key = argv[1]
     db = session.db
-    session.reply.simple(db.found_type_name() if db.find_read_untouched(argv[1]) else b"none")
+    session.reply.simple(db.found_type_name(key) if db.find_read_untouched(key) else b"none")
 
 
 def keys(session: Session, argv: list[bytes]) -> None:
@@ -130,8 +131,8 @@ def rename_key(session: Session, argv: list[bytes], only_new: bool) -> bool:
         raise CommandError(NO_SUCH_KEY)
     if source == target:
         return not only_new
-    new_type = db.found_type_name()
-    old_type = db.found_type_name() if db.find_write(target) else b""
+    new_type = db.found_type_name(source)
+    old_type = db.found_type_name(target) if db.find_write(target) else b""
     if old_type:
         if only_new:
             return False
@@ -214,8 +215,8 @@ def copy(session: Session, argv: list[bytes]) -> None:
     if not source.find_read(key):
         session.reply.integer(0)
         return
-    new_type = source.found_type_name()
-    old_type = target.found_type_name() if target.find_write(new_key) else b""
+    new_type = source.found_type_name(key)
+    old_type = target.found_type_name(new_key) if target.find_write(new_key) else b""
     if old_type:
         if not replace:
             session.reply.integer(0)

@@ -89,7 +89,7 @@ def references(session: Session, key: bytes) -> i64:
     if limits.maxmemory_bytes != 0 and limits.maxmemory_policy & (POLICY_LRU | POLICY_LFU):
         return 1
     if db.encoding(key) == b"int" and db.exists(key):
-        shared = db.found_string_length() <= _SHARED_DIGITS and db.found_string_cut(0, 1) != b"-"
+        shared = db.found_string_length(key) <= _SHARED_DIGITS and db.found_string_cut(key, 0, 1) != b"-"
     return _SHARED_REFERENCES if shared else 1
 
 

@@ -179,7 +179,7 @@ def matching_keys(db: Database, names: list[bytes], options: ScanOptions, compat
         if type_name and compat.scan_filters_type_first and not db.is_of_type(name, type_name):
             continue
         # Looking up a key removes it when it has expired.
-        if db.find(name) and (not type_name or db.found_type_name() == type_name):
+        if db.find(name) and (not type_name or db.found_type_name(name) == type_name):
             live.append(name)
     return live
 

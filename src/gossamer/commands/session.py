@@ -97,7 +97,7 @@ class Session:
     def replacing(self, key: bytes, new_type: bytes) -> None:
         """Report that the whole value of `key`, if it has one, is about to be replaced."""
         if self.state.notify_mask & NOTIFY_REPLACEMENTS and self.db.exists(key):
-            self.replaced(self.db, key, self.db.found_type_name(), new_type)
+            self.replaced(self.db, key, self.db.found_type_name(key), new_type)
 
     def replaced(self, db: Database, key: bytes, old_type: bytes, new_type: bytes) -> None:
         """Publish the events `overwritten` and `type_changed`; `old_type` is empty if the key is new."""

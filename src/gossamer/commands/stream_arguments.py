@@ -70,7 +70,7 @@ def lookup_entries(session: Session, key: bytes, for_write: bool) -> Stream | No
     db = session.db
     if not (db.find_write(key) if for_write else db.find_read(key)):
         return None
-    stream = db.found_stream()
+    stream = db.found_stream(key)
     if stream is None:
         raise CommandError(WRONGTYPE)
     return stream

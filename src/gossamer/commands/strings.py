@@ -260,8 +260,9 @@ def set_pairs(session: Session, argv: list[bytes]) -> None:
 
 def get(session: Session, argv: list[bytes]) -> None:
     """GET key"""
-    if session.db.find_read(argv[1]):
-        session.db.reply_found_string(session.reply, session.reply.may_attach)
+    key = argv[1]
+    if session.db.find_read(key):
+        session.db.reply_found_string(key, session.reply, session.reply.may_attach)
     else:
         session.reply.null()
 
@@ -275,8 +276,9 @@ def mget(session: Session, argv: list[bytes]) -> None:
     i: i64 = 1
     while i < n:
         db.prefetch_at(argv, i, 1)
-        if db.find_read(argv[i]) and db.found_type_name() == b"string":
-            db.reply_found_string(reply, False)
+        key = argv[i]
+        if db.find_read(key) and db.found_type_name(key) == b"string":
+            db.reply_found_string(key, reply, False)
         else:
             reply.null()
         i += 1
@@ -333,19 +335,21 @@ def getset(session: Session, argv: list[bytes]) -> None:
 
 def strlen(session: Session, argv: list[bytes]) -> None:
     """STRLEN key"""
+    key = argv[1]
     db = session.db
-    session.reply.integer(db.found_string_length() if db.find_read(argv[1]) else 0)
+    session.reply.integer(db.found_string_length(key) if db.find_read(key) else 0)
 
 
 def getrange(session: Session, argv: list[bytes]) -> None:
     """GETRANGE key start end; SUBSTR is its old name"""
+    key = argv[1]
     start: i64 = integer_argument(argv[2])
     end: i64 = integer_argument(argv[3])
     db = session.db
-    if not db.find_read(argv[1]):
+    if not db.find_read(key):
         session.reply.bulk(b"")
         return
-    length: i64 = db.found_string_length()
+    length: i64 = db.found_string_length(key)
     if start < 0 and end < 0 and start > end:
         session.reply.bulk(b"")
         return
@@ -359,7 +363,7 @@ def getrange(session: Session, argv: list[bytes]) -> None:
             end = 0
     if end >= length:
         end = length - 1
-    session.reply.bulk(db.found_string_cut(start, end + 1) if start <= end else b"")
+    session.reply.bulk(db.found_string_cut(key, start, end + 1) if start <= end else b"")
 
 
 # -- changing in place --------------------------------------------------------------------------------------
@@ -372,7 +376,7 @@ def append(session: Session, argv: list[bytes]) -> None:
     tail = argv[2]
     length: i64 = len(tail)
     if db.find_write(key):
-        check_length(session, db.found_string_length(), length)
+        check_length(session, db.found_string_length(key), length)
         length = db.append_found(key, tail)
     else:
         db.set_string(key, tail, NO_EXPIRE, False)
@@ -389,7 +393,7 @@ def setrange(session: Session, argv: list[bytes]) -> None:
     if offset < 0:
         raise CommandError(b"ERR offset is out of range")
     found: bool = db.find_write(key)
-    length: i64 = db.found_string_length() if found else 0
+    length: i64 = db.found_string_length(key) if found else 0
     if len(piece) == 0:
         session.reply.integer(length)
         return
@@ -408,7 +412,7 @@ def increment(session: Session, key: bytes, by: i64) -> None:
     exists = db.find_write(key)
     value: i64 = 0
     if exists:
-        is_integer, value = db.found_integer()
+        is_integer, value = db.found_integer(key)
         if not is_integer:
             raise CommandError(NOT_INTEGER)
     if not (-NEAR_ZERO < value < NEAR_ZERO and -NEAR_ZERO < by < NEAR_ZERO):
@@ -515,7 +519,7 @@ def delex(session: Session, argv: list[bytes]) -> None:
     key = argv[1]
     matches = session.db.find_write(key)
     if matches and len(argv) == 4:
-        if session.db.found_type_name() != b"string":
+        if session.db.found_type_name(key) != b"string":
             raise CommandError(b"ERR Key should be of string type if conditions are specified")
         comparison = argv[2].upper()
         if comparison not in COMPARISONS:

@@ -75,7 +75,7 @@ ARENA_COLLECTION_MAX_BYTES: Final[i64] = 1023 if compiled() else VALUE_MAX_BYTES
 ACCESS_BYTES: Final = 3  # the extra bytes of a database's table; other tables have none
 NEVER: Final = i64(0x7FFFFFFFFFFFFFFF)
 EMPTY_BYTES: Final = 384  # of a table without entries: the object, its list, one bucket
-_NO_OVERFLOW: Final = OverflowStore()  # of every table that has nothing outside; never filled
+_NO_OVERFLOW: Final = OverflowStore()  # of every table without overflow entries; never filled
 
 
 @final
@@ -171,6 +171,36 @@ class PackedTable:
             self.at_expire = read_i64_le(bucket, key)
             key += EXPIRE_BYTES
         self.at_payload = key + (head & 0xFF)
+
+    def cursor_is_on(self, key: bytes) -> bool:
+        """Whether the at_ fields describe the current entry of `key`. For checks: it does not move the cursor."""
+        if key is self.at_key:
+            return True
+        if self.at_bucket != self.bucket_of(hash_of(key)):
+            return False
+        bucket = self.buckets[self.at_bucket]
+        slot: i64 = 0
+        end: i64 = len(bucket)
+        while slot < end:
+            entry: i64 = end - load(bucket, slot + 1, 2)
+            if slot == self.at_slot:
+                return entry == self.at_entry and end == self.at_end and self.key_at(bucket, entry) == key
+            end = entry
+            slot += DIRECTORY_SLOT_BYTES
+        return False
+
+    def cursor_is_at_gap_for(self, key: bytes) -> bool:
+        """Whether the cursor is where a failed find() of `key` leaves it: behind the directory of the key's bucket."""
+        hashed: i64 = hash_of(key)
+        if self.at_bucket != self.bucket_of(hashed) or self.at_tag != hashed >> TAG_SHIFT & 0xFF:
+            return False
+        bucket = self.buckets[self.at_bucket]
+        slot: i64 = 0
+        end: i64 = len(bucket)
+        while slot < end:
+            end -= load(bucket, slot + 1, 2)
+            slot += DIRECTORY_SLOT_BYTES
+        return self.at_key is None and slot == self.at_slot
 
     def found_reference(self) -> i64:
         return load(self.buckets[self.at_bucket], self.at_payload, REFERENCE_BYTES)
@@ -595,6 +625,23 @@ class PackedTable:
     def found_key(self) -> bytes:
         """The key of the entry found last."""
         return self.key_at(lent(self.buckets[self.at_bucket]), self.at_entry)
+
+
+@final
+class TableStatistics:
+    """How full the buckets of a table are, for DEBUG HTSTATS."""
+
+    def __init__(self, table: PackedTable) -> None:
+        self._table: PackedTable = table
+        self.entries: int = table.count
+        self.expiring_entries: int = table.expires_count
+        self.buckets: int = len(table.buckets)
+
+    def used_buckets(self) -> int:
+        return sum([1 for bucket in self._table.buckets if bucket])
+
+    def largest_bucket_bytes(self) -> int:
+        return max([len(bucket) for bucket in self._table.buckets])
 
 
 # ------------------------------------------------------------------------------------------------------------

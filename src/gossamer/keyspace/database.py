@@ -18,7 +18,7 @@ from mypy_extensions import i64
 
 from gossamer.base.crc16 import key_slot
 from gossamer.base.errors import CommandError
-from gossamer.base.intrinsics import count_ones, lent, load, splice_item
+from gossamer.base.intrinsics import count_ones, is_interpreted, lent, load, splice_item
 from gossamer.base.limits import POLICY_WRITES_TOUCH
 from gossamer.base.numbers import parse_int64, parse_int64_within
 from gossamer.datatypes import listpack
@@ -39,6 +39,7 @@ from gossamer.datatypes.overflow import held_bytes
 from gossamer.datatypes.packed_table import (
     ACCESS_BYTES,
     PackedTable,
+    TableStatistics,
     all_keys,
     average_expire_ms,
     find_random,
@@ -97,14 +98,17 @@ QUIET_MAX_ADDED: Final = 64  # entries of a stream
 
 @final
 class Database:
-    """Keys and values of one SELECTable database. A method with `found` in its name uses the entry found last."""
+    """Keys and values of one SELECTable database.
+
+    A look-up leaves the table's cursor on the entry, so that the methods with `found` in their name need not search
+    again. Any other look-up or change moves the cursor. Outside this package those methods are given the key that the
+    caller means, and the interpreted build raises AssertionError if the cursor is elsewhere.
+    """
 
     def __init__(self, index: i64, state: KeyspaceState) -> None:
         self.index: i64 = index
         self.state: KeyspaceState = state
-        self.table: PackedTable = PackedTable(
-            ACCESS_BYTES
-        )  # of a cluster's node: the one that the last key is in
+        self.table: PackedTable = PackedTable(ACCESS_BYTES)  # in a cluster: the table of the last key
         self.by_slot: SlotTables | None = None
         self.next_sample: i64 = 0  # the bucket at which eviction goes on sampling
         self.values_bytes: i64 = 0  # of the Values in the overflow store
@@ -198,33 +202,35 @@ class Database:
 
     def is_of_type(self, key: bytes, type_name: bytes) -> bool:
         """Whether the value at a key, live or expired, is of a type; nothing is removed."""
-        return self.locate(key) and self.found_type_name() == type_name
+        return self.locate(key) and self.found_type_name(key) == type_name
 
     def lookup_read(self, key: bytes) -> bytes | Value | None:
         """The value of a key for reading: bytes for a string; None where there is none."""
-        return self.found_value() if self.find_read(key) else None
+        return self.found_value(key) if self.find_read(key) else None
 
     def lookup_write(self, key: bytes) -> bytes | Value | None:
         """The value of a key that is about to be changed; store() it again afterwards."""
-        return self.found_value() if self.find_write(key) else None
+        return self.found_value(key) if self.find_write(key) else None
 
     def peek(self, key: bytes) -> bytes | Value | None:
         """The value of a key; nothing is counted or renewed (OBJECT, DEBUG, saving)."""
-        return self.found_value() if self.find(key) else None
+        return self.found_value(key) if self.find(key) else None
 
     def get_string(self, key: bytes) -> bytes | None:
         """The string at key for reading; raises WRONGTYPE."""
         if not self.find_read(key):
             return None
         if self.table.at_meta & META_KIND > KIND_LAST_STRING:
-            return self.found_buffer().value()
+            return self.found_buffer(key).value()
         return self.table.found_payload()
 
-    def reply_found_string(self, reply: ReplyWriter, may_attach: bool) -> None:
+    def reply_found_string(self, key: bytes, reply: ReplyWriter, may_attach: bool) -> None:
         """Copy the string found last straight into a reply; raises WRONGTYPE."""
+        if is_interpreted():
+            self.check_cursor(key)
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
-            buffer = self.found_buffer()
+            buffer = self.found_buffer(key)
             if reply.accepts(buffer.length()):
                 reply.bulk(buffer.value())
             return
@@ -241,63 +247,77 @@ class Database:
         if not self.find_write(key):
             return None
         if self.table.at_meta & META_KIND > KIND_LAST_STRING:
-            return self.found_buffer().value()
+            return self.found_buffer(key).value()
         return self.table.found_payload()
 
-    def found_buffer(self) -> StringBuffer:
+    def found_buffer(self, key: bytes) -> StringBuffer:
         """The StringBuffer of the entry found last, which is not of a string kind; raises WRONGTYPE."""
+        if is_interpreted():
+            self.check_cursor(key)
         if self.table.at_meta & META_KIND == KIND_OBJECT:
             held = self.table.found_object()
             if isinstance(held, StringBuffer):
                 return held
         raise CommandError(WRONGTYPE)
 
-    def found_integer(self) -> tuple[bool, i64]:
+    def found_integer(self, key: bytes) -> tuple[bool, i64]:
         """Whether the string found last is an integer, and that integer; raises WRONGTYPE."""
+        if is_interpreted():
+            self.check_cursor(key)
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
-            return parse_int64(self.found_buffer().value())
+            return parse_int64(self.found_buffer(key).value())
         if table.at_meta & META_OVERFLOW:
             return parse_int64(table.found_payload())
         return parse_int64_within(lent(table.buckets[table.at_bucket]), table.at_payload, table.at_end)
 
-    def found_string_length(self) -> i64:
+    def found_string_length(self, key: bytes) -> i64:
         """The length of the string found last; raises WRONGTYPE."""
+        if is_interpreted():
+            self.check_cursor(key)
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
-            return self.found_buffer().length()
+            return self.found_buffer(key).length()
         return table.found_length()
 
-    def found_string_cut(self, start: i64, stop: i64) -> bytes:
+    def found_string_cut(self, key: bytes, start: i64, stop: i64) -> bytes:
         """The bytes from start to before stop of the string found last; raises WRONGTYPE."""
+        if is_interpreted():
+            self.check_cursor(key)
         if self.table.at_meta & META_KIND > KIND_LAST_STRING:
-            return self.found_buffer().cut(start, stop)
+            return self.found_buffer(key).cut(start, stop)
         return self.table.found_part(start, stop)
 
-    def found_string_number(self, at: i64, width: i64) -> i64:
+    def found_string_number(self, key: bytes, at: i64, width: i64) -> i64:
         """The little-endian number in a range that is within the string found last; raises WRONGTYPE."""
+        if is_interpreted():
+            self.check_cursor(key)
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
-            return load(self.found_buffer().data, at, width)
+            return load(self.found_buffer(key).data, at, width)
         if table.at_meta & META_ARENA:
             return table.own_arena().number(table.found_reference(), at, width)
         if table.at_meta & META_OBJECT:
             return load(table.overflow.strings[table.found_reference()], at, width)
         return load(table.buckets[table.at_bucket], table.at_payload + at, width)
 
-    def found_string_ones(self, start: i64, stop: i64) -> i64:
+    def found_string_ones(self, key: bytes, start: i64, stop: i64) -> i64:
         """The set bits in a range that is within the string found last; raises WRONGTYPE."""
+        if is_interpreted():
+            self.check_cursor(key)
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
-            return count_ones(self.found_buffer().data, start, stop)
+            return count_ones(self.found_buffer(key).data, start, stop)
         if table.at_meta & META_ARENA:
             return table.own_arena().ones(table.found_reference(), start, stop)
         return count_ones(table.found_payload(), start, stop)
 
-    def found_plain_string(self) -> bytes | None:
+    def found_plain_string(self, key: bytes) -> bytes | None:
         """The string found last; None where it is long and changed in place. Raises WRONGTYPE."""
+        if is_interpreted():
+            self.check_cursor(key)
         if self.table.at_meta & META_KIND > KIND_LAST_STRING:
-            self.found_buffer()
+            self.found_buffer(key)
             return None
         return self.table.found_payload()
 
@@ -345,6 +365,8 @@ class Database:
 
     def insert_string(self, key: bytes, kind: i64, value: bytes, expire_ms: i64) -> None:
         """Add a string under a key that find() has just not found."""
+        if is_interpreted():
+            self.check_cursor_for_insert(key)
         state = self.state
         self.remove_hidden(key)
         table = self.table
@@ -355,6 +377,8 @@ class Database:
 
     def replace_found_string(self, key: bytes, kind: i64, value: bytes, expire_ms: i64) -> None:
         """Put a string in place of the value found last."""
+        if is_interpreted():
+            self.check_cursor(key)
         table = self.table
         if expire_ms == KEEP_EXPIRE:
             expire_ms = table.at_expire
@@ -364,6 +388,8 @@ class Database:
 
     def make_found_raw(self, key: bytes) -> None:
         """Let the string found last report the encoding raw, as a command does that changes it in place."""
+        if is_interpreted():
+            self.check_cursor(key)
         table = self.table
         if table.at_meta & (META_KIND | META_OVERFLOW) < KIND_STRING_RAW:
             self.replace_found_string(key, KIND_STRING_RAW, table.found_payload(), table.at_expire)
@@ -371,7 +397,9 @@ class Database:
 
     def append_found(self, key: bytes, tail: bytes) -> i64:
         """Append to the string found last; answer its new length. Raises WRONGTYPE."""
-        size: i64 = self.found_string_length() + i64(len(tail))
+        if is_interpreted():
+            self.check_cursor(key)
+        size: i64 = self.found_string_length(key) + i64(len(tail))
         if size < BUFFER_MIN_BYTES:
             value = self.table.found_payload() + tail
             self.replace_found_string(key, KIND_STRING_RAW, value, self.table.at_expire)
@@ -383,7 +411,9 @@ class Database:
 
     def overwrite_found(self, key: bytes, offset: i64, piece: bytes) -> i64:
         """Write piece into the string found last, at offset; answer its new length. Raises WRONGTYPE."""
-        size: i64 = self.found_string_length()
+        if is_interpreted():
+            self.check_cursor(key)
+        size: i64 = self.found_string_length(key)
         end: i64 = offset + i64(len(piece))
         table = self.table
         if end <= size and not table.at_meta & META_OBJECT:
@@ -404,7 +434,7 @@ class Database:
         """The string found last as a StringBuffer, which it becomes if it is none."""
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
-            return self.found_buffer()
+            return self.found_buffer(key)
         buffer = StringBuffer(table.found_payload())
         self.keep_access()
         self.record_held(key, buffer, table.replace_found_object(KIND_OBJECT, buffer, table.at_expire))
@@ -495,7 +525,7 @@ class Database:
         """Remove a live key and return its value, which may then be stored elsewhere."""
         if not self.find(key):
             return None
-        value = self.found_value()
+        value = self.found_value(key)
         self.remove_found()
         return value
 
@@ -573,9 +603,9 @@ class Database:
             held = self.table.found_object()
             assert isinstance(held, Value)
             return held.encoding()
-        value = self.found_value()
+        value = self.found_value(key)
         if isinstance(value, bytes):
-            longest: i64 = embstr_max_bytes(self.state.limits.compat, key, self.found_expire() != 0)
+            longest: i64 = embstr_max_bytes(self.state.limits.compat, key, self.found_expire(key) != 0)
             return string_encoding(value, kind, longest)
         return value.encoding()
 
@@ -608,10 +638,24 @@ class Database:
         hidden = self.state.hidden_slots
         return len(hidden) > 0 and int(key_slot(key)) in hidden
 
+    def check_cursor(self, key: bytes) -> None:
+        """Raise unless the cursor is on the entry of `key`."""
+        if not self.table.cursor_is_on(key):
+            raise AssertionError(f"the cursor is not on {key!r}: look the key up again")
+
+    def check_cursor_for_insert(self, key: bytes) -> None:
+        """Raise unless the last look-up missed `key`, or found it expired and left it in place."""
+        table = self.table
+        is_expired: bool = table.at_key is key and 0 < table.at_expire < self.state.now_ms
+        if not is_expired and not table.cursor_is_at_gap_for(key):
+            raise AssertionError(f"the last look-up was not a miss of {key!r}: look the key up again")
+
     # -- the entry found last -----------------------------------------------------------------------------------
 
-    def found_value(self) -> bytes | Value:
+    def found_value(self, key: bytes) -> bytes | Value:
         """The value of the entry found last."""
+        if is_interpreted():
+            self.check_cursor(key)
         table = self.table
         kind: i64 = table.at_meta & META_KIND
         if kind <= KIND_LAST_STRING:
@@ -626,8 +670,10 @@ class Database:
             return decode_packed(kind, table.overflow.strings[table.found_reference()], self.state)
         return decode_packed(kind, table.found_payload(), self.state)
 
-    def found_stream(self) -> Stream | None:
+    def found_stream(self, key: bytes) -> Stream | None:
         """The stream found last, which may lack groups; None for another type."""
+        if is_interpreted():
+            self.check_cursor(key)
         table = self.table
         kind: i64 = table.at_meta & META_KIND
         if kind == KIND_STREAM_PACKED:
@@ -639,8 +685,10 @@ class Database:
             return held.opened(self.state.has_child)
         return held if isinstance(held, Stream) else None
 
-    def found_type_name(self) -> bytes:
+    def found_type_name(self, key: bytes) -> bytes:
         """The type of the entry found last, as TYPE answers."""
+        if is_interpreted():
+            self.check_cursor(key)
         kind: i64 = self.table.at_meta & META_KIND
         if kind <= KIND_LAST_STRING:
             return b"string"
@@ -652,12 +700,16 @@ class Database:
             return inline_type(self.table.found_part(0, 1)).name
         return packed_type_name(kind)
 
-    def found_expire(self) -> i64:
+    def found_expire(self, key: bytes) -> i64:
         """The expire time of the entry found last (Unix ms), 0 where it has none."""
+        if is_interpreted():
+            self.check_cursor(key)
         return self.table.at_expire
 
-    def found_bytes(self) -> i64:
+    def found_bytes(self, key: bytes) -> i64:
         """Resident bytes of the entry found last, with its key and value (MEMORY USAGE)."""
+        if is_interpreted():
+            self.check_cursor(key)
         table = self.table
         size: i64 = BUCKET_SHARE_BYTES + DIRECTORY_SLOT_BYTES + table.at_end - table.at_entry
         if table.at_meta & META_KEY_OBJECT:
@@ -842,6 +894,8 @@ class Database:
 
     def expire_found(self, key: bytes) -> None:
         """Remove the expired entry found last, and say so."""
+        if is_interpreted():
+            self.check_cursor(key)
         self.discard_found_timed(b"expire-del")
         state = self.state
         state.expired_keys += 1
@@ -969,6 +1023,26 @@ class Database:
             return used + self.by_slot.bytes
         return used + self.table.bytes_used
 
+    def bucket_count(self) -> int:
+        return sum([len(table.buckets) for table in self.tables()])
+
+    def table_bytes(self) -> int:
+        """Resident bytes of the hash tables, without the values that are objects."""
+        return sum([int(table.bytes_used) for table in self.tables()])
+
+    def expire_index_bytes(self) -> int:
+        """Bytes of the vectors that hold each bucket's earliest expire time."""
+        return 8 * sum([len(table.earliest) for table in self.tables()])
+
+    def table_statistics(self) -> TableStatistics:
+        """For DEBUG HTSTATS. In a cluster, those of the first table."""
+        tables = self.tables()
+        return TableStatistics(tables[0] if tables else PackedTable(0))
+
+    def held_values(self) -> list[Value]:
+        """The values that are stored as objects; the packed ones are left out."""
+        return [held for table in self.tables() for held in table.overflow.objects if isinstance(held, Value)]
+
     def scan(self, cursor: i64, keys: list[bytes]) -> i64:
         """Append the keys of one bucket to keys and answer the next cursor, 0 at the end."""
         if self.by_slot is not None:
@@ -1034,8 +1108,7 @@ class Database:
 # ------------------------------------------------------------------------------------------------------------
 # Expiring fields of the hashes of one database: they are removed or hidden when their time is over.
 #
-# Values, keys and accounts stay the Database's; timed_hashes.py knows when which hash is to be searched. Must not know
-# clients.
+# timed_hashes.py schedules when each hash is searched for them.
 
 LOOKUP_BUCKETS: Final = 64  # of a hash, searched for due fields when a command wants it
 
@@ -1115,6 +1188,6 @@ class FieldExpiry:
         """expire_fields() for a key that `hashes` says must be looked at."""
         there: bool = self.database.locate(key)
         assert there, "what is scheduled is stored"
-        held = self.database.found_value()
+        held = self.database.found_value(key)
         assert isinstance(held, Hash), "what is scheduled is a hash"
         self.expire_fields(key, held, buckets)

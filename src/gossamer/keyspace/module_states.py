@@ -16,7 +16,7 @@ from gossamer.keyspace.database import Database
 
 def stored(db: Database, key: bytes) -> bytes | Value | None:
     """The value of a key, even an expired one, without any side effect."""
-    return db.found_value() if db.locate(key) else None
+    return db.found_value(key) if db.locate(key) else None
 
 
 def store_again(db: Database, key: bytes, value: Value) -> None:
@@ -25,7 +25,7 @@ def store_again(db: Database, key: bytes, value: Value) -> None:
         db.account(value)
     elif db.locate(key):
         db.table.new_extra = db.table.at_extra
-        db.replace_found_value(key, value, db.found_expire())
+        db.replace_found_value(key, value, db.found_expire(key))
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)

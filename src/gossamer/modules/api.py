@@ -120,7 +120,7 @@ def is_live(db: Database, key: bytes) -> bool:
         return False
     if db.state.is_replaying():
         return True
-    expire_ms = db.found_expire()
+    expire_ms = db.found_expire(key)
     return (expire_ms == 0 or expire_ms >= db.state.now_ms) and not db.is_hidden(key)
 
 

@@ -1,6 +1,6 @@
 """The built-in modules."""
 
-from typing import Final
+from typing import Any, Final
 
 from gossamer.datatypes.module_values import TAGS_END, DataType
 from gossamer.modules.json.declarations import MODULE as JSON
@@ -13,6 +13,13 @@ MODULES: Final = (JSON, SEARCH, PROBABILISTIC, TIMESERIES, VECTORSETS)
 COMMANDS: Final = tuple(each.declared for module in MODULES for each in module.commands)
 VERSIONS: Final = {module.name: module.version for module in MODULES}
 STORED_TYPES: Final = {each.name: each for module in MODULES for each in module.stored_types}
+
+
+def command_docs() -> dict[str, dict[str, Any]]:
+    """The records of COMMAND DOCS for the commands of all modules."""
+    from gossamer.modules.docs import records
+
+    return records(MODULES)
 
 
 def _by_tag(types: list[DataType]) -> list[DataType]:

@@ -1,10 +1,10 @@
 """The records of COMMAND DOCS for module commands, derived from the syntax lines of their declarations."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-from gossamer.modules.catalog import MODULES
+from gossamer.modules.declaration import Module
 
 Argument = dict[str, Any]
 
@@ -12,7 +12,7 @@ TOKEN: Final = re.compile(r"\.\.\.|[][<>{}()|]|[^][<>{}()|\s]+")
 REPEATS: Final[Argument] = {"name": "..."}
 
 
-def records() -> dict[str, dict[str, Any]]:
+def records(modules: Iterable[Module]) -> dict[str, dict[str, Any]]:
     return {
         each.declared.name.decode(): {
             "summary": each.summary,
@@ -21,7 +21,7 @@ def records() -> dict[str, dict[str, Any]]:
             "module": module.name.decode(),
             "arguments": parse(iter(TOKEN.findall(each.syntax))),
         }
-        for module in MODULES
+        for module in modules
         for each in module.commands
     }
 

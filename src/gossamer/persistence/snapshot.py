@@ -22,7 +22,6 @@ from gossamer.base.processes import CALLED_OFF, Job, Processes
 from gossamer.config.config import Config
 from gossamer.datatypes.back_lengths import UNKNOWN
 from gossamer.datatypes.streams import Stream
-from gossamer.datatypes.value import Value
 from gossamer.engine.interfaces import SnapshotBackend
 from gossamer.engine.observation.latency import LatencyMonitor
 from gossamer.keyspace.access import lfu_decayed, lru_idle_seconds
@@ -119,12 +118,11 @@ class SnapshotContent:
         for database in self.keyspace.databases:
             if database.packed_arrays > 0:
                 version = at_least(version, VERSION_WITH_ARRAYS)
-            for table in database.tables():
-                for held in table.overflow.objects:
-                    if version == VERSION_LAST:
-                        return version
-                    if isinstance(held, Value) and held.type_name() != b"string":
-                        version = version_for(held, version, self.is_for_valkey())
+            for held in database.held_values():
+                if version == VERSION_LAST:
+                    return version
+                if held.type_name() != b"string":
+                    version = version_for(held, version, self.is_for_valkey())
         return version
 
     def is_for_valkey(self) -> bool:

@@ -89,7 +89,10 @@ def content_of(keyspace: Keyspace) -> Content:
         for key in database.keys() if database.size() else ():
             assert database.table.find(key)
             expire_ms = int(database.table.at_expire)
-            content[int(database.index), key] = (value_digest(database.found_value(), expire_ms), expire_ms)
+            content[int(database.index), key] = (
+                value_digest(database.found_value(key), expire_ms),
+                expire_ms,
+            )
     return content
 
 

@@ -70,7 +70,7 @@ def fingerprint(keyspace: Keyspace, functions: Iterable[bytes] = ()) -> bytes:
         for key in database.keys():
             if database.table.find(key):
                 expire_ms = int(database.table.at_expire)
-                held.append((key, expire_ms, describe(database.found_value())))
+                held.append((key, expire_ms, describe(database.found_value(key))))
         held.sort(key=lambda each: each[0])
         parts.append((int(database.index), held))
     return hashlib.blake2b(repr(parts).encode(), digest_size=16).digest() if parts else EMPTY

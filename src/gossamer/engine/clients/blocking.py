@@ -291,10 +291,10 @@ class Blocking:
         db = self.keyspace.databases[db_index]
         state = db.state
         if not state.limits.compat.since_72:
-            return db.found_type_name() if db.exists(key) else b""
-        if not db.locate(key) or (state.hides_expired and 0 < db.found_expire() < state.now_ms):
+            return db.found_type_name(key) if db.exists(key) else b""
+        if not db.locate(key) or (state.hides_expired and 0 < db.found_expire(key) < state.now_ms):
             return b""  # an expired key is left to the next command or the expire cycle
-        return db.found_type_name()
+        return db.found_type_name(key)
 
     def end_group_read(self, client: Client) -> None:
         """The stream for whose group a client waited is gone: an error ends the wait, the command's own since 7.2."""

@@ -40,7 +40,7 @@ class Watches:
         database = self.keyspace.databases[db_index]
         if not database.locate(key):
             return False
-        return 0 < database.found_expire() < self.keyspace.state.now_ms
+        return 0 < database.found_expire(key) < self.keyspace.state.now_ms
 
     def forget(self, client: Client) -> None:
         """Forget every key that the client watches."""

@@ -72,7 +72,7 @@ def debug_digest_value(client: Caller, argv: list[bytes]) -> None:
         if value is None:
             client.reply.simple(b"0" * 40)
         else:
-            client.reply.simple(value_digest(value, int(client.db.found_expire()), client.limits.compat))
+            client.reply.simple(value_digest(value, int(client.db.found_expire(key)), client.limits.compat))
 
 
 def debug_reload(client: Caller, argv: list[bytes]) -> None:

@@ -43,9 +43,9 @@ def keyspace_digest(keyspace: Keyspace) -> bytes:
         for key in database.keys():
             if not database.locate(key):
                 continue
-            expire_ms = int(database.found_expire())
+            expire_ms = int(database.found_expire(key))
             digest = Digest()
             digest.mix(key)
-            add_value(digest, database.found_value(), expire_ms, compat)
+            add_value(digest, database.found_value(key), expire_ms, compat)
             final.combine(digest.state)
     return final.state.hex().encode()

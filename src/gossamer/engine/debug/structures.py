@@ -13,7 +13,7 @@ from gossamer.commands.object import references
 from gossamer.datatypes import listpack
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.lists import List
-from gossamer.datatypes.packed_table import PackedTable
+from gossamer.datatypes.packed_table import PackedTable, TableStatistics
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.value import Value
 from gossamer.datatypes.zsets import ZSet
@@ -114,16 +114,16 @@ def debug_quicklist(client: Caller, argv: list[bytes]) -> None:
     client.reply.simple(b"Quicklist structure printed on stdout")
 
 
-def table_text(table: PackedTable, number: int, full: bool) -> str:
+def table_text(table: TableStatistics, number: int, full: bool) -> str:
     """How full the buckets of a table are."""
-    if table.count == 0:
+    if table.entries == 0:
         return f"Hash table {number} stats (main hash table):\nNo stats available for empty dictionaries\n"
-    lines = [f"Hash table {number} stats (main hash table):", f" table size: {len(table.buckets)}"]
-    lines.append(f" number of elements: {table.count}")
+    lines = [f"Hash table {number} stats (main hash table):", f" table size: {table.buckets}"]
+    lines.append(f" number of elements: {table.entries}")
     if full:
-        lines.append(f" different slots: {sum([1 for bucket in table.buckets if bucket])}")
-        lines.append(f" mean entries per bucket: {int(table.count) / len(table.buckets):.2f}")
-        lines.append(f" largest bucket: {max([len(bucket) for bucket in table.buckets])} bytes")
+        lines.append(f" different slots: {table.used_buckets()}")
+        lines.append(f" mean entries per bucket: {table.entries / table.buckets:.2f}")
+        lines.append(f" largest bucket: {table.largest_bucket_bytes()} bytes")
     return "\n".join(lines) + "\n"
 
 
@@ -136,11 +136,10 @@ def debug_htstats(client: Caller, argv: list[bytes]) -> None:
     index = integer_argument(argv[2])
     if not 0 <= index < i64(len(client.keyspace.databases)):
         raise CommandError(b"ERR Out of range database")
-    tables = client.keyspace.databases[index].tables()
-    table = tables[0] if tables else PackedTable(0)
+    table = client.keyspace.databases[index].table_statistics()
     text = f"[Dictionary HT]\n{table_text(table, 0, wants_full(client, argv))}[Expires HT]\n"
-    if table.expires_count:
-        text += f" number of elements: {table.expires_count}\n"
+    if table.expiring_entries:
+        text += f" number of elements: {table.expiring_entries}\n"
     client.reply.verbatim(b"txt", text.encode())
 
 
@@ -153,7 +152,7 @@ def debug_htstats_key(client: Caller, argv: list[bytes]) -> None:
         raise CommandError(
             b"ERR The value stored at the specified key is not represented using an hash table"
         )
-    client.reply.verbatim(b"txt", table_text(table, 0, wants_full(client, argv)).encode())
+    client.reply.verbatim(b"txt", table_text(TableStatistics(table), 0, wants_full(client, argv)).encode())
 
 
 def debug_structsize(client: Caller, argv: list[bytes]) -> None:

@@ -40,7 +40,7 @@ class CommandDocs:
             import json
             import pkgutil
 
-            of_modules = Lazy("docs:records").get()()
+            of_modules = Lazy("catalog:command_docs").get()()
             data = pkgutil.get_data("gossamer.engine.observation", "command_docs.json")
             assert data is not None
             self.records = {**json.loads(data), **of_modules}

@@ -61,11 +61,11 @@ class KeySizes:
                 self.finish()
 
     def count(self, database: Database, key: bytes) -> None:
-        kind = database.found_type_name() if database.locate(key) else b""
+        kind = database.found_type_name(key) if database.locate(key) else b""
         if kind not in _TYPES:
             return
-        value = b"" if kind == b"string" else database.found_value()
-        size = int(database.found_string_length() if isinstance(value, bytes) else value.length())
+        value = b"" if kind == b"string" else database.found_value(key)
+        size = int(database.found_string_length(key) if isinstance(value, bytes) else value.length())
         counts = self.counts.setdefault((self.db_index, _TYPES.index(kind)), {})
         counts[size.bit_length()] = counts.get(size.bit_length(), 0) + 1
 

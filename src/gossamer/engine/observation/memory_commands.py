@@ -26,7 +26,7 @@ def memory_usage(client: Caller, argv: list[bytes]) -> None:
     if not client.db.find(argv[2]):
         client.reply.null()
     else:
-        client.reply.integer(client.db.found_bytes())
+        client.reply.integer(client.db.found_bytes(argv[2]))
 
 
 def memory_stats(client: Caller, argv: list[bytes]) -> None:
@@ -39,7 +39,7 @@ def memory_stats(client: Caller, argv: list[bytes]) -> None:
     leading = len(before)
     if has_hashtables:
         # No table is ever rehashed here; the look-up tables are the lists of buckets.
-        buckets = 8 * sum([len(table.buckets) for database in databases for table in database.tables()])
+        buckets = 8 * sum([database.bucket_count() for database in databases])
         before += [(b"overhead.db.hashtable.lut", buckets), (b"overhead.db.hashtable.rehashing", 0)]
         behind.insert(1, (b"db.dict.rehashing.count", 0))
         behind.insert(10, (b"allocator.muzzy", 0))
@@ -50,14 +50,8 @@ def memory_stats(client: Caller, argv: list[bytes]) -> None:
     for database in databases:
         reply.bulk(b"db.%d" % database.index)
         reply.map(2 if has_hashtables else 3)
-        write_row(
-            client, b"overhead.hashtable.main", sum([int(table.bytes_used) for table in database.tables()])
-        )
-        write_row(
-            client,
-            b"overhead.hashtable.expires",
-            8 * sum([len(table.earliest) for table in database.tables()]),
-        )
+        write_row(client, b"overhead.hashtable.main", database.table_bytes())
+        write_row(client, b"overhead.hashtable.expires", database.expire_index_bytes())
         if not has_hashtables:
             write_row(client, b"overhead.hashtable.slot-to-keys", 0)
     for name, amount in before[leading:] + behind:

@@ -99,7 +99,7 @@ class Catalog(ModuleState):
     def key_changed(self, db: Database, key: bytes, value: bytes | Value | None) -> None:
         if db.index != 0:
             return
-        deadline: i64 = db.found_expire() if db.expiring() and db.locate(key) else 0
+        deadline: i64 = db.found_expire(key) if db.expiring() and db.locate(key) else 0
         for index in self.indexes.values():
             if index.schema.covers(key):
                 index.update(key, value, deadline)

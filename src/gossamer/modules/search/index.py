@@ -76,7 +76,7 @@ class Index:
             self.work += _KEY_WORK * (len(keys) + 1)
             for key in keys:
                 if self.schema.covers(key) and db.locate(key):
-                    self.update(key, db.found_value(), db.found_expire())
+                    self.update(key, db.found_value(key), db.found_expire(key))
         if not self.building:
             self.lacks_documents = False
             self.pending_fields = []

@@ -190,7 +190,7 @@ def select(
     index = module_state(session, LabelIndex).complete(session.db)
     found: dict[bytes, bytes] = {}
     for key in sorted(list(index.labels) if expressions is None else _matching(index, expressions)):
-        if not is_live(session.db, key) or session.db.found_type_name() != SERIES.name:
+        if not is_live(session.db, key) or session.db.found_type_name(key) != SERIES.name:
             continue
         if may_read_key(session, key):
             found[key] = index.labels[key]

@@ -29,7 +29,7 @@ def stored_series(db: Database, key: bytes) -> ModuleValue | None:
 
 def peek(db: Database, key: bytes) -> Series | None:
     """The series at a key that the command does not name, without side effects. It may be a copy."""
-    return as_series(db.found_value()) if is_live(db, key) else None
+    return as_series(db.found_value(key)) if is_live(db, key) else None
 
 
 def required(session: Session, key: bytes, for_write: bool) -> ModuleValue:

@@ -286,8 +286,8 @@ class SlotExport(OutgoingHandler):
         self.changed.pop(place, None)
         if not database.locate(key):
             return []
-        expire_ms: i64 = database.found_expire()
-        value = database.found_value()
+        expire_ms: i64 = database.found_expire(key)
+        value = database.found_value(key)
         self.send_value(key, value)
         if expire_ms:
             write_request(self.out, [b"PEXPIREAT", key, b"%d" % expire_ms])
