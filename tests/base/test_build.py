@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from gossamer.base import build
+from gossamer.engine.scripts import lua
 
 SOURCES = Path(__file__).resolve().parents[2] / "src"
 
@@ -80,3 +81,10 @@ def test_a_compiled_class_that_interpreted_ones_extend_allows_it() -> None:
         )
     ]
     assert refused == []
+
+
+def test_the_symbol_that_lua_loads_is_exported_by_the_bridge() -> None:
+    """Only a compiled install loads it, so an interpreted run would not notice a mismatch."""
+    symbol = lua.LOAD_BRIDGE.decode().split("'")[1]
+    source = Path(lua.__file__).with_name("lua_bridge.c").read_text(encoding="utf-8")
+    assert f'__attribute__((visibility("default"))) int {symbol}(' in source

@@ -30,7 +30,7 @@ NO_ROOM: Final = b"-ERR not enough memory\r\n"
 COLLECTIONS_MAX: Final = 12
 RUN_SCRIPT: Final = 1  # runners of lua_bridge.c
 RUN_FUNCTION: Final = 2
-LOAD_BRIDGE: Final = b"return package.loadlib(..., 'gossamer_lua_door')"
+LOAD_BRIDGE: Final = b"return package.loadlib(..., 'gossamer_lua_bridge')"
 LIBRARIES: Final = ("bit", "cjson", "cmsgpack", "math", "struct")
 
 # What LuaHost.tick answers: 0, or the number of the text in VERDICTS with which the script ends.

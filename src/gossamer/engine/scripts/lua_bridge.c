@@ -428,7 +428,7 @@ static int run_job(lua_State *L)
     return 0;
 }
 
-/* run(runner, function, protocol, keys_count, argv), see lua_door.pyi */
+/* run(runner, function, protocol, keys_count, argv), see lua_bridge.pyi */
 static PyObject *bridge_run(Bridge *bridge, PyObject *const *arguments, Py_ssize_t count)
 {
     if (count != 5 || !PyList_CheckExact(arguments[4])) {
