@@ -40,6 +40,7 @@ OURS = {
     "rdb-version",
     "aof-checksum-enabled",
     "aof-load-skip-failed",
+    "rdb-load-allow-loss",
     "builtin-modules",
     "search-split-lines",
     "safe-start-delay",

@@ -14,7 +14,7 @@ import pytest
 
 from gossamer.cli.main import main
 from support.replicas import attach, catch_up
-from support.servers import PACKAGE_ROOT, ServerProcess, wait_until
+from support.servers import PACKAGE_ROOT, ServerProcess, free_port, wait_until
 
 pytestmark = pytest.mark.peers
 IS_FULL = os.environ.get("GOSSAMER_FULL_SWEEP") == "1"
@@ -242,6 +242,15 @@ def test_migrate_keeps_a_stream_if_the_release_of_the_target_is_hidden(ours):
     with start("redis-server-8.8", "--rename-command", "INFO", "") as target, source.client() as client:
         assert b"INFO does not show it" in client.call("MIGRATE", "127.0.0.1", target.port, "s", 0, 5000).raw
         assert (call(source, "XLEN", "s"), call(target, "DBSIZE")) == (1, 0)
+
+
+def test_a_replica_that_cannot_be_asked_does_not_get_the_stream():
+    with start("gossamer") as primary:
+        call(primary, "XADD", "s", "1-1", "f", b"v" * AMBIGUOUS)
+        options = ["--replica-announce-port", str(free_port()), "--replicaof", "127.0.0.1", str(primary.port)]
+        with start("redis-server-8.8", *options) as replica:
+            wait_until(lambda: "encoding of streams with a field or value" in primary.log_tail())
+            assert call(replica, "DBSIZE") == 0
 
 
 def test_live_copy_converts_a_restore_command():

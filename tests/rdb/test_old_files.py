@@ -64,7 +64,7 @@ def test_files_of_the_first_release_load_whole(source, tmp_path):
 @pytest.mark.parametrize("tool", ["rdb", "check-rdb", "check-aof"])
 def test_a_newer_version_is_not_called_damaged(tool, tmp_path, capfd):
     path = tmp_path / "dump.rdb"
-    path.write_bytes(file(15))
+    path.write_bytes(file(18))
     assert main([tool, str(path)]) == 1
     output = "".join(capfd.readouterr())
-    assert "version 15 is newer" in output and "damage" not in output.lower()
+    assert "version 18 is newer" in output and "damage" not in output.lower()

@@ -157,7 +157,7 @@ def test_every_form_of_a_hash_with_expiring_fields_is_read(kind: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "version", [b"REDIS0000", b"REDIS0015", b"REDIS00x1", b"VALKEY079", b"VALKEY011", b"SIDER0001"]
+    "version", [b"REDIS0000", b"REDIS0018", b"REDIS00x1", b"VALKEY079", b"VALKEY011", b"SIDER0001"]
 )
 def test_another_magic_or_version_is_refused(version: bytes) -> None:
     with pytest.raises(CorruptError):

@@ -66,6 +66,7 @@ class Limits:
         self.search_split_lines: i64 = 0
         self.allow_newer_data: i64 = 0
         self.rdb_version: i64 = 10
+        self.rdb_load_allow_loss: i64 = 0
         self.rdb_version_check: i64 = 0  # 0: strict; 1: relaxed
         self.hll_sparse_max_bytes: i64 = 3000
         self.proto_max_bulk_len_bytes: i64 = 512 * 1024 * 1024

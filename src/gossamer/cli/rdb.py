@@ -28,6 +28,7 @@ TYPES: Final = (
     "stream",
     "module",
     "array",
+    "pathhash",
 )  # as in rdb/measure.py
 ONLY_FOR_COMMAND: Final = {
     "-b": "memory",
@@ -294,7 +295,7 @@ REPORT_OPTIONS: Final = (
 )
 TO_HELP: Final = (
     "the server that will load it: redis-6.2, redis-7.0, redis-7.2, redis-7.4, redis-8, redis-8.6, "
-    "redis-8.8, redis-8.10, redis-8.12, valkey-8, valkey-9, valkey-9.1"
+    "redis-8.8, redis-8.10, redis-8.12, valkey-8, valkey-9, valkey-9.1, valkey-9.2"
 )
 TO: Final = Option("--to", default="", metavar="SERVER", help=f"{TO_HELP} (default: as the sources)")
 ALLOW_LOSS: Final = flag("--allow-loss", help="write the file even if it cannot hold everything")

@@ -18,7 +18,7 @@ from gossamer.keyspace.database import NO_EXPIRE
 from gossamer.keyspace.events import NOTIFY_GENERIC
 from gossamer.keyspace.state import ACCESS_LFU
 from gossamer.rdb.ambiguous import form_of_payload
-from gossamer.rdb.format import TYPE_HASH_ZIPMAP, VERSION_OLDEST_WRITTEN, VERSION_VALKEY, includes
+from gossamer.rdb.format import TYPE_ARRAY, TYPE_HASH_ZIPMAP, VERSION_OLDEST_WRITTEN, VERSION_VALKEY, includes
 from gossamer.rdb.payload import default_form, is_accepted
 from gossamer.rdb.payload import dump as dump_payload
 from gossamer.rdb.payload import restore as restore_payload
@@ -55,7 +55,7 @@ def propagate_restore(session: Session, argv: list[bytes], value: bytes | Value,
 
     No payload of an ambiguous stream suits every release, so an empty one is restored and filled by commands.
     """
-    is_too_new = not includes(session.limits.compat.dump_version, argv[3][-10])
+    is_too_new = argv[3][0] > TYPE_ARRAY or not includes(session.limits.compat.dump_version, argv[3][-10])
     is_ambiguous: bool = session.listener.wants_effects() and form_of_payload(argv[3]) != UNKNOWN
     if absolute_ms == 0 and not is_too_new and not is_ambiguous:
         return
@@ -130,7 +130,9 @@ def restore(session: Session, argv: list[bytes]) -> None:
     try:
         value = restore_payload(argv[3], session.limits, deep)
     except UnsupportedError as error:
-        is_explained = "pip install" in error.reason or "encoding version" in error.reason
+        is_explained = any(
+            [part in error.reason for part in ("pip install", "encoding version", "cannot hold")]
+        )
         raise CommandError(
             BAD_FORMAT + b": " + error.reason.encode() if is_explained else BAD_FORMAT
         ) from None

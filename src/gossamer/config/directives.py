@@ -161,6 +161,7 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     limited(yes_no("builtin-modules", True, IMMUTABLE), "builtin_modules"),
     limited(yes_no("search-split-lines", False), "search_split_lines"),
     limited(RdbVersion("rdb-version", 10, VERSION_OLDEST_WRITTEN, VERSION_VALKEY), "rdb_version"),
+    limited(yes_no("rdb-load-allow-loss", False), "rdb_load_allow_loss"),
     yes_no("aof-load-skip-failed", False),
     yes_no("aof-checksum-enabled", False),
     # Network.

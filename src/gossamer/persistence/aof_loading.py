@@ -44,7 +44,7 @@ from gossamer.persistence.manifest import (
     store_manifest,
 )
 from gossamer.persistence.replay_errors import error_for_log, loses_data
-from gossamer.rdb.format import MAGIC_REDIS, MAGIC_VALKEY
+from gossamer.rdb.format import begins_snapshot
 from gossamer.rdb.loader import LoadReport
 
 STEP_BYTES: Final = 2 << 20
@@ -376,7 +376,7 @@ class AofLoading:
         self.engine.loop_state.running = self.client.client
         self.file_since_us = self.engine.clock.now_us()
         self.scanner = AofScanner(0, self.sizes[self.index])
-        if not head.startswith(MAGIC_REDIS) and not head.startswith(MAGIC_VALKEY):
+        if not begins_snapshot(head):
             self.scanner.feed(head)
             return
         if file.name == self.prefix:

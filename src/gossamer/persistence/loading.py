@@ -129,7 +129,11 @@ class SnapshotLoading:
         now_ms = int(keyspace.state.now_ms) if drop_expired else -1
         limits = keyspace.state.limits
         self.loader: Loader = Loader(
-            self.target, len(keyspace.databases), now_ms, limits.builtin_modules != 0
+            self.target,
+            len(keyspace.databases),
+            now_ms,
+            limits.builtin_modules != 0,
+            limits.rdb_load_allow_loss != 0,
         )
         deep = limits.sanitize_dump_payload == SANITIZE_ALWAYS
         self.source: Input = Input(b"", file.read, int(sure_bytes), deep)
@@ -142,7 +146,7 @@ class SnapshotLoading:
         return self.loader.report
 
     def loaded_bytes(self) -> i64:
-        return self.source.offset()
+        return self.reader.stored_offset()
 
     def step(self, limit_bytes: i64 = STEP_BYTES) -> bool:
         """Load some more; True when the file is complete and indexed. Raises CorruptError and OSError."""

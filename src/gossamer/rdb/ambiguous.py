@@ -35,6 +35,7 @@ from gossamer.rdb.format import (
     TYPE_ZSET_LISTPACK,
     VERSION_VALKEY,
     VERSION_WITH_ARRAYS,
+    VERSION_WITH_TEMPLATES,
 )
 from gossamer.rdb.input import LZF_MAX_RATIO, Input
 from gossamer.rdb.output import Output
@@ -69,7 +70,9 @@ def has_nodes(value_type: i64) -> bool:
 
 def form_of_file(version: int, aux: dict[bytes, bytes]) -> i64:
     """The form of the server that wrote a file, which is also the one most likely to load it."""
-    if version == VERSION_WITH_ARRAYS:
+    if VERSION_WITH_ARRAYS <= version < VERSION_VALKEY:
+        return SHORT if version <= VERSION_WITH_TEMPLATES else LONG
+    if version > VERSION_VALKEY:
         return SHORT
     is_valkey = b"valkey-ver" in aux
     form = form_of_release(is_valkey, aux.get(b"valkey-ver" if is_valkey else b"redis-ver", b""))

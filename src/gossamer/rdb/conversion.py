@@ -21,6 +21,7 @@ from gossamer.rdb.ambiguous import (
     unknown_reader,
 )
 from gossamer.rdb.entries import Entry, oldest_version, skip_value
+from gossamer.rdb.foreign import LOST_PROTECTION, ForeignValue
 from gossamer.rdb.format import (
     TYPE_HASH_2,
     TYPE_HASH_LISTPACK_EX,
@@ -92,6 +93,8 @@ class Converter(RawValueHandler):
             writer.select(attributes.db_index)
             self.databases[writer] = int(attributes.db_index)
         self.keys += 1
+        if attributes.is_protected and not writer.protect_next():
+            self.losses.add(LOST_PROTECTION, key)
         if not can_hold(value_type, self.version, self.is_valkey_file):
             self._rewrite(source, key, attributes, writer)
         elif is_one_listpack(value_type):
@@ -119,6 +122,7 @@ class Converter(RawValueHandler):
         kept = downgraded(key, value, attributes.value_type, self.version, self.now_ms, self.losses)
         if kept is None:
             self.keys -= 1
+            writer.protects_next = False
             return
         if writer.output.back_lengths == UNKNOWN and is_ambiguous_stream(kept):
             raise unknown_reader(key)
@@ -143,6 +147,10 @@ def downgraded(
     """What `version` can hold of a value, None for nothing; the rest goes into `losses`. May change `value`."""
     if isinstance(value, bytes):
         return value
+    if isinstance(value, ForeignValue):
+        if value.problem(now_ms):
+            losses.add(value.loss(), key)
+        return value.converted(now_ms)
     lost: list[str] = []
     kept = type_of(value).downgrade(value, type_byte, version, now_ms, lost)
     for what in lost:

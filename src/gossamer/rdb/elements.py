@@ -13,11 +13,14 @@ from gossamer.base.numbers import format_double_shortest
 from gossamer.datatypes import intset, listpack
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
+from gossamer.rdb.bitmaps import Bitmap, read_bitmap
 from gossamer.rdb.entries import skip_value
+from gossamer.rdb.expiring_sets import is_expiring_set, read_expiring_set
 from gossamer.rdb.format import (
     QUICKLIST_NODE_PACKED,
     SCORE_NAN,
     SCORE_POSITIVE_INFINITY,
+    TYPE_BITMAP,
     TYPE_HASH,
     TYPE_HASH_LISTPACK,
     TYPE_HASH_LISTPACK_EX,
@@ -67,6 +70,14 @@ class ElementVisitor:
     def element(self, value: bytes) -> None:
         """An element of a list, or a member of a set."""
 
+    def expiring_member(self, value: bytes, expire_at_ms: i64) -> None:
+        """A member of a set that has an expiry time."""
+        self.element(value)
+
+    def long_bitmap(self, value: Bitmap) -> None:
+        """A compressed bitmap that is too long to be built as a string."""
+        self.string(value.description())
+
     def pair(self, name: bytes, value: bytes, expire_at_ms: i64) -> None:
         """A field of a hash with its value (expire_at_ms 0: never expires), or a member with its score."""
 
@@ -105,7 +116,9 @@ class ElementReader(RawValueHandler):
         registered = type_at(source, value_type, self.is_valkey_file)
         kind = kind_of(value_type)
         visitor.begin(key, kind, attributes)
-        if kind == KIND_STRING:
+        if value_type == TYPE_BITMAP:
+            _bitmap(source, visitor)
+        elif kind == KIND_STRING:
             visitor.string(source.string())
         elif kind == KIND_LIST:
             _list(source, visitor, value_type)
@@ -137,6 +150,14 @@ def _unpacked(source: Input, is_ziplist: bool) -> list[bytes]:
     return listpack.entries(packed)
 
 
+def _bitmap(source: Input, visitor: ElementVisitor) -> None:
+    bitmap = read_bitmap(source, Limits().proto_max_bulk_len_bytes)
+    if bitmap.fits():
+        visitor.string(bitmap.string())
+    else:
+        visitor.long_bitmap(bitmap)
+
+
 def _list(source: Input, visitor: ElementVisitor, value_type: i64) -> None:
     if value_type == TYPE_LIST:
         _plain(source, visitor)
@@ -162,6 +183,12 @@ def _plain(source: Input, visitor: ElementVisitor) -> None:
 def _set(source: Input, visitor: ElementVisitor, value_type: i64) -> None:
     if value_type == TYPE_SET:
         _plain(source, visitor)
+    elif is_expiring_set(value_type):
+        for member, time_ms in read_expiring_set(source, value_type, Limits()).times.items():
+            if time_ms:
+                visitor.expiring_member(member, time_ms)
+            else:
+                visitor.element(member)
     elif value_type == TYPE_SET_INTSET:
         offset = source.offset()
         packed = source.string()

@@ -32,10 +32,11 @@ class Entry:
         self.expire_at_ms: i64 = attributes.expire_at_ms  # -1: never
         self.idle_seconds: i64 = attributes.idle_seconds  # -1: not kept
         self.frequency: i64 = attributes.frequency
+        self.is_protected: bool = attributes.is_protected  # from eviction
 
     def payload(self) -> bytes:
         """The payload for RESTORE. Its version is the oldest that has the type, so more servers take it."""
-        return with_footer(bytes([self.value_type]) + self.value, oldest_version(self.value_type))
+        return with_footer(bytes([self.value_type & 0xFF]) + self.value, oldest_version(self.value_type))
 
 
 def oldest_version(value_type: i64) -> i64:

@@ -44,10 +44,12 @@ from typing import Final
 
 MAGIC_REDIS: Final = b"REDIS"
 MAGIC_VALKEY: Final = b"VALKEY"
+MAGIC_COMPRESSED: Final = b"VCS"  # Valkey's wrapper around a whole file; see lz4.py
 HEADER_BYTES: Final = 9
 
 # Versions: Redis 6.2 writes 9, 7.0 writes 10, 7.2 and Valkey 8 write 11, Redis 7.4 and 8.0 write 12,
 # 8.6 writes 13 and 8.8 writes 14. Valkey 9 writes 80, which is 11 plus its own form of expiring fields.
+# Redis 8.10 writes 15, 8.12 writes 17 and Valkey 9.2 writes 81. The server reads those, and only the tools write them.
 VERSION_FIRST: Final = 1
 VERSION_WITH_CHECKSUM: Final = 5
 VERSION_WITH_AUX: Final = 7  # and with every other opcode below EXPIRE_TIME_MS
@@ -58,11 +60,21 @@ VERSION_WITH_SET_LISTPACK: Final = 11  # also streams with a consumer's active t
 VERSION_WITH_FIELD_EXPIRY: Final = 12
 VERSION_WITH_IDEMPOTENCE: Final = 13
 VERSION_WITH_ARRAYS: Final = 14  # also pending stream entries that have no consumer
-VERSION_LAST: Final = 14  # the last one behind REDIS
-VERSION_VALKEY: Final = 80  # the only one behind VALKEY
+VERSION_LAST: Final = 14  # the last one behind REDIS that the server writes
+VERSION_WITH_TEMPLATES: Final = 15
+VERSION_WITH_BITMAPS: Final = 16
+VERSION_WITH_MEMBER_EXPIRY: Final = 17  # also keys that are protected from eviction
+VERSION_LAST_READ: Final = 17
+VERSION_VALKEY: Final = 80  # the first one behind VALKEY
+VERSION_WITH_PATH_HASHES: Final = 81
+VERSION_VALKEY_LAST_READ: Final = 81
 
 # Opcodes: bytes that stand where a type could stand.
-OPCODE_SLOT_IMPORT: Final = 243  # VALKEY only: a slot range that is being imported
+OPCODE_NO_EVICTION: Final = 241  # REDIS only: the next key is never evicted
+OPCODE_HASH_TEMPLATE: Final = 242  # REDIS; behind VALKEY a command inside a snapshot for a replica
+OPCODE_SLOT_IMPORT: Final = (
+    243  # VALKEY: a slot range that is being imported; behind REDIS a module's key metadata
+)
 OPCODE_SLOT_INFO: Final = 244
 OPCODE_FUNCTION: Final = 245
 OPCODE_FUNCTION_PRE_GA: Final = 246
@@ -106,6 +118,16 @@ TYPE_HASH_LISTPACK_EX: Final = 25
 TYPE_STREAM_LISTPACKS_4: Final = 26
 TYPE_STREAM_LISTPACKS_5: Final = 27
 TYPE_ARRAY: Final = 28
+TYPE_HASH_TEMPLATE_LISTPACK: Final = 29
+TYPE_HASH_TEMPLATE_LISTPACK_REF: Final = 30
+TYPE_HASH_TEMPLATE_ARRAY: Final = 31
+TYPE_HASH_TEMPLATE_ARRAY_REF: Final = 32
+TYPE_BITMAP: Final = 33
+TYPE_SET_LISTPACK_EX: Final = 34
+TYPE_SET_METADATA: Final = 35
+TYPE_RATE_LIMITER: Final = 36  # not read
+TYPE_PATH_HASH: Final = 256 + 23  # the byte is 23, behind VALKEY; see `type_of_byte`
+TYPE_LIMIT: Final = 512
 
 # Special forms of a string, the lower six bits behind 11.
 ENCODING_INT8: Final = 0
@@ -138,10 +160,19 @@ PAYLOAD_FOOTER_BYTES: Final = 10
 NO_EXPIRE: Final = -1
 
 
+def begins_snapshot(head: bytes) -> bool:
+    return head.startswith(MAGIC_REDIS) or head.startswith(MAGIC_VALKEY) or head.startswith(MAGIC_COMPRESSED)
+
+
+def type_of_byte(byte: int, is_valkey: bool) -> int:
+    """The TYPE_ that a byte stands for. The byte of a type is its lowest eight bits."""
+    return TYPE_PATH_HASH if is_valkey and byte == TYPE_PATH_HASH & 0xFF else byte
+
+
 def includes(version: int, other: int) -> bool:
     """Whether a reader of `version` knows everything of `other`. Redis and Valkey forked after version 11."""
-    if version == VERSION_VALKEY:
-        return other == VERSION_VALKEY or other <= VERSION_WITH_SET_LISTPACK
+    if version >= VERSION_VALKEY:
+        return VERSION_VALKEY <= other <= version or other <= VERSION_WITH_SET_LISTPACK
     return other <= version
 
 

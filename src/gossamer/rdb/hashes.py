@@ -13,6 +13,8 @@ Hashes whose fields expire (times are Unix milliseconds):
     LISTPACK_EX_PRE_GA  one string, as above                               the same
     HASH_2            count | ( field | value | time i64, -1: never ) ...  VALKEY
 
+Hashes with a template are in templates.py; `Reader` gives them to a passer as HASH.
+
 Written are HASH and HASH_LISTPACK; a hash with expiring fields as METADATA, in a file of VALKEY as HASH_2.
 """
 
@@ -37,17 +39,23 @@ from gossamer.rdb.format import (
     TYPE_HASH_LISTPACK_EX,
     TYPE_HASH_LISTPACK_EX_PRE_GA,
     TYPE_HASH_METADATA,
+    TYPE_HASH_TEMPLATE_ARRAY,
+    TYPE_HASH_TEMPLATE_ARRAY_REF,
+    TYPE_HASH_TEMPLATE_LISTPACK,
+    TYPE_HASH_TEMPLATE_LISTPACK_REF,
     TYPE_HASH_ZIPLIST,
     TYPE_HASH_ZIPMAP,
     VERSION_VALKEY,
     VERSION_WITH_FIELD_EXPIRY,
     VERSION_WITH_LISTPACKS,
+    VERSION_WITH_TEMPLATES,
 )
 from gossamer.rdb.input import Input
 from gossamer.rdb.legacy import ziplist_entries, zipmap_entries
 from gossamer.rdb.output import Output
 from gossamer.rdb.plain import write_plain
 from gossamer.rdb.sanitize import checked_count
+from gossamer.rdb.templates import is_templated, templated_pairs
 from gossamer.rdb.value_type import ITEMS_PER_COMMAND, Form, ValueType, in_batches
 
 _DUPLICATE: Final = "Hash has a field twice"
@@ -169,7 +177,7 @@ def _add(source: Input, table: PackedTable, field: bytes, text: bytes, expire_ms
 def hash_type(value: Hash, version: i64) -> i64:
     """The form in which a hash is written."""
     if value.expiring() > 0:
-        return TYPE_HASH_2 if version == VERSION_VALKEY else TYPE_HASH_METADATA
+        return TYPE_HASH_2 if version >= VERSION_VALKEY else TYPE_HASH_METADATA
     return TYPE_HASH if value.packed() is None or value.compact else packed_hash_type(value.pairs, version)
 
 
@@ -210,7 +218,7 @@ def write_hash(output: Output, value: Hash) -> None:
 
 
 def _write_expiring(output: Output, table: PackedTable) -> None:
-    is_valkey = output.version == VERSION_VALKEY
+    is_valkey = output.version >= VERSION_VALKEY
     earliest: i64 = 0
     if not is_valkey:
         earliest = earliest_expire_ms(table)
@@ -290,12 +298,18 @@ class HashType(ValueType):
             ),
             Form(TYPE_HASH_METADATA, "hashtable with expiring fields", VERSION_WITH_FIELD_EXPIRY),
             Form(TYPE_HASH_LISTPACK_EX, "listpack with expiring fields", VERSION_WITH_FIELD_EXPIRY),
+            Form(TYPE_HASH_TEMPLATE_LISTPACK, "listpack with its template", VERSION_WITH_TEMPLATES),
+            Form(TYPE_HASH_TEMPLATE_LISTPACK_REF, "listpack of a shared template", VERSION_WITH_TEMPLATES),
+            Form(TYPE_HASH_TEMPLATE_ARRAY, "array with its template", VERSION_WITH_TEMPLATES),
+            Form(TYPE_HASH_TEMPLATE_ARRAY_REF, "array of a shared template", VERSION_WITH_TEMPLATES),
         ]
         super().__init__(b"hash", 4, "HLEN", "fields", forms)
 
     def read(self, source: Input, type_byte: i64, is_valkey: bool, limits: Limits) -> bytes | Value:
         if type_byte < TYPE_HASH_2:
             return read_hash(source, type_byte, limits)
+        if is_templated(type_byte):
+            return _from_pairs(source, templated_pairs(source, type_byte), limits)
         return read_hash_with_expiry(source, type_byte, is_valkey, limits)
 
     def skip(self, source: Input, type_byte: i64, is_valkey: bool) -> None:

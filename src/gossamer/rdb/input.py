@@ -63,6 +63,7 @@ class Input:
         self.number_bytes: i64 = 0  # of the last string that was passed: its width as an integer, 0 for none
         self.passed_bytes: i64 = 0
         self.warnings: dict[str, int] = {}  # harmless irregularities, each with its first offset
+        self.templates: dict[int, list[bytes]] = {}  # the field names of each hash template so far
 
     def offset(self) -> i64:
         """Where the next byte stands in the whole input."""
@@ -94,6 +95,30 @@ class Input:
             duplicates = DuplicateFilter()
             self.filter = duplicates
         return duplicates.has_duplicates(lp, stride)
+
+    def begins_with(self, prefix: bytes) -> bool:
+        """Whether these bytes come next; they are not consumed."""
+        if self.end - self.position < len(prefix):
+            self._refill(len(prefix))
+        return self.data[self.position : self.position + len(prefix)] == prefix
+
+    def hand_over(self) -> "Input":
+        """A new input with all that remains. This one starts again at offset 0, with an unknown size."""
+        rest = Input(b"")
+        rest.continue_with(self)
+        self.continue_with(Input(b"", self.read))
+        self.total = _UNKNOWN
+        return rest
+
+    def continue_with(self, other: "Input") -> None:
+        """Read on where another input stands."""
+        self.data = other.data
+        self.position = other.position
+        self.end = other.end
+        self.origin = other.origin
+        self.read = other.read
+        self.total = other.total
+        self._summed = other.position
 
     def start_checksum(self) -> None:
         """Sum from the beginning of the input."""

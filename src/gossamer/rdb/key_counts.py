@@ -10,7 +10,8 @@ from mypy_extensions import i64
 from gossamer.base.errors import CorruptError
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.value import Value
-from gossamer.rdb.format import NO_EXPIRE
+from gossamer.rdb.foreign import ForeignValue
+from gossamer.rdb.format import NO_EXPIRE, TYPE_LIMIT
 from gossamer.rdb.input import Input
 from gossamer.rdb.modules import read_module_value
 from gossamer.rdb.reader import KeyAttributes, Visitor
@@ -35,12 +36,14 @@ class KeyCounts(Visitor):
         self.databases: dict[int, DatabaseCount] = {}
         self.database: DatabaseCount = DatabaseCount()
         self.database_index: i64 = -1
-        self.forms: list[int] = [0] * 256  # keys by type byte
+        self.forms: list[int] = [0] * TYPE_LIMIT  # keys by type byte
         self.keys: i64 = 0
         self.expires: i64 = 0
         self.expired: i64 = 0
         self.hashes_with_expiring_fields: i64 = 0
         self.module_problems: set[str] = set()  # each is reported for its first key
+        self.losses: set[str] = set()  # likewise
+        self.protected: i64 = 0  # keys that are never evicted
         self.last_key: bytes = b""
         self.last_offset: i64 = -1  # of the last complete key's type byte
         self.end_offset: i64 = end_offset  # behind the last complete key, or the header
@@ -48,6 +51,13 @@ class KeyCounts(Visitor):
     def on_key(self, key: bytes, value: bytes | Value, attributes: KeyAttributes) -> None:
         if isinstance(value, Hash) and value.expiring() > 0:
             self.hashes_with_expiring_fields += 1
+        elif isinstance(value, ForeignValue) and value.loss() not in self.losses:
+            problem = value.problem(0)
+            if problem:
+                self.losses.add(value.loss())
+                self.head.on_warning(
+                    f"Gossamer's server cannot hold {problem}, such as {repr(key[:100])[1:]}"
+                )
         self._count(key, attributes)
 
     def on_module_key(self, key: bytes, module_type: bytes, attributes: KeyAttributes) -> None:
@@ -74,6 +84,8 @@ class KeyCounts(Visitor):
             if attributes.expire_at_ms < self.now_ms:
                 self.expired += 1
         self.forms[attributes.value_type] += 1
+        if attributes.is_protected:
+            self.protected += 1
         self.last_key = key
         self.last_offset = attributes.offset
         self.end_offset = attributes.offset + attributes.size_bytes

@@ -53,6 +53,9 @@ class Fingerprint(ElementVisitor):
     def pair(self, name: bytes, value: bytes, expire_at_ms: i64) -> None:
         self.sum = (self.sum + (i64(hash((name, value, expire_at_ms))) & _MASK)) & _MASK
 
+    def expiring_member(self, value: bytes, expire_at_ms: i64) -> None:
+        self.pair(value, b"", expire_at_ms)
+
     def stream(self, value: Stream) -> None:
         parts: list[object] = [value.last_id, int(value.entry_count), int(value.entries_added)]
         for entry in value.entries():

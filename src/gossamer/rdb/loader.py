@@ -13,6 +13,7 @@ from gossamer.datatypes.field_expiry import remove_due
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.module_values import AuxType, stored_types
 from gossamer.datatypes.value import Value
+from gossamer.rdb.foreign import LOST_PROTECTION, ForeignValue
 from gossamer.rdb.input import Input
 from gossamer.rdb.modules import is_empty_aux, read_module, read_module_value
 from gossamer.rdb.reader import KeyAttributes, Visitor
@@ -75,7 +76,16 @@ class Loader(Visitor):
     as on a replica or for an AOF.
     """
 
-    def __init__(self, target: LoadTarget, databases: int, now_ms: int, has_modules: bool = True) -> None:
+    def __init__(
+        self,
+        target: LoadTarget,
+        databases: int,
+        now_ms: int,
+        has_modules: bool = True,
+        allows_loss: bool = False,
+    ) -> None:
+        self.allows_loss: bool = allows_loss
+        self.losses: dict[str, tuple[int, bytes]] = {}  # how many keys of each kind, and the first
         self.has_modules: bool = has_modules
         self.target: LoadTarget = target
         self.databases: i64 = databases
@@ -146,13 +156,41 @@ class Loader(Visitor):
 
     def on_end(self) -> None:
         self.target.complete()
+        for what, (count, key) in self.losses.items():
+            self.on_warning(f"Lost in loading: {count} {what}, such as {repr(key[:100])[1:]}")
+
+    def _record_loss(self, what: str, key: bytes) -> None:
+        count, first = self.losses.get(what, (0, key))
+        self.losses[what] = (count + 1, first)
+
+    def _on_foreign(self, key: bytes, value: ForeignValue, attributes: KeyAttributes) -> None:
+        if attributes.expire_at_ms != -1 and attributes.expire_at_ms < self.now_ms and not self.keeps_due:
+            self.report.keys_expired += 1
+            return
+        now_ms: i64 = KEEP_EXPIRED if self.keeps_due else self.now_ms
+        problem = value.problem(now_ms)
+        if problem:
+            if not self.allows_loss:
+                raise UnsupportedError(
+                    f"Key {repr(key[:100])[1:]} is {problem}, which this server cannot hold "
+                    f"('rdb-load-allow-loss yes' accepts the loss: {value.loss()})",
+                    int(attributes.offset),
+                )
+            self._record_loss(value.loss(), key)
+        converted = value.converted(now_ms)
+        if converted is not None:
+            self.on_key(key, converted, attributes)
 
     def on_key(self, key: bytes, value: bytes | Value, attributes: KeyAttributes) -> None:
         expire_at_ms = attributes.expire_at_ms
         report = self.report
-        if not isinstance(value, bytes) and value.is_void():
-            report.keys_empty += 1
-            return
+        if not isinstance(value, bytes):
+            if value.is_void():
+                report.keys_empty += 1
+                return
+            if isinstance(value, ForeignValue):
+                self._on_foreign(key, value, attributes)
+                return
         due: bool = expire_at_ms != -1 and self.now_ms >= 0 and expire_at_ms < self.now_ms
         if due:
             report.keys_expired += 1
@@ -167,6 +205,8 @@ class Loader(Visitor):
         ):
             report.keys_expired += 1
             return
+        if attributes.is_protected:
+            self._record_loss(LOST_PROTECTION, key)
         self.target.add(
             self.db_index,
             key,

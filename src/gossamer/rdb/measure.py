@@ -13,6 +13,7 @@ from mypy_extensions import i64, mypyc_attr
 from gossamer.base.limits import Limits
 from gossamer.base.numbers import is_int64
 from gossamer.rdb.entries import skip_value
+from gossamer.rdb.expiring_sets import is_expiring_set, read_expiring_set
 from gossamer.rdb.format import (
     QUICKLIST_NODE_PACKED,
     TYPE_HASH,
@@ -224,6 +225,8 @@ class Measurer(RawValueHandler):
             self._list(source, stats, value_type)
         elif stats.kind == KIND_STREAM:
             _stream(source, stats, value_type, self.is_valkey)
+        elif stats.kind == KIND_STRING:
+            _bitmap(source, stats)
         elif stats.kind != KIND_MODULE:
             self._decoded(source, stats, value_type)
         else:
@@ -335,6 +338,12 @@ class Measurer(RawValueHandler):
     def _set(self, source: Input, stats: KeyStats, value_type: i64) -> None:
         if value_type == TYPE_SET_LISTPACK:
             self._packed(source, stats, False, 1, SET_MAX_PACKED)
+            return
+        if is_expiring_set(value_type):
+            sizes = [len(member) for member in read_expiring_set(source, value_type, Limits()).times]
+            stats.elements = len(sizes)
+            stats.largest = max(sizes, default=0)
+            self._set_table(stats, sum([int(text_bytes(each)) for each in sizes]))
             return
         if value_type == TYPE_SET_INTSET:
             self._intset(source, stats)
@@ -484,6 +493,14 @@ class Measurer(RawValueHandler):
             rest -= 1
         stats.memory_bytes = memory + (QUICKLIST_NODE_BYTES + allocated(size) if nodes > 0 else i64(0))
         return nodes
+
+
+def _bitmap(source: Input, stats: KeyStats) -> None:
+    """The server that wrote it keeps it compressed."""
+    stats.encoding = ENCODING_STRING
+    stats.elements = source.length()
+    stats.largest = stats.elements
+    stats.memory_bytes = OBJECT_BYTES + allocated(source.pass_string())
 
 
 def _number_bytes(source: Input, size: i64, least: i64) -> i64:

@@ -11,13 +11,21 @@ from typing import Final
 from librt.strings import read_i16_le, read_i64_le
 from mypy_extensions import i64
 
-from gossamer.base.errors import CorruptError
+from gossamer.base.errors import CorruptError, UnsupportedError
 from gossamer.base.limits import Limits
 from gossamer.datatypes.back_lengths import LONG, SHORT
 from gossamer.datatypes.value import Value
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.crc64 import with_footer as with_footer
-from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES, VERSION_LAST, VERSION_VALKEY, VERSION_WITH_ARRAYS
+from gossamer.rdb.foreign import ForeignValue
+from gossamer.rdb.format import (
+    PAYLOAD_FOOTER_BYTES,
+    VERSION_LAST_READ,
+    VERSION_VALKEY,
+    VERSION_VALKEY_LAST_READ,
+    VERSION_WITH_ARRAYS,
+    type_of_byte,
+)
 from gossamer.rdb.input import Input
 from gossamer.rdb.lzf import Compressor
 from gossamer.rdb.output import Output
@@ -54,16 +62,16 @@ def dump(
 
 def newest_version(limits: Limits) -> int:
     """The newest version that is tried: any with `rdb-version-check relaxed`."""
-    return 0xFFFF if limits.rdb_version_check else VERSION_LAST
+    return 0xFFFF if limits.rdb_version_check else VERSION_LAST_READ
 
 
-def is_sound(payload: bytes, max_version: int = VERSION_LAST, look_at_sum: bool = True) -> bool:
+def is_sound(payload: bytes, max_version: int = VERSION_LAST_READ, look_at_sum: bool = True) -> bool:
     """Whether footer, version and checksum of a payload are right."""
     size: i64 = len(payload)
     if size < PAYLOAD_FOOTER_BYTES:
         return False
     version = i64(read_i16_le(payload, size - 10)) & 0xFFFF
-    if version > max_version and version != VERSION_VALKEY:
+    if version > max_version and not VERSION_VALKEY <= version <= VERSION_VALKEY_LAST_READ:
         return False
     stated = int(read_i64_le(payload, size - 8))
     if not look_at_sum:
@@ -87,7 +95,7 @@ def restore(payload: bytes, limits: Limits, deep: bool = True) -> bytes | Value:
     size: i64 = len(payload) - PAYLOAD_FOOTER_BYTES
     source = Input(payload[:size], None, -1, deep)
     decoder = Decoder(limits, i64(read_i16_le(payload, size)) >= VERSION_VALKEY)
-    value_type = source.byte()
+    value_type = type_of_byte(int(source.byte()), decoder.is_valkey)
     value = decoder.read(source, value_type)
     if deep and source.warnings:
         raise source.fail(min(source.warnings))
@@ -95,4 +103,12 @@ def restore(payload: bytes, limits: Limits, deep: bool = True) -> bytes | Value:
         raise source.fail("Bytes remain behind the value")
     if not isinstance(value, bytes) and value.is_void():
         raise CorruptError("Value is empty", 0)
-    return value
+    return _converted(value) if isinstance(value, ForeignValue) else value
+
+
+def _converted(value: ForeignValue) -> bytes | Value:
+    problem = value.problem(0)
+    converted = None if problem else value.converted(0)
+    if converted is None:
+        raise UnsupportedError(f"this server cannot hold {problem}")
+    return converted

@@ -26,22 +26,34 @@ from gossamer.rdb.format import (
     OPCODE_FREQUENCY,
     OPCODE_FUNCTION,
     OPCODE_FUNCTION_PRE_GA,
+    OPCODE_HASH_TEMPLATE,
     OPCODE_IDLE,
     OPCODE_MODULE_AUX,
+    OPCODE_NO_EVICTION,
     OPCODE_RESIZE_DB,
     OPCODE_SELECT_DB,
     OPCODE_SLOT_IMPORT,
     OPCODE_SLOT_INFO,
+    TYPE_HASH,
+    TYPE_HASH_LISTPACK_EX_PRE_GA,
     TYPE_MODULE_2,
+    TYPE_RATE_LIMITER,
     VERSION_FIRST,
-    VERSION_LAST,
+    VERSION_LAST_READ,
     VERSION_VALKEY,
+    VERSION_VALKEY_LAST_READ,
     VERSION_WITH_AUX,
     VERSION_WITH_CHECKSUM,
+    VERSION_WITH_IDEMPOTENCE,
+    VERSION_WITH_MEMBER_EXPIRY,
+    VERSION_WITH_TEMPLATES,
+    type_of_byte,
 )
 from gossamer.rdb.functions import read_function
 from gossamer.rdb.input import Input
+from gossamer.rdb.lz4 import Frame, open_compressed
 from gossamer.rdb.modules import copy_module
+from gossamer.rdb.templates import as_plain_hash, is_templated, read_template
 from gossamer.rdb.values import Decoder
 
 _MAX_DB_INDEX: Final = 0x7FFFFFFF
@@ -59,6 +71,7 @@ class KeyAttributes:
         self.expire_at_ms: i64 = NO_EXPIRE
         self.idle_seconds: i64 = -1
         self.frequency: i64 = -1
+        self.is_protected: bool = False  # from eviction
         self.offset: i64 = 0  # of the type byte
         self.size_bytes: i64 = 0  # of type, key and value in the file
 
@@ -139,6 +152,9 @@ class Reader:
         self.is_valkey: bool = False
         self.attributes: KeyAttributes = KeyAttributes()
         self.raw_handler: RawValueHandler | None = raw_handler
+        self.frame: Frame | None = (
+            None  # of a compressed file; until its end, offsets count decompressed bytes
+        )
 
     def read_all(self) -> None:
         """Read up to and including the end mark and the checksum; what follows is left unread."""
@@ -148,9 +164,15 @@ class Reader:
 
     def begin(self) -> None:
         """Read the header."""
+        self.frame = open_compressed(self.source)
         if self.verify_checksum:
             self.source.start_checksum()
         self._read_header()
+
+    def stored_offset(self) -> i64:
+        """How much of the file has been read."""
+        frame = self.frame
+        return self.source.offset() if frame is None else frame.stored.offset()
 
     def advance(self, limit_bytes: i64) -> bool:
         """Go on until at least so many bytes more were read; True when the file is complete."""
@@ -160,9 +182,12 @@ class Reader:
         stop = source.offset() + limit_bytes
         while source.offset() < stop:
             code = source.byte()
-            if code >= OPCODE_SLOT_IMPORT:
+            if code >= OPCODE_NO_EVICTION:
                 if code == OPCODE_EOF:
                     self._read_checksum()
+                    frame = self.frame
+                    if frame is not None:
+                        frame.close(source)
                     for reason, offset in source.warnings.items():
                         self.visitor.on_warning(f"{reason} at offset {offset}")
                     self.visitor.on_end()
@@ -170,10 +195,12 @@ class Reader:
                 self._read_opcode(code)
                 continue
             attributes.offset = source.offset() - 1
+            if code >= TYPE_HASH_LISTPACK_EX_PRE_GA:
+                code = self._newer_type(code)
             attributes.value_type = code
             key = source.string()
             if raw_handler is not None:
-                raw_handler.take(source, key, attributes)
+                raw_handler.take(self._without_template() if is_templated(code) else source, key, attributes)
             elif code == TYPE_MODULE_2:
                 module_type, data = copy_module(source)
                 attributes.size_bytes = source.offset() - attributes.offset
@@ -189,7 +216,28 @@ class Reader:
             attributes.expire_at_ms = NO_EXPIRE
             attributes.idle_seconds = -1
             attributes.frequency = -1
+            attributes.is_protected = False
         return False
+
+    def _newer_type(self, code: i64) -> i64:
+        if code == TYPE_RATE_LIMITER and not self.is_valkey and self.version >= VERSION_WITH_TEMPLATES:
+            raise self._not_read("a rate limiter (type 36)")
+        return type_of_byte(int(code), self.is_valkey)
+
+    def _not_read(self, what: str) -> NewerVersionError:
+        reason = f"The snapshot has {what}, which this release of Gossamer does not read"
+        return NewerVersionError(reason, int(self.source.offset()) - 1)
+
+    def _without_template(self) -> Input:
+        """The next value as an ordinary hash, since its bytes mean nothing outside this file."""
+        source = self.source
+        if self.is_valkey:
+            raise source.fail("Value of a type that is not known")
+        plain = Input(as_plain_hash(source, self.attributes.value_type))
+        plain.origin = source.offset() - plain.end
+        plain.total = source.offset()
+        self.attributes.value_type = TYPE_HASH
+        return plain
 
     def _read_header(self) -> None:
         source = self.source
@@ -205,7 +253,7 @@ class Reader:
             version = version * 10 + (digit - 48)
         if version < (VERSION_VALKEY if self.is_valkey else VERSION_FIRST):
             raise source.fail_at("Version of the file is not known", magic_bytes)
-        newest: i64 = VERSION_VALKEY if self.is_valkey else VERSION_LAST
+        newest: i64 = VERSION_VALKEY_LAST_READ if self.is_valkey else VERSION_LAST_READ
         if version > newest:
             reason = f"RDB version {version} is newer than this release of Gossamer reads (up to {newest})"
             if self.decoder.limits.rdb_version_check == 0:
@@ -253,10 +301,23 @@ class Reader:
             slot = source.length()
             keys = source.length()
             self.visitor.on_slot(slot, keys, source.length())
-        elif self.is_valkey:
+        elif self.is_valkey and code == OPCODE_SLOT_IMPORT:
             self._skip_slot_import()
         else:
-            raise source.fail_at("Unknown opcode", source.offset() - 1)
+            self._read_newer_opcode(code)
+
+    def _read_newer_opcode(self, code: i64) -> None:
+        version: i64 = 0 if self.is_valkey else self.version
+        if code == OPCODE_HASH_TEMPLATE and version >= VERSION_WITH_TEMPLATES:
+            read_template(self.source)
+        elif code == OPCODE_NO_EVICTION and version >= VERSION_WITH_MEMBER_EXPIRY:
+            self.attributes.is_protected = True
+        elif code == OPCODE_SLOT_IMPORT and version >= VERSION_WITH_IDEMPOTENCE:
+            raise self._not_read("a module's key metadata (opcode 243)")
+        elif code == OPCODE_HASH_TEMPLATE and self.is_valkey and self.version > VERSION_VALKEY:
+            raise self._not_read("commands between its keys (opcode 242)")
+        else:
+            raise self.source.fail_at("Unknown opcode", self.source.offset() - 1)
 
     def _skip_slot_import(self) -> None:
         """A slot migration of VALKEY that was under way: its name, and ranges of slots."""

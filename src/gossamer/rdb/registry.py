@@ -7,11 +7,12 @@ from mypy_extensions import i64
 from gossamer.datatypes.module_values import ModuleValue, stored_types
 from gossamer.datatypes.value import Value
 from gossamer.rdb.arrays import ArrayType
-from gossamer.rdb.format import TYPE_HASH_2
+from gossamer.rdb.format import TYPE_HASH_2, TYPE_LIMIT, TYPE_PATH_HASH
 from gossamer.rdb.hashes import HashType
 from gossamer.rdb.input import Input
 from gossamer.rdb.lists import ListType
 from gossamer.rdb.modules import ModuleType
+from gossamer.rdb.path_hashes import PathHashType
 from gossamer.rdb.sets import SetType
 from gossamer.rdb.streams import StreamType
 from gossamer.rdb.strings import StringType
@@ -30,6 +31,7 @@ TYPES: Final[list[ValueType]] = [
     StreamType(),
     MODULE_TYPE,
     ArrayType(),
+    PathHashType(),
 ]
 
 TYPES_BY_NAME: Final[dict[bytes, ValueType]] = {each.name: each for each in TYPES}
@@ -37,7 +39,7 @@ FORMS: Final[dict[int, Form]] = {form.type_byte: form for each in TYPES for form
 
 
 def _kinds_by_byte() -> list[int]:
-    kinds = [-1] * 256
+    kinds = [-1] * TYPE_LIMIT
     for kind, value_type in enumerate(TYPES):
         for form in value_type.forms:
             kinds[form.type_byte] = kind
@@ -55,7 +57,7 @@ def kind_of(type_byte: i64) -> i64:
 def registered_name(text: bytes) -> bytes | None:
     """A type's name as it is registered, given in any case; None if there is no such type."""
     lower = text.lower()
-    if lower in TYPES_BY_NAME:
+    if lower in TYPES_BY_NAME and not isinstance(TYPES_BY_NAME[lower], PathHashType):
         return lower
     for name in stored_types():
         if name.lower() == lower:
@@ -70,6 +72,6 @@ def type_of(value: Value) -> ValueType:
 def type_at(source: Input, type_byte: i64, is_valkey: bool) -> ValueType:
     """The type of the value that comes next; consumes nothing. Raises CorruptError."""
     kind = kind_of(type_byte)
-    if kind < 0 or (is_valkey and type_byte > TYPE_HASH_2):
+    if kind < 0 or (is_valkey and TYPE_HASH_2 < type_byte != TYPE_PATH_HASH):
         raise source.fail("Value of a type that is not known")
     return TYPES[kind]

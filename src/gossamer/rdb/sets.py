@@ -20,10 +20,14 @@ from gossamer.datatypes.back_lengths import is_ambiguous
 from gossamer.datatypes.packed_table import by_bucket, keys_in
 from gossamer.datatypes.sets import Set
 from gossamer.datatypes.value import Value
+from gossamer.rdb.expiring_sets import is_expiring_set, read_expiring_set, skip_expiring_set
 from gossamer.rdb.format import (
     TYPE_SET,
     TYPE_SET_INTSET,
     TYPE_SET_LISTPACK,
+    TYPE_SET_LISTPACK_EX,
+    TYPE_SET_METADATA,
+    VERSION_WITH_MEMBER_EXPIRY,
     VERSION_WITH_SET_LISTPACK,
 )
 from gossamer.rdb.input import Input
@@ -124,13 +128,20 @@ class SetType(ValueType):
             Form(TYPE_SET, "hashtable"),
             Form(TYPE_SET_INTSET, "intset"),
             Form(TYPE_SET_LISTPACK, "listpack", VERSION_WITH_SET_LISTPACK),
+            Form(TYPE_SET_LISTPACK_EX, "listpack with expiring members", VERSION_WITH_MEMBER_EXPIRY),
+            Form(TYPE_SET_METADATA, "hashtable with expiring members", VERSION_WITH_MEMBER_EXPIRY),
         ]
         super().__init__(b"set", 2, "SCARD", "members", forms)
 
     def read(self, source: Input, type_byte: i64, is_valkey: bool, limits: Limits) -> bytes | Value:
+        if is_expiring_set(type_byte):
+            return read_expiring_set(source, type_byte, limits)
         return read_set(source, type_byte, limits)
 
     def skip(self, source: Input, type_byte: i64, is_valkey: bool) -> None:
+        if is_expiring_set(type_byte):
+            skip_expiring_set(source, type_byte)
+            return
         strings: i64 = source.count(1) if type_byte == TYPE_SET else 1
         while strings > 0:
             source.skip_string()

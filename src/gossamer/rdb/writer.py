@@ -20,13 +20,18 @@ from gossamer.rdb.format import (
     OPCODE_FREQUENCY,
     OPCODE_IDLE,
     OPCODE_MODULE_AUX,
+    OPCODE_NO_EVICTION,
     OPCODE_RESIZE_DB,
     OPCODE_SELECT_DB,
     VERSION_DEFAULT,
     VERSION_LAST,
+    VERSION_LAST_READ,
     VERSION_OLDEST_WRITTEN,
     VERSION_VALKEY,
+    VERSION_VALKEY_LAST_READ,
     VERSION_WITH_LISTPACKS,
+    VERSION_WITH_MEMBER_EXPIRY,
+    includes,
 )
 from gossamer.rdb.functions import write_function
 from gossamer.rdb.lzf import Compressor
@@ -48,11 +53,15 @@ class Writer:
         compress: bool = True,
         checksum: bool = True,
     ) -> None:
-        assert version in VERSIONS_WRITTEN
+        assert (
+            VERSION_OLDEST_WRITTEN <= version <= VERSION_LAST_READ
+            or VERSION_VALKEY <= version <= VERSION_VALKEY_LAST_READ
+        )
         self.write: Callable[[bytes], None] = write
         self.checksum_enabled: bool = checksum
         self.checksum: int = 0
         self.written_bytes: i64 = 0
+        self.protects_next: bool = False
         self.after_keys: list[bytes] = []
         self.output: Output = Output(version, Compressor() if compress else None, self._emit)
 
@@ -64,7 +73,7 @@ class Writer:
 
     def begin(self) -> None:
         version = self.output.version
-        magic = MAGIC_VALKEY if version == VERSION_VALKEY else MAGIC_REDIS
+        magic = MAGIC_VALKEY if version >= VERSION_VALKEY else MAGIC_REDIS
         self.output.raw(magic + (b"%d" % version).rjust(HEADER_BYTES - len(magic), b"0"))
 
     def aux(self, name: bytes, value: bytes) -> None:
@@ -131,9 +140,14 @@ class Writer:
         """As `key`, for a value as another file has it, or for the beginning of one: `raw` adds the rest."""
         output = self.output
         self._attributes(expire_at_ms, idle_seconds, frequency)
-        output.byte(value_type)
+        output.byte(value_type & 0xFF)
         output.string(key)
         self.raw(value)
+
+    def protect_next(self) -> bool:
+        """Protect the next key from eviction; False if the version cannot."""
+        self.protects_next = includes(int(self.output.version), VERSION_WITH_MEMBER_EXPIRY)
+        return self.protects_next
 
     def raw(self, data: bytes) -> None:
         """More of a value that `raw_key` began."""
@@ -156,6 +170,9 @@ class Writer:
         if frequency >= 0:
             output.byte(OPCODE_FREQUENCY)
             output.byte(frequency)
+        if self.protects_next:
+            self.protects_next = False
+            output.byte(OPCODE_NO_EVICTION)
 
     def end(self) -> None:
         """The end mark and the checksum; eight zero bytes where none is kept."""

@@ -49,7 +49,11 @@ class SnapshotCheck:
             b"", file.read, int(file.size_bytes()), engine.limits.sanitize_dump_payload == SANITIZE_ALWAYS
         )
         loader = Loader(
-            self.target, len(engine.keyspace.databases), KEEP_EXPIRED, engine.limits.builtin_modules != 0
+            self.target,
+            len(engine.keyspace.databases),
+            KEEP_EXPIRED,
+            engine.limits.builtin_modules != 0,
+            engine.limits.rdb_load_allow_loss != 0,
         )
         self.reader: Reader = Reader(source, loader, engine.limits, engine.config.settings.rdbchecksum)
 

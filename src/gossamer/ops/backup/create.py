@@ -16,7 +16,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Final, Protocol
 
-from gossamer.base.errors import NewerVersionError
+from gossamer.base.errors import CorruptError, NewerVersionError
 from gossamer.ops.backup.records import Manifest, ShardRecord, free_name, read_catalog, write_manifest
 from gossamer.ops.backup.retention import apply_retention, is_baseline, remove_backup
 from gossamer.ops.backup.systems import identify
@@ -35,7 +35,7 @@ from gossamer.ops.stores.encryption import SealedWriter
 from gossamer.ops.stores.stores import Store, StoreError
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.entries import EntryReader
-from gossamer.rdb.format import OPCODE_EOF
+from gossamer.rdb.format import OPCODE_EOF, VERSION_LAST, VERSION_VALKEY
 
 BATCH_BYTES: Final = 1 << 20
 REST_BYTES: Final = 1 << 18
@@ -98,12 +98,18 @@ def store_snapshot(
         writer = SealedWriter(upload, path, key)
         passing = Passing(snapshot, writer)
         keys: Counter[int] = Counter()
+        version = 0
         try:
             reader = EntryReader(passing.read, True, Discarding())
+            version = reader.version()
             while batch := reader.batch(BATCH_BYTES):
                 keys.update(int(entry.db_index) for entry in batch)
         except NewerVersionError:
             shard.is_parsed = False
+        except CorruptError:
+            if version <= VERSION_LAST or version == VERSION_VALKEY:
+                raise
+            shard.is_parsed = False  # these versions are known from descriptions only: the checksum decides
         while passing.read(REST_BYTES):
             pass
         if not shard.is_parsed:

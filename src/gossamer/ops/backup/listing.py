@@ -35,8 +35,11 @@ class Listed:
             words.append("no point in time")
         if self.damage:
             words.append("DAMAGED")
+        is_parsed = all(shard.is_parsed for shard in backup.shards)
+        if not is_parsed:
+            words.append("format unknown when saved (`backup verify` shows whether this release reads it)")
         if self.window is not None:
-            words.append(f"restorable from {window_text(self.window)}")
+            words.append(f"{'restorable' if is_parsed else 'archived'} from {window_text(self.window)}")
         return "  ".join(words)
 
     def document(self) -> dict[str, object]:

@@ -15,14 +15,15 @@ from gossamer.ops.common.progress import Progress
 from gossamer.ops.data.compare import Comparison
 from gossamer.ops.data.dataset import TIME_MAX_MS, Ledger, Part, Scope, key_text, loss_lines
 from gossamer.ops.data.destination import load_libraries
+from gossamer.ops.data.digest import digest_of
 from gossamer.ops.data.indexes import carry_indexes
 from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.router import Router
 from gossamer.ops.data.sides import Side
-from gossamer.ops.data.writer import KeyWriter
+from gossamer.ops.data.writer import FOREIGN_TYPES, KeyWriter, is_long_bitmap
 from gossamer.ops.stores.stores import Store
 from gossamer.rdb.entries import Entry
-from gossamer.rdb.format import TYPE_MODULE_2
+from gossamer.rdb.format import TYPE_BITMAP, TYPE_MODULE_2
 from gossamer.rdb.modules import decoded_module
 
 POSTPONED_MS: Final = 100 * 365 * 86_400_000  # so that no key expires before it is compared
@@ -53,22 +54,32 @@ def verify(
     return verdict
 
 
+def is_foreign(entry: Entry) -> bool:
+    """Whether Gossamer can decode a value, but its server cannot hold it."""
+    return is_long_bitmap(entry) if entry.value_type == TYPE_BITMAP else entry.value_type in FOREIGN_TYPES
+
+
 def prepare(entry: Entry) -> bool:
-    """Postpone the expiry of a key. Returns False for a module's value that Gossamer cannot load."""
+    """Postpone the expiry of a key. Returns False for a value that Gossamer cannot load."""
     if entry.expire_at_ms >= 0:
         entry.expire_at_ms = min(int(entry.expire_at_ms) + POSTPONED_MS, TIME_MAX_MS)
+    if is_foreign(entry):
+        return False
     return entry.value_type != TYPE_MODULE_2 or decoded_module(entry.value) is not None
 
 
 def verify_snapshots(parts: list[Part], server: ScratchServer, progress: Progress, verdict: Verdict) -> None:
     ledger = Ledger()
     reader = DataReader(parts, Scope(), ledger, progress)
-    opaque = 0
+    opaque = foreign = 0
     with Router(server.address, SCRATCH, Connection) as router:
         writer = KeyWriter(router, ledger, False)
         for entry in reader.entries():
             if prepare(entry):
                 writer.add(entry)
+            elif is_foreign(entry):
+                digest_of(entry)
+                foreign += 1
             else:
                 opaque += 1
         writer.flush()
@@ -81,6 +92,11 @@ def verify_snapshots(parts: list[Part], server: ScratchServer, progress: Progres
     verdict.lines += [f"saved    {ledger.read:,} keys", f"restored {comparison.target_keys:,} keys"]
     if ledger.expired or ledger.duplicates or ledger.filtered:
         verdict.lines.append(f"         {ledger}")
+    if foreign:
+        verdict.lines.append(
+            f"decoded  {foreign:,} sets with expiring members, path hashes or long bitmaps: "
+            "only a server of the source's release can hold them"
+        )
     if opaque or reader.extras.opaque():
         verdict.lines.append(
             f"modules  {opaque:,} values and {len(reader.extras.opaque())} aux records, checked by checksum only"

@@ -28,10 +28,10 @@ from gossamer.ops.data.key_reader import KeyReader
 from gossamer.ops.data.key_table import KeyTable
 from gossamer.ops.data.router import TRANSIENT, NoDatabase, Router, RouterLink
 from gossamer.ops.data.server_info import counts_by_database, info_of, libraries_of, number_in
-from gossamer.ops.data.writer import KeyWriter
+from gossamer.ops.data.writer import KeyWriter, is_long_bitmap
 from gossamer.rdb.conversion import Losses
 from gossamer.rdb.entries import Entry
-from gossamer.rdb.format import TYPE_HASH_2
+from gossamer.rdb.format import TYPE_BITMAP, TYPE_HASH_2
 from gossamer.rdb.input import Input
 from gossamer.rdb.measure import KeyStatsVisitor, Measurer
 from gossamer.rdb.reader import KeyAttributes
@@ -53,6 +53,8 @@ def memory_needed(entry: Entry) -> int:
     measurer = Measurer(KeyStatsVisitor(), False, False)
     measurer.is_valkey_file = entry.value_type == TYPE_HASH_2
     measurer.take(Input(entry.value), entry.key, attributes)
+    if entry.value_type == TYPE_BITMAP and not is_long_bitmap(entry):
+        return 2 * int(measurer.stats.elements) + KEY_OVERHEAD_BYTES  # as a string
     return int(measurer.stats.memory_bytes) + len(entry.value) + KEY_OVERHEAD_BYTES
 
 

@@ -16,6 +16,7 @@ from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
 from gossamer.ops.data.dataset import DataError, key_text, now_ms
 from gossamer.ops.data.key_reader import entry_of_payload
+from gossamer.rdb.bitmaps import Bitmap
 from gossamer.rdb.elements import ElementReader, ElementVisitor
 from gossamer.rdb.entries import Entry
 from gossamer.rdb.format import (
@@ -25,6 +26,8 @@ from gossamer.rdb.format import (
     TYPE_HASH_2,
     TYPE_HASH_LISTPACK_EX,
     TYPE_HASH_METADATA,
+    TYPE_SET_LISTPACK_EX,
+    TYPE_SET_METADATA,
     TYPE_STREAM_LISTPACKS,
 )
 from gossamer.rdb.input import Input
@@ -34,7 +37,9 @@ from gossamer.rdb.reader import KeyAttributes
 from gossamer.rdb.registry import MODULE_TYPE, kind_of
 from gossamer.rdb.value_type import ValueType
 
-WITH_FIELD_EXPIRY: Final = frozenset((TYPE_HASH_2, TYPE_HASH_METADATA, TYPE_HASH_LISTPACK_EX))
+WITH_FIELD_EXPIRY: Final = frozenset(
+    (TYPE_HASH_2, TYPE_HASH_METADATA, TYPE_HASH_LISTPACK_EX, TYPE_SET_LISTPACK_EX, TYPE_SET_METADATA)
+)
 HLL_CACHE: Final = slice(8, 16)  # the cached cardinality, which PFCOUNT rewrites
 HLL_MAX_BYTES: Final = 1 << 15
 
@@ -101,6 +106,14 @@ class Digester(ElementVisitor):
             self.content = hash((self.content, value))
         else:
             self.content += hash(b"+" + value)  # the hash of an empty string is 0
+
+    def expiring_member(self, value: bytes, expire_at_ms: int) -> None:
+        self.fields[hash(b"+" + value)] = expire_at_ms
+
+    def long_bitmap(self, value: Bitmap) -> None:
+        self.chain(int(value.size_bytes))
+        for chunk in value.chunks():
+            self.chain(*chunk)
 
     def pair(self, name: bytes, value: bytes, expire_at_ms: int) -> None:
         if self.kind == KIND_ZSET:

@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from gossamer.base.errors import CorruptError
 from gossamer.ops.common.client import text_of
 from gossamer.ops.data.dataset import DataError, Name, key_text, now_ms
 from gossamer.ops.data.router import Interrupted, Request, Router
 from gossamer.rdb.entries import Entry
-from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES
+from gossamer.rdb.format import PAYLOAD_FOOTER_BYTES, TYPE_HASH, VERSION_VALKEY, type_of_byte
+from gossamer.rdb.input import Input
 from gossamer.rdb.reader import KeyAttributes
+from gossamer.rdb.templates import as_plain_hash, is_templated
 from gossamer.resp.reply_reader import ErrorReply
 
 BATCH_KEYS: Final = 256
@@ -19,7 +22,13 @@ NO_KEY: Final = -2
 
 
 def make_entry(
-    name: Name, value_type: int, value: bytes, expire_at_ms: int = -1, idle_s: int = -1, frequency: int = -1
+    name: Name,
+    value_type: int,
+    value: bytes,
+    expire_at_ms: int = -1,
+    idle_s: int = -1,
+    frequency: int = -1,
+    is_protected: bool = False,
 ) -> Entry:
     attributes = KeyAttributes()
     attributes.db_index = name[0]
@@ -27,11 +36,20 @@ def make_entry(
     attributes.expire_at_ms = expire_at_ms
     attributes.idle_seconds = idle_s
     attributes.frequency = frequency
+    attributes.is_protected = is_protected
     return Entry(name[1], value, attributes)
 
 
 def entry_of_payload(name: Name, payload: bytes, expire_at_ms: int = -1) -> Entry:
-    return make_entry(name, payload[0], payload[1:-PAYLOAD_FOOTER_BYTES], expire_at_ms)
+    """Raises DataError for a damaged hash template."""
+    is_valkey = int.from_bytes(payload[-10:-8], "little") >= VERSION_VALKEY
+    value_type, value = type_of_byte(payload[0], is_valkey), payload[1:-PAYLOAD_FOOTER_BYTES]
+    if is_templated(value_type) and not is_valkey:
+        try:
+            value_type, value = TYPE_HASH, as_plain_hash(Input(value), value_type)
+        except CorruptError as error:
+            raise DataError(f"cannot decode key {key_text(name[1])}: {error.reason}") from None
+    return make_entry(name, value_type, value, expire_at_ms)
 
 
 class KeyReader:

@@ -21,6 +21,7 @@ from gossamer.ops.data.digest import visit
 from gossamer.ops.data.router import Interrupted, Request, Router
 from gossamer.rdb.elements import ElementVisitor
 from gossamer.rdb.entries import Entry
+from gossamer.rdb.foreign import LOST_MEMBER_EXPIRY
 from gossamer.rdb.measure import KIND_HASH, KIND_LIST, KIND_SET, KIND_ZSET
 from gossamer.rdb.registry import TYPES, kind_of
 from gossamer.rdb.stream_commands import commands_of_stream
@@ -31,6 +32,7 @@ WORD_OVERHEAD_BYTES: Final = 32
 ADDING: Final = {KIND_LIST: b"RPUSH", KIND_SET: b"SADD", KIND_ZSET: b"ZADD", KIND_HASH: b"HSET"}
 LOST_WITHOUT: Final = {
     b"HPEXPIREAT": LOST_FIELD_EXPIRY,
+    b"SPEXPIREAT": LOST_MEMBER_EXPIRY,
     b"XNACK": "streams without their released entries",
     b"XCFGSET": "streams without their idempotency ids and limits",
     b"XIDMPRECORD": "streams without their idempotency ids and limits",
@@ -122,6 +124,11 @@ class PieceWriter(ElementVisitor):
 
     def element(self, value: bytes) -> None:
         self.add_item(value)
+
+    def expiring_member(self, value: bytes, expire_at_ms: int) -> None:
+        if expire_at_ms > now_ms():
+            self.add_item(value)
+            self.optional.append([b"SPEXPIREAT", self.partial, b"%d" % expire_at_ms, b"MEMBERS", b"1", value])
 
     def pair(self, name: bytes, value: bytes, expire_at_ms: int) -> None:
         if self.kind == KIND_ZSET:

@@ -128,6 +128,7 @@ class DataReader:
             entry.expire_at_ms,
             entry.idle_seconds,
             entry.frequency,
+            entry.is_protected,
         )
         self.ledger.duplicates += not table.add((entry.db_index, entry.key), record)
 

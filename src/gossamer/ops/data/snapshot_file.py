@@ -16,12 +16,13 @@ from gossamer.datatypes.back_lengths import LONG
 from gossamer.ops.common.console import print_error
 from gossamer.ops.common.guard import is_dry_run
 from gossamer.ops.common.whole_file import WholeFile
-from gossamer.ops.data.dataset import DataError, Ledger
+from gossamer.ops.data.dataset import DataError, Ledger, label
 from gossamer.ops.data.extras import Extras
 from gossamer.ops.data.writer import encoded_for, is_ambiguous, unambiguous
 from gossamer.rdb.ambiguous import form_notice, is_stream
 from gossamer.rdb.conversion import Losses
 from gossamer.rdb.entries import Entry
+from gossamer.rdb.foreign import LOST_PROTECTION
 from gossamer.rdb.format import VERSION_WITH_LISTPACKS
 from gossamer.rdb.writer import Writer
 
@@ -104,6 +105,8 @@ class SnapshotFile:
         if entry.db_index != self.db_index:
             self.writer.select(entry.db_index)
             self.db_index = entry.db_index
+        if original.is_protected and not self.writer.protect_next():
+            ledger.notes.add(LOST_PROTECTION, label(entry.db_index, entry.key))
         self.writer.raw_key(
             entry.key, entry.value_type, b"", entry.expire_at_ms, entry.idle_seconds, entry.frequency
         )

@@ -29,10 +29,15 @@ from gossamer.rdb.ambiguous import copy_nodes, form_of_payload, form_of_value, i
 from gossamer.rdb.conversion import Losses, can_hold, payload_for
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.entries import Entry, oldest_version
+from gossamer.rdb.foreign import LOST_BITMAP, LOST_PATH_HASH, LOST_PROTECTION
 from gossamer.rdb.format import (
     PAYLOAD_FOOTER_BYTES,
+    TYPE_BITMAP,
     TYPE_HASH_2,
     TYPE_MODULE_2,
+    TYPE_PATH_HASH,
+    TYPE_SET_LISTPACK_EX,
+    TYPE_SET_METADATA,
     VERSION_VALKEY,
     VERSION_WITH_FIELD_EXPIRY,
 )
@@ -55,6 +60,8 @@ ATTEMPTS: Final = 3
 VERSIONS: Final = sorted(
     VERSIONS_WRITTEN, key=lambda v: -(VERSION_WITH_FIELD_EXPIRY if v == VERSION_VALKEY else v)
 )
+# Gossamer accepts the RDB versions of these, but not every value.
+FOREIGN_TYPES: Final = frozenset((TYPE_BITMAP, TYPE_SET_LISTPACK_EX, TYPE_SET_METADATA, TYPE_PATH_HASH))
 LOST_EXISTING: Final = "keys were not written because the target has another value (--replace overwrites it)"
 
 
@@ -91,6 +98,11 @@ def encoded_for(entry: Entry, version: int, at_ms: int = -1) -> Encoded:
     return Encoded(entry, converted, tuple(losses.counts))
 
 
+def is_long_bitmap(entry: Entry) -> bool:
+    """Whether a value is a compressed bitmap that is too long to become a string."""
+    return entry.value_type == TYPE_BITMAP and Input(entry.value).length() > Limits().proto_max_bulk_len_bytes
+
+
 def is_ambiguous(entry: Entry) -> bool:
     """Whether some releases would crash on the value as it is encoded; see datatypes/back_lengths.py."""
     return form_of_value(entry.value_type, entry.value) != UNKNOWN
@@ -117,7 +129,10 @@ def unambiguous(entry: Entry, form: int) -> Entry:
 def payload_of(entry: Entry) -> Word:
     if len(entry.value) < LARGE_BYTES:
         return entry.payload()
-    head, version = bytes([entry.value_type]), int(oldest_version(entry.value_type)).to_bytes(2, "little")
+    head, version = (
+        bytes([entry.value_type & 0xFF]),
+        int(oldest_version(entry.value_type)).to_bytes(2, "little"),
+    )
     checksum = crc64(version, crc64(entry.value, crc64(head)))
     return LargeWord((head, entry.value, version + checksum.to_bytes(8, "little")))
 
@@ -257,7 +272,9 @@ class KeyWriter:
             self.stored(encoded)
         elif error.code() == b"BUSYKEY":
             self.conflicts.append(encoded)
-        elif b"payload version" in error.message:
+        elif b"payload version" in error.message or (
+            b"cannot hold" in error.message and entry.value_type in FOREIGN_TYPES
+        ):
             self.unknown[self.router.owner_of(entry.key)].add(int(oldest_version(entry.value_type)))
             return False
         elif is_denial(error.message):  # RESTORE is not offered, or not for this format
@@ -269,6 +286,8 @@ class KeyWriter:
 
     def stored(self, encoded: Encoded) -> None:
         encoded.report(self.ledger)
+        if encoded.original.is_protected:
+            self.ledger.notes.add(LOST_PROTECTION, label(encoded.original.db_index, encoded.original.key))
         if self.on_stored is not None:
             self.on_stored(encoded.original)
 
@@ -281,6 +300,12 @@ class KeyWriter:
         if entry.value_type == TYPE_MODULE_2:
             module = module_type_name(Input(entry.value).unsigned()).decode()
             self.reject(entry, f"module values ({module}) that the target does not accept")
+            return
+        if entry.value_type == TYPE_PATH_HASH:
+            self.reject(entry, LOST_PATH_HASH)
+            return
+        if is_long_bitmap(entry):
+            self.reject(entry, LOST_BITMAP)
             return
         reason = "it closes the connection; see proto-max-bulk-len and client-query-buffer-limit"
         for _ in range(ATTEMPTS):

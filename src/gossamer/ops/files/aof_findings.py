@@ -35,7 +35,7 @@ from gossamer.persistence.aof_format import (
     AofScanner,
     has_checksum_shape,
 )
-from gossamer.rdb.format import MAGIC_REDIS, MAGIC_VALKEY
+from gossamer.rdb.format import MAGIC_VALKEY, begins_snapshot
 
 READ_BYTES: Final = 1 << 18
 # The search after the damage reads at most so many times the remaining bytes: hostile bytes could cause more.
@@ -122,7 +122,7 @@ class AofScan:
         findings = self.findings
         head = self.file.read(len(MAGIC_VALKEY))
         self.file.seek(0)
-        if head.startswith(MAGIC_REDIS) or head.startswith(MAGIC_VALKEY):
+        if begins_snapshot(head):
             scan = scan_rdb(self.file, findings.name, findings.size_bytes, now_ms, self.progress)
             findings.snapshot = scan.findings
             damage = scan.findings.damage

@@ -12,11 +12,12 @@ from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 from typing import BinaryIO, Final
 
+from gossamer.base.errors import CorruptError
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.guard import check_change
 from gossamer.ops.common.progress import Progress, size_text
 from gossamer.ops.common.whole_file import sync_directory
-from gossamer.ops.files.rdb_findings import FORMS, RdbFindings, RdbScan, scan_rdb, shown
+from gossamer.ops.files.rdb_findings import FORMS, RdbFindings, RdbScan, content_from, scan_rdb, shown
 from gossamer.rdb.crc64 import crc64
 from gossamer.rdb.format import MAGIC_REDIS, MAGIC_VALKEY, OPCODE_EOF, TYPE_MODULE_2, VERSION_WITH_CHECKSUM
 
@@ -62,6 +63,8 @@ def content_lines(findings: RdbFindings) -> list[str]:
     """What the file holds, or what it holds before the damage."""
     magic = MAGIC_VALKEY if findings.is_valkey else MAGIC_REDIS
     lines = [f"format       {magic.decode()} version {findings.version}"]
+    if findings.is_compressed:
+        lines[0] += ", compressed with LZ4; offsets of keys count decompressed bytes"
     lines += [
         f"aux          {name.decode('latin-1')} = {aux_text(name, value)}" for name, value in findings.aux
     ]
@@ -76,10 +79,12 @@ def content_lines(findings: RdbFindings) -> list[str]:
     for value_type in sorted(findings.forms, key=form_order):
         kind, encoding = FORMS.get(value_type, ("type", str(value_type)))
         name = kind if kind == encoding else f"{kind}, {encoding}"
-        lines.append(f"type {value_type:<8}{name}: {number_of(findings.forms[value_type], 'key')}")
+        lines.append(f"type {value_type & 0xFF:<8}{name}: {number_of(findings.forms[value_type], 'key')}")
     if findings.hashes_with_expiring_fields:
         counted = number_of(findings.hashes_with_expiring_fields, "hash", "hashes")
         lines.append(f"note         {counted} with expiring fields")
+    if findings.protected:
+        lines.append(f"note         {number_of(findings.protected, 'key')} protected from eviction")
     if findings.functions:
         counted = number_of(len(findings.functions), "library", "libraries")
         lines.append(f"functions    {counted}, {sum(map(len, findings.functions)):,} bytes of code")
@@ -105,6 +110,8 @@ def aux_text(name: bytes, value: bytes) -> str:
 
 
 def checksum_text(findings: RdbFindings) -> str:
+    if findings.has_frame_checksums:
+        return "right (those of the LZ4 frame)"
     if findings.version < VERSION_WITH_CHECKSUM:
         return f"none: version {findings.version} has no checksum"
     if findings.checksum == 0:
@@ -213,11 +220,13 @@ def save_rest(file: BinaryIO, findings: RdbFindings, target: str, print_line: Ca
     with open(descriptor, "wb", buffering=0) as output:
         checksum = 0
         remaining = findings.end_offset
-        file.seek(0)
+        source = None
         while remaining > 0:
-            data = file.read(min(COPY_BYTES, remaining))
-            if not data:
-                raise CheckError(f"{findings.name} became shorter while it was read")
+            try:
+                source = source or content_from(file, findings.size_bytes, 0)
+                data = source.read_exactly(min(COPY_BYTES, remaining))
+            except CorruptError:
+                raise CheckError(f"{findings.name} became shorter while it was read") from None
             checksum = crc64(data, checksum)
             write_whole(output, data)
             remaining -= len(data)

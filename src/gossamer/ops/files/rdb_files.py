@@ -31,10 +31,13 @@ from gossamer.ops.files.rdb_text import backslashed
 from gossamer.rdb.ambiguous import form_of_file
 from gossamer.rdb.conversion import LOST_MODULE, Converter
 from gossamer.rdb.entries import EntryReader
+from gossamer.rdb.foreign import LOST_PROTECTION
 from gossamer.rdb.format import (
-    VERSION_LAST,
+    MAGIC_COMPRESSED,
+    VERSION_LAST_READ,
     VERSION_OLDEST_WRITTEN,
     VERSION_VALKEY,
+    VERSION_VALKEY_LAST_READ,
     common_version,
 )
 from gossamer.rdb.writer import Writer
@@ -49,15 +52,16 @@ TARGETS: Final = {
     "redis-8.6": 13,
     "redis-8.8": 14,
     "redis-8.10": 14,
-    "redis-8.12": 14,
+    "redis-8.12": 17,
     "valkey-7.2": 11,
     "valkey-8": 11,
     "valkey-9": VERSION_VALKEY,
+    "valkey-9.2": 81,
 }
 KEPT_AUX: Final = ("redis-ver", "valkey-ver", "redis-bits", "ctime")
 BOOKKEEPING: Final = "streams without"  # losses of counters and times, which leave entries and groups whole
 # Scripts rely on convert and merge to list these losses and succeed.
-DOWNGRADES: Final = (BOOKKEEPING, LOST_FIELD_EXPIRY, LOST_FUNCTIONS, LOST_MODULE)
+DOWNGRADES: Final = (BOOKKEEPING, LOST_FIELD_EXPIRY, LOST_FUNCTIONS, LOST_MODULE, LOST_PROTECTION)
 ANY_LOSS: Final = ("",)
 DUPLICATES: Final = ("refuse", "first", "last")
 
@@ -159,12 +163,14 @@ def version_like(source: Source) -> int:
             if not data:
                 raise ToolError(f"{source.name}: not an RDB file")
             head += data
+    if head.startswith(MAGIC_COMPRESSED):
+        return VERSION_VALKEY_LAST_READ  # no older release compresses a file
     digits = head[-3:] if head.startswith(b"VALKEY") else head[-4:]
     if not digits.isdigit():
         raise ToolError(f"{source.name}: not an RDB file")
     if head.startswith(b"VALKEY"):
-        return VERSION_VALKEY
-    return min(max(int(digits), VERSION_OLDEST_WRITTEN), VERSION_LAST)  # reading reports a newer one
+        return min(max(int(digits), VERSION_VALKEY), VERSION_VALKEY_LAST_READ)
+    return min(max(int(digits), VERSION_OLDEST_WRITTEN), VERSION_LAST_READ)  # reading reports a newer one
 
 
 def known_version(sources: Sequence[Source], target: str) -> int:

@@ -16,6 +16,7 @@ from gossamer.ops.common.progress import Progress
 from gossamer.rdb.format import HEADER_BYTES, VERSION_WITH_CHECKSUM
 from gossamer.rdb.input import Input
 from gossamer.rdb.key_counts import DatabaseCount, KeyCounts
+from gossamer.rdb.lz4 import open_compressed
 from gossamer.rdb.reader import Reader, Visitor
 from gossamer.rdb.registry import TYPES
 
@@ -81,6 +82,9 @@ class RdbFindings(Visitor):
     end_offset: int = HEADER_BYTES  # end of the last complete key, or of the header
     complete: bool = False  # everything is there, with end mark and checksum
     checksum: int = 0  # as stored in the file; 0: none
+    is_compressed: bool = False  # then the offsets of keys count decompressed bytes
+    has_frame_checksums: bool = False
+    protected: int = 0  # keys that are never evicted
     damage: RdbDamage | None = None
 
     def on_header(self, version: int, is_valkey: bool) -> None:
@@ -110,6 +114,7 @@ class RdbFindings(Visitor):
         self.expires = int(counts.expires)
         self.expired = int(counts.expired)
         self.hashes_with_expiring_fields = int(counts.hashes_with_expiring_fields)
+        self.protected = int(counts.protected)
         self.last_key = counts.last_key
         self.last_offset = int(counts.last_offset)
         self.end_offset = int(counts.end_offset)
@@ -147,9 +152,11 @@ def scan_rdb(file: BinaryIO, name: str, size_bytes: int, now_ms: int, progress: 
     except CorruptError as error:
         findings.add_counts(counts)
         findings.damage = damage_of(file, findings, reader, error)
+    if reader.frame is not None:
+        findings.is_compressed, findings.has_frame_checksums = True, reader.frame.has_checksums()
     end_offset = int(source.offset())
     rest = source.data[source.position : source.end]
-    if findings.complete and findings.version >= VERSION_WITH_CHECKSUM:
+    if findings.complete and findings.version >= VERSION_WITH_CHECKSUM and not findings.is_compressed:
         place = file.tell()
         file.seek(end_offset - CHECKSUM_BYTES)
         findings.checksum = int.from_bytes(file.read(CHECKSUM_BYTES), "little")
@@ -186,9 +193,20 @@ def damage_of(file: BinaryIO, findings: RdbFindings, reader: Reader, error: Corr
 
 def key_under_way(file: BinaryIO, size_bytes: int, offset: int, value_type: int) -> str:
     """The readable part of the damaged key whose type byte is at `offset`."""
-    file.seek(offset + 1)
+    form = f"type {value_type & 0xFF}, a {form_text(value_type)}"
     try:
-        key = Input(b"", file.read, size_bytes - offset - 1).string()
+        key = content_from(file, size_bytes, offset + 1).string()
     except CorruptError:
-        return f"while reading the name of a key (type {value_type}, a {form_text(value_type)})"
-    return f"while reading the value of key {shown(key)} (type {value_type}, a {form_text(value_type)})"
+        return f"while reading the name of a key ({form})"
+    return f"while reading the value of key {shown(key)} ({form})"
+
+
+def content_from(file: BinaryIO, size_bytes: int, offset: int) -> Input:
+    """The snapshot from an offset on, decompressed if the file is compressed. Raises CorruptError."""
+    file.seek(0)
+    source = Input(b"", file.read, size_bytes)
+    if open_compressed(source) is not None:
+        source.skip(offset)
+        return source
+    file.seek(offset)
+    return Input(b"", file.read, size_bytes - offset)

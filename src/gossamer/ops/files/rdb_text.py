@@ -15,10 +15,15 @@ from typing import Final
 from gossamer.datatypes.stream_ids import format_id
 from gossamer.datatypes.streams import Stream
 from gossamer.datatypes.value import Value
+from gossamer.rdb.bitmaps import Bitmap
+from gossamer.rdb.conversion import Losses
 from gossamer.rdb.elements import ElementVisitor
-from gossamer.rdb.format import TYPE_MODULE_2, VERSION_OLDEST_WRITTEN
+from gossamer.rdb.foreign import LOST_PROTECTION
+from gossamer.rdb.format import TYPE_BITMAP, TYPE_MODULE_2, VERSION_OLDEST_WRITTEN, VERSION_WITH_BITMAPS
 from gossamer.rdb.measure import KIND_HASH, KIND_LIST, KIND_SET, KIND_STRING, KIND_ZSET
 from gossamer.rdb.modules import decoded_module
+from gossamer.rdb.output import Output
+from gossamer.rdb.path_hashes import PathHash
 from gossamer.rdb.payload import with_footer
 from gossamer.rdb.reader import KeyAttributes
 from gossamer.rdb.registry import MODULE_TYPE
@@ -189,6 +194,23 @@ class JsonText(TextVisitor):
     def element(self, value: bytes) -> None:
         self.write(self.comma() + self.quoted(value))
 
+    def expiring_member(self, value: bytes, expire_at_ms: int) -> None:
+        self.write(self.comma() + b'{"value":%b,"expire_at_ms":%d}' % (self.quoted(value), expire_at_ms))
+
+    def long_bitmap(self, value: Bitmap) -> None:
+        self.write(b'{"bitmap_bytes":%d,"runs":[' % value.size_bytes)
+        for run in value.runs():
+            self.write(self.comma() + b"[%d,%d]" % run)
+        self.write(b"]}")
+
+    def other(self, value_type: ValueType, value: Value) -> None:
+        if not isinstance(value, PathHash):
+            super().other(value_type, value)
+            return
+        for path, fields in value.paths.items():
+            pairs = [self.quoted(name, False) + b":" + self.quoted(text) for name, text in fields.items()]
+            self.write(self.comma() + self.quoted(path, False) + b":{%b}" % b",".join(pairs))
+
     def on_pair(self, name: bytes, value: bytes, expire_at_ms: int) -> None:
         text = self.quoted(value)
         if expire_at_ms:
@@ -269,6 +291,9 @@ class DiffText(TextVisitor):
         self.line(b" { %b }" % text if self.kind == KIND_SET else b"[%d] -> %b" % (self.index, text))
         self.index += 1
 
+    def expiring_member(self, value: bytes, expire_at_ms: int) -> None:
+        self.line(b" { %b } (expires at %d)" % (spelled(value, self.escape), expire_at_ms))
+
     def on_pair(self, name: bytes, value: bytes, expire_at_ms: int) -> None:
         first, second = spelled_key(name, self.escape), spelled(value, self.escape)
         if self.kind == KIND_ZSET:
@@ -296,6 +321,7 @@ class ProtocolText(TextVisitor):
         self.expires = expires
         self.later_s = later_s
         self.expire_at_ms = -1
+        self.notes = Losses()
 
     def emit(self, *words: bytes) -> None:
         self.write(request_bytes([spelled(word, self.escape) for word in words]))
@@ -305,12 +331,27 @@ class ProtocolText(TextVisitor):
 
     def on_key(self, attributes: KeyAttributes) -> None:
         self.expire_at_ms = int(attributes.expire_at_ms)
+        if attributes.is_protected:
+            self.notes.add(LOST_PROTECTION, self.key)
 
     def string(self, value: bytes) -> None:
         self.emit(b"SET", self.key, value)
 
     def element(self, value: bytes) -> None:
         self.emit(b"SADD" if self.kind == KIND_SET else b"RPUSH", self.key, value)
+
+    def expiring_member(self, value: bytes, expire_at_ms: int) -> None:
+        self.element(value)
+        if self.expires:
+            time = b"%d" % (expire_at_ms + self.later_s * 1000)
+            self.emit(b"SPEXPIREAT", self.key, time, b"MEMBERS", b"1", value)
+
+    def long_bitmap(self, value: Bitmap) -> None:
+        output = Output()
+        output.byte(TYPE_BITMAP)
+        output.length(value.size_bytes)
+        output.string(value.roaring)
+        self.emit(b"RESTORE", self.key, b"0", with_footer(output.drain(), VERSION_WITH_BITMAPS), b"REPLACE")
 
     def on_pair(self, name: bytes, value: bytes, expire_at_ms: int) -> None:
         if self.kind == KIND_HASH:

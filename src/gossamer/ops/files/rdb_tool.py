@@ -156,6 +156,8 @@ def write_text(sources: Sequence[Source], wish: TextRequest, output: Output, pro
 def write_extras(text: ProtocolText, extras: Extras, wish: TextRequest) -> None:
     """Libraries and search indexes become commands too, unless only some keys are exported."""
     is_whole = wish.selection == Selection()
+    for line in loss_lines(text.notes):
+        print_error(f"note: {line}")
     losses = Losses()
     extras.report(losses, carries_modules=False, carries_definitions=is_whole)
     for commands in extras.definitions().values() if is_whole else ():
