@@ -56,6 +56,12 @@ def test_flushslot_reaches_the_replica(valkey):
     assert valkey.call(2, "CLUSTER", "COUNTKEYSINSLOT", 2) == b":1\r\n"
 
 
+def test_a_replica_runs_a_transaction_that_only_publishes_to_its_shard(valkey):
+    with valkey.nodes[2].client() as client:
+        replies = client.pipeline([("MULTI",), ("SPUBLISH", tag_of(1), "message"), ("EXEC",)])
+    assert replies[2].plain() == [0]
+
+
 def test_slot_stats_count_every_kind_of_traffic(valkey):
     with valkey.nodes[0].client() as client, valkey.nodes[0].client() as other:
 

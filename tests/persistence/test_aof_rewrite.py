@@ -138,6 +138,19 @@ def test_a_rewrite_loses_no_write_made_meanwhile_and_leaves_no_other_file(preamb
     assert host.restarted().digest() == host.digest()
 
 
+def test_a_rewrite_keeps_the_format_that_was_configured_when_it_began() -> None:
+    host = Host(aof_use_rdb_preamble=b"no", appendfsync=b"everysec")
+    host.run(b"SET", b"a", b"1")
+    host.run(b"BGREWRITEAOF")
+    assert not host.processes.jobs, "it waits for a sync"
+    host.run(b"CONFIG", b"SET", b"aof-use-rdb-preamble", b"yes")
+    host.background.work()
+    host.cron()
+    host.let_child_end()
+    assert host.manifest()[0] == line("2.base.aof", 2, "b")
+    assert host.restarted().digest() == host.digest()
+
+
 def test_history_is_listed_until_it_is_removed() -> None:
     host = Host()
     host.run(b"SET", b"a", b"1")

@@ -74,6 +74,12 @@ def each(*words):
 
 STRING = [("SET", "k", VALUE)]
 STREAM = [*each("XADD", "s", "#-1", "f", VALUE), ("XGROUP", "CREATE", "s", "g", "0")]
+HASH = [
+    ("HSET", "h", *[word for i in range(16) for word in (f"{n}:{i}", VALUE[: MB // 64])])
+    for n in range(COPIES)
+]
+JSON = [("JSON.SET", "j", "$", f'["{VALUE}"]')]
+REPEAT = f"local t = {{}} for i = 1, {COPIES} do t[i] = ARGV[1] end"
 LARGE_REPLIES = {
     "get": ([("SETRANGE", "k", str(60 * MB), "x")], ("GET", "k")),
     "mget": (STRING, ("MGET", *["k"] * COPIES)),
@@ -84,6 +90,15 @@ LARGE_REPLIES = {
     "xread": (STREAM, ("XREAD", "COUNT", "1", "STREAMS", *["s"] * COPIES, *["0"] * COPIES)),
     "xreadgroup": (STREAM, ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")),
     "xinfo": (STREAM, ("XINFO", "STREAM", "s", "FULL", "COUNT", "0")),
+    "hgetall": (HASH, ("HGETALL", "h")),
+    "hvals": (HASH, ("HVALS", "h")),
+    "smembers": (each("SADD", "s", "#" + VALUE), ("SMEMBERS", "s")),
+    "zrange": (each("ZADD", "z", "#", "#" + VALUE), ("ZRANGE", "z", "0", "-1", "WITHSCORES")),
+    "script": ([("EVAL", "return 1", "0")], ("EVAL", REPEAT + " return t", "0", VALUE)),
+    "script map": ([("EVAL", "return 1", "0")], ("EVAL", REPEAT + " return {map={k=t}}", "0", VALUE)),
+    "json.mget": (JSON, ("JSON.MGET", *["j"] * COPIES, "$")),
+    "json.get": ([("JSON.SET", "j", "$", "[" * 100 + f'"{VALUE}"' + "]" * 100)], ("JSON.GET", "j", "$..*")),
+    "json.get indent": ([("JSON.SET", "j", "$", str([0] * COPIES))], ("JSON.GET", "j", "INDENT", VALUE)),
 }
 
 
@@ -142,6 +157,20 @@ def test_a_reply_that_the_client_turned_off_does_not_close_it(server, admin, lim
         assert client.call("GET", "k").plain() == VALUE.encode()
 
 
+@either_limit
+def test_replies_below_the_limit_arrive_whole(server, admin, limit):
+    members = [b"%04d" % i + b"x" * 1000 for i in range(700)]
+    admin.call("ZADD", "z", *[word for i, member in enumerate(members) for word in (str(i), member)])
+    admin.call("CONFIG", "SET", *limit)
+    with server.client() as client:
+        assert client.call("ZRANGE", "z", "3", "-2").plain() == members[3:-1]
+        assert client.call("ZRANGE", "z", "3", "-2", "REV", "WITHSCORES").plain() == [
+            word for i in range(696, 0, -1) for word in (members[i], b"%d" % i)
+        ]
+        script = "return {redis.call('ZRANGE', 'z', 0, -1), {ok='fine'}}"
+        assert client.call("EVAL", script, "0").plain() == [members, b"fine"]
+
+
 def fill_cache(admin):
     admin.call("DEBUG", "POPULATE", "2000", "key", "1000")
     admin.call("SET", "k", VALUE)
@@ -166,7 +195,7 @@ def test_a_dropped_client_evicts_nothing(server, admin, limit):
     [
         b"MGET" + b" k" * 160 + b"\r\n",
         b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$30000000\r\n" + b"x" * 20 * MB,
-        b"MULTI\r\n" + (b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1000000\r\n" + b"x" * 1_000_000 + b"\r\n") * 20,
+        b"MULTI\r\n" + (b"*2\r\n$4\r\nECHO\r\n$1000000\r\n" + b"x" * 1_000_000 + b"\r\n") * 20,
     ],
     ids=["output", "query", "queue"],
 )
@@ -176,8 +205,7 @@ def test_memory_of_a_client_counts_until_it_leaves(server, admin, sent):
     try:
         with server.client() as client:
             client.send_raw(sent)
-            if not sent.startswith(b"MULTI"):  # whose queue stops at the limit, and is then freed or kept
-                wait_until(lambda: b"OOM" in repr(admin.call("SET", "a", "b")).encode())
+            wait_until(lambda: "OOM" in repr(admin.call("SET", "a", "b")))
         wait_until(lambda: admin.call("CLIENT", "LIST").plain().count(b"\n") == 1)
         assert admin.call("SET", "a", "b").plain() == b"OK"
     finally:
@@ -228,5 +256,7 @@ def test_a_reader_on_a_replica_is_woken_by_a_full_sync(server, admin):
                 wait_until(lambda: figure(other, "blocked_clients") == 1)
                 other.call("CONFIG", "SET", "masterauth", "secret")
                 assert reader.read(8.0).plain() == [[b"s", [[b"1-1", [b"f", b"v"]]]]]
+                assert figure(other, "total_net_repl_input_bytes") > 100
+                assert figure(admin, "total_net_repl_output_bytes") > 100
     finally:
         admin.call("CONFIG", "SET", "requirepass", "")

@@ -63,5 +63,5 @@ def test_scores_stay_within_what_the_kernel_takes(file: Path) -> None:
 
 
 def test_a_refusal_by_the_kernel_refuses_the_change(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="Failed to apply new oom_score_adj configuration"):
+    with pytest.raises(ConfigError, match="Failed to set current oom_score_adj"):
         started(tmp_path / "none", oom_score_adj="yes")

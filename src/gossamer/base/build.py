@@ -87,6 +87,7 @@ COLD_MODULES: Final = (
     "gossamer.modules.json.library",
     "gossamer.server.process.crash_report",
     "gossamer.server.process.file_lock",
+    "gossamer.server.process.huge_pages",
     "gossamer.server.process.start_code",
     "gossamer.server.process.title",
 )

@@ -14,6 +14,10 @@ def check_rdb(arguments: Arguments) -> int:
 
     if arguments.salvage and len(arguments.files) > 1:
         raise UsageError("--salvage takes one file")
+    if arguments.redis_output and not arguments.salvage:
+        from gossamer.ops.files import redis_output
+
+        return redis_output.check_rdb(arguments.files, arguments.progress)
     return tool.run(arguments.files, arguments.salvage, arguments.progress)
 
 
@@ -27,6 +31,10 @@ def check_aof(arguments: Arguments) -> int:
         not arguments.no_backup,
         arguments.keep_unverified,
     )
+    if arguments.redis_output:
+        from gossamer.ops.files import redis_output
+
+        return redis_output.check_aof(arguments.path, options, arguments.progress)
     return tool.run(arguments.path, options, arguments.progress)
 
 
@@ -43,6 +51,7 @@ SUBCOMMANDS: Final = (
                 default="",
                 help="write the intact keys before the damage to a new file",
             ),
+            flag("--redis-output", help="print the lines of redis-check-rdb, unless --salvage is given"),
             PROGRESS,
         ],
         Writes.FILES,
@@ -77,6 +86,10 @@ SUBCOMMANDS: Final = (
                 help="do not keep a copy as FILE.before-fix",
                 only_with="--fix --truncate-to-timestamp",
                 harmless=True,
+            ),
+            flag(
+                "--redis-output",
+                help="print the lines of redis-check-aof; like it, truncate to a timestamp without asking",
             ),
             YES,
             PROGRESS,

@@ -93,6 +93,8 @@ def play_role(program: str, words: list[str]) -> int | None:
         from gossamer.cli.shell import cli
 
         return cli(words, "Valkey" if compat.is_valkey else "Redis")
+    if name.startswith("check-") and not os.path.basename(program).startswith("gossamer"):
+        words = ["--redis-output", *words]
     subcommand = find(name)
     return None if subcommand is None else subcommand(words)
 

@@ -75,6 +75,7 @@ class KeysOfRequest:
         self.first: bytes = b""
         self.differ: bool = False  # the keys are in several slots
         self.several: bool = False
+        self.only_channels: bool = False  # of a transaction: it names shard channels, and no key
         self.positions: list[bytes] = []  # the keys themselves, for a slot that is moving
 
     def add(self, key: bytes) -> None:
@@ -191,11 +192,13 @@ class Router(ClusterRouting):
                 keys.add(argv[reference.position])
         elif client.queued is not None:
             self.queued_bytes = BYTES_OF_MULTI + sum([wire_bytes(request) for request in client.queued])
+            keys.only_channels = True
             for request in client.queued:
                 queued = self.engine.commands.find(request)
                 if queued is not None:
                     for reference in find_keys(queued, request, True):
                         keys.add(request[reference.position])
+                        keys.only_channels = keys.only_channels and queued.name in SHARDED_PUBSUB
         return keys
 
     def answer(self, client: Client, command: Command, keys: KeysOfRequest, writes: bool) -> bytes | None:
@@ -207,7 +210,7 @@ class Router(ClusterRouting):
             return NOT_SERVED
         if keys.differ:
             return CROSS_SLOT
-        is_channel: bool = command.name in SHARDED_PUBSUB
+        is_channel: bool = keys.only_channels or command.name in SHARDED_PUBSUB
         if not state.is_ok:
             refusal = self.refusal_when_down(is_channel, writes)
             if refusal is not None:

@@ -33,6 +33,7 @@ from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes import listpack
 from gossamer.datatypes.hashes import Hash
 from gossamer.datatypes.listpack_replies import write_entry, write_run
+from gossamer.datatypes.packed_table import write_entries
 from gossamer.keyspace.events import NOTIFY_GENERIC, NOTIFY_HASH, NOTIFY_SUBKEYS
 from gossamer.resp.errors import (
     NAN_OR_INFINITY,
@@ -304,7 +305,13 @@ def hgetall(session: Session, argv: list[bytes]) -> None:
     if pairs is not None:
         write_run(reply.out, pairs, listpack.HEADER_BYTES, 2 * size)
     else:
-        reply.bulks(value.items())
+        reply_large(session, value, True, True)
+
+
+def reply_large(session: Session, value: Hash, with_fields: bool, with_values: bool) -> None:
+    """The fields, the values or both of a hash that is not packed, without a head."""
+    assert value.table is not None
+    write_entries(session.reply, value.table, with_fields, with_values)
 
 
 def reply_every_other(session: Session, value: Hash, pairs: bytes, skip: i64) -> None:
@@ -332,7 +339,8 @@ def hkeys(session: Session, argv: list[bytes]) -> None:
     if pairs is not None:
         reply_every_other(session, value, pairs, 0)
     else:
-        session.reply.bulk_array(value.fields())
+        session.reply.array(value.length())
+        reply_large(session, value, True, False)
 
 
 def hvals(session: Session, argv: list[bytes]) -> None:
@@ -345,7 +353,8 @@ def hvals(session: Session, argv: list[bytes]) -> None:
     if pairs is not None:
         reply_every_other(session, value, pairs, 1)
     else:
-        session.reply.bulk_array(value.values())
+        session.reply.array(value.length())
+        reply_large(session, value, False, True)
 
 
 def hrandfield(session: Session, argv: list[bytes]) -> None:

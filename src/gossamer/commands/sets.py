@@ -23,7 +23,7 @@ from gossamer.commands.session import Session
 from gossamer.commands.table import Command, KeySpec
 from gossamer.datatypes import intset, listpack
 from gossamer.datatypes.listpack_replies import write_bulk, write_run
-from gossamer.datatypes.packed_table import common_keys
+from gossamer.datatypes.packed_table import common_keys, write_entries
 from gossamer.datatypes.sets import Set
 from gossamer.keyspace.database import NO_EXPIRE
 from gossamer.keyspace.events import NOTIFY_GENERIC, NOTIFY_SET
@@ -147,7 +147,8 @@ def reply_members(session: Session, value: Set | None) -> None:
     reply.set(size)
     packed = value.packed()
     if packed is None:
-        reply.bulks(value.members())
+        assert value.table is not None
+        write_entries(reply, value.table, True, False)
     elif value.is_intset:
         index: i64 = 0
         while index < size:

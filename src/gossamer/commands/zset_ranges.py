@@ -36,6 +36,8 @@ _LIMIT_WITHOUT_ORDER: Final = (
     b"ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX"
 )
 _WITHSCORES_BYLEX: Final = b"ERR syntax error, WITHSCORES not supported in combination with BYLEX"
+_FEW_RANKS: Final = 16
+_PART_BYTES: Final = 1 << 18  # of members that are collected at a time
 
 # The kinds of ranges, and the two directions; AUTO leaves the choice to the options BYSCORE, BYLEX and REV.
 AUTO: Final = 0
@@ -334,26 +336,40 @@ def reply_packed(reply: ReplyWriter, zset: ZSet, request: RangeRequest) -> None:
 
 
 def reply_large(reply: ReplyWriter, zset: ZSet, request: RangeRequest) -> None:
-    members: list[bytes] = []
-    if not request.with_scores:
-        zset.collect_members(request.start, request.count, members)
-        if request.reverse:
-            members.reverse()
-        reply.bulk_array(members)
-        return
-    scores: list[float] = []
-    zset.collect(request.start, request.count, members, scores)
-    if request.reverse:
-        members.reverse()
-        scores.reverse()
-    reply_scored(reply, members, scores)
+    """Reply the requested ranks a part at a time, so that a long range is never copied as a whole."""
+    count: i64 = request.count
+    reply.array(2 * count if request.with_scores and reply.protocol == 2 else count)
+    step: i64 = _PART_BYTES * zset.length() // zset.memory_bytes() + 1 if count > _FEW_RANKS else count
+    done: i64 = 0
+    while done < count and not reply.is_discarding:
+        size: i64 = min(step, count - done)
+        start: i64 = request.start + (count - done - size if request.reverse else done)
+        members: list[bytes] = []
+        if request.with_scores:
+            scores: list[float] = []
+            zset.collect(start, size, members, scores)
+            if request.reverse:
+                members.reverse()
+                scores.reverse()
+            write_scored(reply, members, scores)
+        else:
+            zset.collect_members(start, size, members)
+            if request.reverse:
+                members.reverse()
+            reply.bulks(members)
+        done += size
 
 
 def reply_scored(reply: ReplyWriter, members: list[bytes], scores: list[float]) -> None:
     """Members with their scores: pairs in RESP3, one flat array in RESP2."""
     size: i64 = len(members)
+    reply.array(size if reply.protocol == 3 else 2 * size)
+    write_scored(reply, members, scores)
+
+
+def write_scored(reply: ReplyWriter, members: list[bytes], scores: list[float]) -> None:
+    size: i64 = len(members)
     nested = reply.protocol == 3
-    reply.array(size if nested else 2 * size)
     i: i64 = 0
     while i < size:
         if nested:

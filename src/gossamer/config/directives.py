@@ -5,7 +5,7 @@ Must not know: where values are kept or used.
 Invariants: no two directives that one version knows share a name or an alias; `limit` names a field of
 Limits.
 
-Directives without meaning here (jemalloc-bg-thread, disable-thp ...) are accepted, kept and reported all
+Directives without meaning here (jemalloc-bg-thread ...) are accepted, kept and reported all
 the same; ignored.py logs them.
 """
 

@@ -63,6 +63,7 @@ from gossamer.datatypes.buckets import (
 )
 from gossamer.datatypes.overflow import OVERFLOW_BYTES, SLOT_BYTES, OverflowStore, held_bytes
 from gossamer.datatypes.value import KIND_LAST_STRING, LIST_HEAD_BYTES, heap_bytes, in_heap
+from gossamer.resp.writer import ReplyWriter
 
 ENTRIES_PER_BUCKET: Final = 8
 MIN_ENTRIES_PER_BUCKET: Final = 3
@@ -698,6 +699,21 @@ def all_items(table: PackedTable) -> list[bytes]:
         items_in(table, i, flat)
         i += 1
     return flat
+
+
+def write_entries(reply: ReplyWriter, table: PackedTable, with_keys: bool, with_payloads: bool) -> None:
+    """Keys, payloads or both as bulk strings, without a head. A bucket at a time, so the table is never copied."""
+    part: list[bytes] = []
+    n: i64 = len(table.buckets)
+    i: i64 = 0
+    while i < n and not reply.is_discarding:
+        if with_payloads:
+            items_in(table, i, part)
+        else:
+            keys_in(table, i, part)
+        reply.bulks(part if with_keys else part[1::2])
+        part.clear()
+        i += 1
 
 
 def by_bucket(table: PackedTable, with_payloads: bool) -> Iterator[list[bytes]]:

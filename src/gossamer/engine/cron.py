@@ -118,6 +118,8 @@ class Cron:
         statistics.operations.sample(int(statistics.commands_processed), int(now_us))
         statistics.input.sample(int(statistics.input_bytes), int(now_us))
         statistics.output.sample(int(statistics.output_bytes), int(now_us))
+        statistics.replication_input.sample(int(statistics.replication_input_bytes), int(now_us))
+        statistics.replication_output.sample(int(statistics.replication_output_bytes), int(now_us))
         statistics.cycles.sample(int(statistics.loop_cycles), int(now_us))
         statistics.cycles_us.sample(int(statistics.loop_us), int(now_us))
         self.memory.used_bytes()

@@ -311,6 +311,7 @@ class Rewrites:
         """Begin a rewrite; it waits, if need be, until what was written is durable."""
         self.scheduled = False
         self.catching_up = True
+        self.base_is_rdb = self.content.needs_rdb_base()  # now, although the fork may come later
         self.since_s = self.now_s()
         self.aof.begin_catching_up()
         return self.advance()
@@ -332,7 +333,7 @@ class Rewrites:
                 self.begin_increment(self.manifest.copy(), "on background rewrite")
             else:
                 self.begin_outside_the_list()
-            self.base_is_rdb = self.content.needs_rdb_base()
+            self.base_is_rdb = self.base_is_rdb or self.content.has_opaque_data()
             self.child_id = self.processes.fork(Job(b"aof-rewrite", self.run_child))
         except OSError as error:
             return self.fail(f"{error.strerror or error}")

@@ -343,6 +343,9 @@ class Persistence:
             return b"ERR Error trying to load the AOF files, check server logs."
         self.empty_databases()
         self.engine.functions.clear()
+        server_flags = self.engine.server_flags
+        was_loading: bool = server_flags.bits & SERVER_LOADING != 0
+        server_flags.set(SERVER_LOADING, True)  # a slow script in the file lets other clients in
         try:
             loading = AofLoading(self.engine, self.disk, self.config, self.log, rewrites.manifest)
             while not loading.step():
@@ -350,6 +353,8 @@ class Persistence:
         except AofLoadError as error:
             self.log.warning(str(error))
             return b"ERR Error trying to load the AOF files, check server logs."
+        finally:
+            server_flags.set(SERVER_LOADING, was_loading)
         self.snapshots.record_loaded(loading.report)
         self.log.notice("Append Only File loaded by DEBUG LOADAOF")
         return None

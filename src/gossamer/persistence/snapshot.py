@@ -112,7 +112,10 @@ class SnapshotContent:
 
     def needs_rdb_base(self) -> bool:
         """Whether an AOF must begin with a snapshot. No commands can express auxiliary data that was not decoded."""
-        return self.config.settings.aof_use_rdb_preamble or len(self.keyspace.modules.opaque_aux) > 0
+        return self.config.settings.aof_use_rdb_preamble or self.has_opaque_data()
+
+    def has_opaque_data(self) -> bool:
+        return len(self.keyspace.modules.opaque_aux) > 0
 
     def version_for_values(self, version: int) -> int:
         for database in self.keyspace.databases:

@@ -211,6 +211,8 @@ class PrimaryLink:
 
     def receive(self, data: bytes) -> None:
         """Bytes from the primary."""
+        self.engine.statistics.input_bytes += len(data)
+        self.engine.statistics.replication_input_bytes += len(data)
         self.last_received_us = self.engine.loop_state.now_us
         self.received_bytes += len(data)
         if self.state == CONNECTED:

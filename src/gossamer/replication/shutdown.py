@@ -43,6 +43,8 @@ class Shutdown:
         self.hand_over: Callable[[], bool] = no_replica  # a node of a cluster asks a replica to take over
         self.has_handed_over: Callable[[], bool] = no_replica
         self.hands_over_until_ms: i64 = 0
+        self.before_save: Callable[[], None] = nothing
+        self.is_scheduled: bool = False  # by a signal; it has not begun
         self.waits: bool = False
         self.until_ms: i64 = 0
         self.save: bool | None = None  # None: as the save points say
@@ -70,8 +72,8 @@ class Shutdown:
         return None if self.finish() else SHUTDOWN_REFUSED
 
     def abort(self) -> bool:
-        """SHUTDOWN ABORT; False where none waits."""
-        if not self.waits:
+        """SHUTDOWN ABORT; False where none waits or is scheduled."""
+        if not self.waits and not self.is_scheduled:
             return False
         self.log.notice("Shutdown manually aborted.")
         self.cancel()
@@ -95,6 +97,7 @@ class Shutdown:
     def finish(self) -> bool:
         """Save as asked, and end the server; False where the save failed and the server goes on."""
         self.log_lagging_replicas()
+        self.before_save()
         if not self.persistence.before_shutdown(self.save, self.force):
             self.log.warning("Errors trying to shut down the server. Check the logs for more information.")
             self.cancel()
@@ -106,6 +109,7 @@ class Shutdown:
         """End a shutdown that waits: the server goes on."""
         self.hands_over_until_ms = 0
         self.waits = False
+        self.is_scheduled = False
         self.engine.pausing.release_writes(BY_SHUTDOWN)
         for client in list(self.engine.clients.values()):
             if asked_for_it(client):

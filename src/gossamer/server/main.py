@@ -18,10 +18,12 @@ from gossamer.config.file import FileError, UnreadableFile, start
 from gossamer.config.ignored import warn_of_ignored
 from gossamer.engine.access.managing import UsersRefused
 from gossamer.engine.commands.server import may_shut_down_safely
+from gossamer.persistence.snapshot import temporary_name
 from gossamer.server.config_backend import FileSystemBackend, embedded_directory
 from gossamer.server.host import Host
 from gossamer.server.log import Log
 from gossamer.server.network.listener import ListenError
+from gossamer.server.process.huge_pages import avoid_huge_pages
 from gossamer.server.process.lifecycle import Lifecycle
 from gossamer.server.process.process import (
     DEFAULT_PID_FILE,
@@ -149,9 +151,11 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
         lambda name: stop_for_signal(server, log, name),
     )
     server.shutdown.when_called_off.append(lifecycle.signals.stop_failed)
+    server.shutdown.before_save = lambda: lifecycle.signals.remove_on_interrupt(temporary_name(os.getpid()))
     server.notify_supervisor = functools.partial(notify_supervisor, supervisor)
     log_start(log, config)
     warn_of_overcommit(log, "/proc/sys/vm/overcommit_memory")
+    avoid_huge_pages(log, config.settings.disable_thp, "/sys/kernel/mm/transparent_hugepage/enabled")
     log.notice("Server initialized")
 
     def load_and_serve() -> None:

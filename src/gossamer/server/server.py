@@ -307,16 +307,19 @@ class Server:
         return self.shutdown.request_end(save, now, force)
 
     def shut_down_between_commands(self, save: bool | None, now: bool, force: bool) -> None:
-        """shut_down() as soon as no command runs; a slow script may come to its end."""
-        if not self.engine.loop_state.runs_command():
-            self.shut_down(save, now, force)
-            return
+        """shut_down() as soon as no command runs; a slow script may come to its end. Until then it can be aborted."""
+        self.shutdown.is_scheduled = True
 
         def shut_down_then() -> int:
-            self.shut_down(save, now, force)
+            if self.shutdown.is_scheduled:
+                if self.engine.debug.cron_paused or self.engine.loop_state.runs_command():
+                    return 10
+                self.shutdown.is_scheduled = False
+                self.shut_down(save, now, force)
             return -1
 
-        self.loop.add_timer(0, shut_down_then)
+        if shut_down_then() >= 0:
+            self.loop.add_timer(0, shut_down_then)
 
     def end(self) -> None:
         """Close the listening sockets and the clients, and stop the loop."""

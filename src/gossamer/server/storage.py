@@ -13,6 +13,7 @@ from gossamer.base.processes import (
     BackgroundTask,
 )
 from gossamer.server.process.file_lock import FileLock
+from gossamer.server.process.process import run_signal_handlers
 from gossamer.server.process.system import OPEN_FLAGS, sync_file
 
 if TYPE_CHECKING:
@@ -25,8 +26,11 @@ class SystemOutputFile(OutputFile):
 
     def __init__(self, name: str, mode: int) -> None:
         self.descriptor: int = os.open(name, os.O_WRONLY | os.O_CREAT | mode | OPEN_FLAGS, 0o644)
+        self.is_new: bool = mode == os.O_TRUNC
 
     def write(self, data: bytes) -> None:
+        if self.is_new:
+            run_signal_handlers()  # a second SIGINT ends a long save
         written = os.write(self.descriptor, data)
         while written < len(data):
             written += os.write(self.descriptor, memoryview(data)[written:])

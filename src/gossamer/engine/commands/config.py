@@ -11,7 +11,7 @@ from mypy_extensions import i64
 from gossamer.base.errors import CommandError, ConfigError
 from gossamer.base.limits import POLICY_LFU
 from gossamer.commands.table import Command
-from gossamer.config.config import MOST, Config, SetError, bounded, pairs_of
+from gossamer.config.config import MOST, NORMAL, Config, SetError, bounded, pairs_of
 from gossamer.config.file import FileError, rewrite
 from gossamer.engine.engine import Caller, Engine
 from gossamer.engine.observation.command_log import NEVER
@@ -141,6 +141,7 @@ class EngineSettings:
         config.on_change("maxmemory-policy", self.apply_policy)
         config.on_change("maxmemory", self.apply_memory_limit)
         config.on_change("maxmemory-clients", self.apply_memory_limit)
+        config.on_change("client-output-buffer-limit", self.apply_memory_limit)
         config.on_change("requirepass", self.apply_password)
         config.on_change("acllog-max-len", self.apply_acl)
         config.on_change("acl-pubsub-default", self.apply_acl)
@@ -200,6 +201,8 @@ class EngineSettings:
         if limit < 0:
             limit = self.config.settings.maxmemory * -limit // 100
         self.engine.client_memory.configure(min(limit, MOST), self.config.settings.maxmemory != 0)
+        hard, soft, _ = self.config.output_buffer_limit(NORMAL)
+        self.engine.scripts.limits_replies = limit > 0 or hard > 0 or soft > 0
 
     def apply_password(self) -> None:
         self.engine.acl.set_default_password(self.config.settings.requirepass)

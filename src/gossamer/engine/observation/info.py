@@ -200,6 +200,10 @@ class EngineInfo:
         info_fields[b"instantaneous_ops_per_sec"] = statistics.operations.rate()
         info_fields[b"total_net_input_bytes"] = statistics.input_bytes
         info_fields[b"total_net_output_bytes"] = statistics.output_bytes
+        info_fields[b"total_net_repl_input_bytes"] = statistics.replication_input_bytes
+        info_fields[b"total_net_repl_output_bytes"] = statistics.replication_output_bytes
+        info_fields[b"instantaneous_input_repl_kbps"] = ratio(statistics.replication_input.rate(), 1024)
+        info_fields[b"instantaneous_output_repl_kbps"] = ratio(statistics.replication_output.rate(), 1024)
         info_fields[b"instantaneous_input_kbps"] = ratio(statistics.input.rate(), 1024)
         info_fields[b"instantaneous_output_kbps"] = ratio(statistics.output.rate(), 1024)
         info_fields[b"rejected_connections"] = statistics.connections_rejected

@@ -189,14 +189,14 @@ SECTIONS: Final = {
         instantaneous_ops_per_sec -
         total_net_input_bytes -
         total_net_output_bytes -
-        total_net_repl_input_bytes 0
-        total_net_repl_output_bytes 0
+        total_net_repl_input_bytes -
+        total_net_repl_output_bytes -
         total_net_cluster_slot_import_bytes 0 valkey_91
         total_net_cluster_slot_export_bytes 0 valkey_91
         instantaneous_input_kbps -
         instantaneous_output_kbps -
-        instantaneous_input_repl_kbps 0.00
-        instantaneous_output_repl_kbps 0.00
+        instantaneous_input_repl_kbps -
+        instantaneous_output_repl_kbps -
         rejected_connections -
         sync_full 0
         sync_partial_ok 0

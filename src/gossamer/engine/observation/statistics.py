@@ -132,6 +132,8 @@ class Statistics:
         self.aof_us: i64 = 0
         self.input_bytes: i64 = 0
         self.output_bytes: i64 = 0
+        self.replication_input_bytes: i64 = 0  # a part of input_bytes
+        self.replication_output_bytes: i64 = 0  # a part of output_bytes
         self.query_buffer_limit_disconnections: i64 = 0
         self.output_buffer_limit_disconnections: i64 = 0
         self.unexpected_error_replies: i64 = 0  # a replica's, to what its primary ran
@@ -154,6 +156,8 @@ class Statistics:
         self.operations: Meter = Meter()
         self.input: Meter = Meter()
         self.output: Meter = Meter()
+        self.replication_input: Meter = Meter()
+        self.replication_output: Meter = Meter()
         self.cycles: Meter = Meter()
         self.cycles_us: Meter = Meter()
 

@@ -82,6 +82,14 @@ class LuaHost:
         """Run a command of the script; return its reply in the protocol that the script chose."""
         raise NotImplementedError
 
+    def limits_reply(self) -> bool:
+        """Whether a limit applies to the script's reply, which is then measured before it is built."""
+        return False
+
+    def accepts(self, size: object) -> bool:
+        """Whether the script's reply may have so many bytes."""
+        return True
+
     def command_of(self, arguments: tuple[object, ...]) -> bytes:
         """command() with the arguments as the script gave them."""
         raise NotImplementedError
@@ -227,6 +235,7 @@ class LuaWorld:
             host.set_protocol,
             host.set_replication,
             host.register,
+            host.accepts,
             constants,
             for_functions,
             *entrance,
@@ -239,6 +248,8 @@ class LuaWorld:
         self.watch: Any = made[5]
         add_library, seal = made[6], made[7]
         self.open_debugger: Any = made[8]
+        self.limit_replies: Any = made[9]
+        self.is_reply_limited: bool = False
         for name in LIBRARIES:
             add_library(name.encode(), self.runtime.compile(source_of(name), name=b"@gossamer"))
         seal()
@@ -328,6 +339,9 @@ class LuaWorld:
     ) -> bool:
         result: Any
         try:
+            if self.host.limits_reply() != self.is_reply_limited:
+                self.limit_replies(not self.is_reply_limited)
+                self.is_reply_limited = not self.is_reply_limited
             if self.bridge is None:
                 result = self.run_by_lupa(runner, function, keys_count, argv, reply.protocol)
             else:

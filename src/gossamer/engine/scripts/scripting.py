@@ -137,6 +137,15 @@ class EngineLuaHost(LuaHost):
     def register(self, name: bytes, callback: object, description: object, flags: bytes) -> bytes | None:
         return self.registrar.register(name, callback, description, flags)
 
+    def limits_reply(self) -> bool:
+        running = self.scripts.running
+        return self.scripts.limits_replies or (running is not None and running.caller.is_subscribed())
+
+    def accepts(self, size: object) -> bool:
+        running = self.scripts.running
+        assert isinstance(size, (int, float))
+        return running is None or running.caller.reply.accepts(int(size))
+
     def command(self, argv: list[bytes]) -> bytes:
         try:
             reply = self.scripts.call(argv)
@@ -243,6 +252,7 @@ class Scripts:
         self.by_body: dict[bytes, Script] = {}  # the same scripts, by their text
         self.may_use_signals: bool = True
         self.real_clock: Clock | None = None  # times slow scripts where the engine's clock can be stopped
+        self.limits_replies: bool = False  # a limit applies to the output of normal clients
         self.first_tick_us: i64 = 0  # of the running script, by that clock
         self.from_eval: i64 = 0  # how many of them EVAL brought
         self.cached_bytes: i64 = 0

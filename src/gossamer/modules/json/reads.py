@@ -43,6 +43,7 @@ from gossamer.modules.json.parsing import quoted, unquoted
 from gossamer.modules.json.paths import Path, compile_path
 from gossamer.modules.json.replies import indented, write_structure
 from gossamer.modules.json.selection import Selection, clamped, equal, find
+from gossamer.resp.writer import LIMIT_STEP_BYTES, ReplyWriter
 
 _TYPE_NAMES: Final = {
     OBJECT: b"object",
@@ -83,17 +84,33 @@ def _matches(session: Session, key: bytes, path: Path) -> list[Node] | None:
     return None if value is None else _find(session, key, value, path)
 
 
+def _array_text(reply: ReplyWriter, nodes: list[Node]) -> bytes:
+    """Empty once the text is longer than `reply` accepts: a path can match a node many times, and its ancestors."""
+    if len(nodes) < 2 or _total_size(nodes) <= LIMIT_STEP_BYTES:
+        return array_text(nodes)
+    texts: list[Node] = []
+    size: i64 = 0
+    for node in nodes:
+        text = text_of(node)
+        size += len(text)
+        if not reply.accepts(size):
+            return b""
+        texts.append(text)
+    return array_text(texts)
+
+
 def _serialized(session: Session, key: bytes, value: ModuleValue, path: Path) -> bytes | None:
     nodes: list[Node] = _find(session, key, value, path) if path.steps else [value.content]
     if not path.legacy:
-        return array_text(nodes)
+        return _array_text(session.reply, nodes)
     return text_of(nodes[0]) if nodes else None
 
 
-def _serialized_by_path(root: Node, paths: list[Path]) -> bytes:
+def _serialized_by_path(reply: ReplyWriter, root: Node, paths: list[Path]) -> bytes:
     legacy = all(path.legacy for path in paths)
     selection = Selection(root, True)
     parts: dict[bytes, bytes] = {}
+    text_bytes: i64 = 0
     size: i64 = 0
     for path in paths:
         nodes = selection.nodes(path)
@@ -101,7 +118,13 @@ def _serialized_by_path(root: Node, paths: list[Path]) -> bytes:
             raise no_path(path.text)
         size += _total_size(nodes)
         check_size(size)
-        parts[path.text] = quoted(path.text) + b":" + (text_of(nodes[0]) if legacy else array_text(nodes))
+        if path.text in parts:
+            continue
+        text = text_of(nodes[0]) if legacy else _array_text(reply, nodes)
+        text_bytes += len(text)
+        if not reply.accepts(text_bytes):
+            return b""
+        parts[path.text] = quoted(path.text) + b":" + text
     return b"{" + b",".join(parts.values()) + b"}"
 
 
@@ -128,12 +151,12 @@ def json_get(session: Session, argv: list[bytes]) -> None:
         session.reply.null()
         return
     if len(paths) > 1:
-        text: bytes | None = _serialized_by_path(entered(session, argv[1], value), paths)
+        text: bytes | None = _serialized_by_path(session.reply, entered(session, argv[1], value), paths)
     else:
         text = _serialized(session, argv[1], value, paths[0]) if paths else text_of(value.content)
     if text is None:
         raise no_path(paths[0].rooted)
-    session.reply.bulk(indented(text, layout[0], layout[1], layout[2]) if layout else text)
+    session.reply.bulk(indented(session.reply, text, layout[0], layout[1], layout[2]) if layout else text)
 
 
 def json_mget(session: Session, argv: list[bytes]) -> None:
@@ -150,6 +173,8 @@ def json_mget(session: Session, argv: list[bytes]) -> None:
         if text is not None:
             size += len(text)
             check_size(size)
+            if not session.reply.accepts(size):
+                return
         texts.append(text)
     session.reply.array(len(texts))
     for text in texts:

@@ -57,7 +57,8 @@ def write_structure(reply: ReplyWriter, node: Node) -> None:
         write_scalar(reply, text_of(node))
 
 
-def indented(text: bytes, indent: bytes, newline: bytes, space: bytes) -> bytes:
+def indented(reply: ReplyWriter, text: bytes, indent: bytes, newline: bytes, space: bytes) -> bytes:
+    """The text with this layout; empty once it is longer than `reply` accepts."""
     out = BytesWriter()
     size: i64 = len(text)
     depth: i64 = 0
@@ -78,6 +79,8 @@ def indented(text: bytes, indent: bytes, newline: bytes, space: bytes) -> bytes:
         elif code != COMMA and code != 58:
             continue
         check_size(len(out) + depth * len(indent))
+        if not reply.accepts(len(out)):
+            return b""
         write_span(out, text, written, gap)
         written = gap
         out.write(space if code == 58 else newline + indent * depth)

@@ -188,11 +188,15 @@ def mrange(session: Session, argv: list[bytes], reverse: bool = False) -> None:
     if grouping:
         _reply_groups(reply, query, choice, selected, grouping)
         return
-    results = {
-        key: runs
-        for key in selected
-        if (runs := query.run(key, _selected(session.db, key)))[0] or not exclude_empty
-    }
+    results: dict[bytes, list[bytes]] = {}
+    reply_bytes = 0
+    for key in selected:
+        runs = query.run(key, _selected(session.db, key))
+        reply_bytes += len(runs[0]) // 2  # a sample takes 16 bytes here, and at least 12 in the reply
+        if not reply.accepts(reply_bytes):
+            return
+        if runs[0] or not exclude_empty:
+            results[key] = runs
     aggregators = [NAMES[kind] for kind in query.aggregators[0]]
     begin_entries(reply, len(results))
     for key, runs in results.items():

@@ -93,6 +93,7 @@ class AofFindings:
     snapshot: RdbFindings | None = None  # the RDB part at the beginning of the file
     snapshot_bytes: int = 0
     commands: int = 0
+    lines: int = 0  # of the complete commands and annotations, an argument counted as one
     units: int = 0  # complete transactions, MULTI ... EXEC
     checksum_lines: int = 0
     verified_bytes: int = 0  # the part that checksum lines confirm
@@ -178,11 +179,13 @@ class AofScan:
                 self.in_unit = False
                 findings.units += 1
         findings.commands += 1
+        findings.lines += 1 + 2 * len(scanner.argv)
         self.record_prefix()
 
     def scan_annotation(self, kind: int, until_s: int) -> None:
         findings = self.findings
         scanner = self.scanner
+        findings.lines += 1
         if kind == TIMESTAMP:
             now_s = int(scanner.timestamp_s)
             if 0 <= until_s < now_s and findings.cut is None:

@@ -310,6 +310,8 @@ class Connection(ClientEndpoint):
                 self.engine.statistics.output_buffer_peak = size
             client.output_total_bytes += size
             self.engine.statistics.output_bytes += size
+            if client.is_replica:
+                self.engine.statistics.replication_output_bytes += size
             rest = b""
             sent: i64 = 0
             if self.gathered_bytes != 0:

@@ -17,7 +17,7 @@ HIGHEST: Final = 1000
 PRIMARY: Final = 0
 REPLICA: Final = 1
 BACKGROUND_CHILD: Final = 2
-FAILED: Final = "Failed to apply new oom_score_adj configuration, check server logs."
+FAILED: Final = "Failed to set current oom_score_adj. Check server logs."
 
 
 @final

@@ -169,6 +169,17 @@ class Signals(Endpoint):
                 signal.signal(signal.SIGINT, signal.SIG_DFL)
                 self.on_stop(signal.Signals(number).name)
 
+    def remove_on_interrupt(self, path: str) -> None:
+        """The last save is about to write this file: a SIGINT that ends the process at once removes it first."""
+
+        def remove_and_end(number: int, frame: object) -> None:
+            remove_file(os.fsencode(path))
+            restore_signals()
+            signal.raise_signal(signal.SIGINT)
+
+        if signal.getsignal(signal.SIGINT) == signal.SIG_DFL:
+            signal.signal(signal.SIGINT, remove_and_end)
+
     def stop_failed(self) -> None:
         """The server goes on: a SIGINT is a polite request again."""
         signal.signal(signal.SIGINT, ignore)
@@ -179,6 +190,11 @@ class Signals(Endpoint):
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
         os.close(self.descriptor)
         os.close(self.writer)
+
+
+def run_signal_handlers() -> None:
+    """Let Python's handlers run from compiled code: they do on entry to any interpreted function, such as this one."""
+    signal.getsignal(signal.SIGINT)
 
 
 def ignore(number: int, frame: object) -> None:

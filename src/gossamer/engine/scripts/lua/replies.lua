@@ -2,6 +2,7 @@
 --
 --   decode(bytes, at)                                        a value, and where the next reply begins
 --   encode(value, out, depth, protocol, script_protocol)     appends the reply for a value to the list `out`
+--   fits(value, accepts)                                     whether accepts(bytes) agrees as that reply grows
 
 jit.off(true, true)
 local byte, find, format, gsub, sub = string.byte, string.find, string.format, string.gsub, string.sub
@@ -226,4 +227,55 @@ function encode(value, out, depth, protocol, script_protocol)
   end
 end
 
-return decode, encode
+local CHECK_BYTES = 65536
+local ITEMS_MAX = 2 ^ 25 -- a table that holds itself has no end
+
+-- A table may hold one string, or one table, many times: its reply can be far larger than Lua's memory. The size is a
+-- lower bound. Past ITEMS_MAX the answer is no, although `accepts` has not refused.
+local function fits(value, accepts)
+  local size, checked, items = 0, CHECK_BYTES, 0
+  local function add(item, depth)
+    local kind = type(item)
+    size = size + 3 + (kind == "string" and #item or 0)
+    items = items + 1
+    if size > checked then
+      checked = size + CHECK_BYTES
+      if items > ITEMS_MAX or not accepts(size) then
+        return false
+      end
+    end
+    if kind ~= "table" or depth >= NESTED_MAX then
+      return true
+    end
+    local text, map, set = rawget(item, "err"), rawget(item, "map"), rawget(item, "set")
+    text = type(text) == "string" and text or rawget(item, "ok")
+    if type(text) == "string" or type(rawget(item, "double")) == "number" then
+      return type(text) ~= "string" or add(text, depth)
+    end
+    if type(map) == "table" or type(set) == "table" then
+      local is_map = type(map) == "table"
+      for key, inner in next, is_map and map or set do
+        if not add(key, depth + 1) or is_map and not add(inner, depth + 1) then
+          return false
+        end
+      end
+      return true
+    end
+    local verbatim = rawget(item, "verbatim_string")
+    text = rawget(item, "big_number") or type(verbatim) == "table" and rawget(verbatim, "string")
+    if type(text) == "string" then
+      return add(text, depth)
+    end
+    local at = 1
+    while rawget(item, at) ~= nil do
+      if not add(rawget(item, at), depth + 1) then
+        return false
+      end
+      at = at + 1
+    end
+    return true
+  end
+  return add(value, 0)
+end
+
+return decode, encode, fits

@@ -15,10 +15,11 @@ jit.off(true, true)
 jit.opt.start("callunroll=12", "recunroll=3", "hotloop=30", "hotexit=4", "tryside=20", "maxsnap=1000", "maxtrace=4000")
 jit.opt.start("sizemcode=256", "maxmcode=4096") -- KB
 local no_machine_code = jit.off
-local decode, encode, -- of replies.lua
+local decode, encode, fits, -- of replies.lua
   bounds, -- of bounds.lua
   memory_max_bytes, verdicts, -- texts by the numbers that host_tick answers
   host_source, host_call, host_call_many, host_call_joined, host_log, host_sha1, host_tick, host_acl, host_setresp, host_set_repl, host_register,
+  host_accepts,
   constants, for_functions,
   bridge_call, bridge_pcall, bridge_encode, breathe, bridge = ... -- of lua_bridge.c; false where that was not built
 local error, next, pcall, rawget, rawset, select, setmetatable, tonumber, tostring, type, xpcall =
@@ -583,6 +584,16 @@ if not for_functions then
   world.__redis__err__handler = describe
 end
 
+local is_reply_limited = false
+local function limit_replies(is_limited)
+  is_reply_limited = is_limited
+end
+
+local function accepts(size)
+  keep_reserve()
+  return host_accepts(size)
+end
+
 -- What the host gets: a string, a number, or nil for what it writes itself; true and the bytes of any other reply, or
 -- false and those of an error that counted when it arose; the text of an error with the place where it arose, or false
 -- and 0, and whether it counted.
@@ -594,6 +605,9 @@ local function answer(protocol, ok, value)
     local kind = type(value)
     if kind == "string" or kind == "number" or value == nil then
       return value
+    end
+    if is_reply_limited and not fits(value, accepts) and not accepts(0) then
+      return nil -- the client's writer discards it
     end
     local plain = bridge_encode and script_protocol == 2 and bridge_encode(value, protocol)
     if plain then
@@ -860,4 +874,5 @@ local function seal()
   end
 end
 
-return run_script_with, run_function_with, number_of, compile_script, load_library, watch, add_library, seal, open_debugger
+return run_script_with, run_function_with, number_of, compile_script, load_library, watch, add_library, seal, open_debugger,
+  limit_replies
