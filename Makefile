@@ -184,7 +184,7 @@ shells: setup $(STAMPS)/test-tools ## 600 requests in every output format throug
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.shells $(ARGS)
 
 ##@ Campaigns on real processes
-.PHONY: toolbox transfers embedded kill chaos partitions pods
+.PHONY: toolbox transfers embedded kill chaos partitions pods kubernetes
 
 toolbox: setup $(STAMPS)/test-tools ## 500 rounds of backups, restores, copies and reshards on real servers; ARGS="--seeds 0-49 --results FILE"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.toolbox.run $(ARGS)
@@ -206,8 +206,9 @@ partitions: setup $(STAMPS)/test-tools ## cut real networks between nodes or Sen
 
 pods: setup $(STAMPS)/test-tools ## pods without Kubernetes: servers that come and go behind a DNS name; RUNS=... ARGS="--seed 7"
 	@PYTHONPATH=tests $(BIN)/python -m campaigns.pods --runs $(or $(RUNS),50) --parallel $(PARALLEL) $(ARGS)
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.manifests cluster --scale
-	@PYTHONPATH=tests $(BIN)/python -m campaigns.manifests sentinel
+
+kubernetes: setup $(STAMPS)/test-tools ## the image and the chart on a real Kubernetes node, under a writing client; ARGS="--variants sentinel"
+	@PYTHONPATH=tests $(BIN)/python -m campaigns.kubernetes.run $(ARGS)
 
 ##@ Benchmarks
 .PHONY: bench bench-modules kit failovers reshards moves cluster-costs cluster-figures scaling slopes

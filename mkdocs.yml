@@ -63,6 +63,7 @@ nav:
       - Sentinel: design/sentinel.md
       - Cluster: design/cluster.md
       - Join agent: design/joining.md
+      - Pods: design/pods.md
       - Search: design/search.md
       - Toolbox: design/toolbox.md
       - Test kit: design/testing.md

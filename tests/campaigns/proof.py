@@ -42,6 +42,7 @@ CAMPAIGNS: Final = {
     "chaos": "trees of servers under load, cuts and kills",
     "partitions": "real networks that are cut",
     "pods": "pods that come and go behind a DNS name",
+    "kubernetes": "the image and the chart on a real Kubernetes node",
     "moves": "a cluster moves to another make and back",
     "failovers": "the time that Sentinels take",
     "reshards": "the time that slots take",

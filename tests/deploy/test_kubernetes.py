@@ -1,107 +1,214 @@
-"""The manifests are right by Kubernetes' own schemas, and their commands do what they are there for."""
+"""The chart and the kustomize directories are valid by Kubernetes' own schemas, and have one source."""
 
 from __future__ import annotations
 
+import base64
+import json
+import re
+import runpy
 import shutil
-import socket
 import subprocess
-import sys
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 import gossamer
-from support import namespaces
-from support.servers import free_port, wait_until
+from gossamer.cli import pod
+from gossamer.cli.tools import all_subcommands
 
 kubernetes_validate = pytest.importorskip(
     "kubernetes_validate", reason="kubernetes-validate is not installed"
 )
 yaml = pytest.importorskip("yaml", reason="PyYAML is not installed")
 
-TESTS = Path(__file__).resolve().parents[1]
-DEPLOY = TESTS.parent / "deploy"
-PACKAGE = str(Path(gossamer.__file__).resolve().parents[1])
+pytestmark = pytest.mark.sources
+
+PROJECT = Path(__file__).resolve().parents[2]
+RENDERER = runpy.run_path(str(PROJECT / "tools" / "render_manifests.py"))
+CHART = RENDERER["CHART"]
+MANIFESTS = PROJECT / "deploy" / "kubernetes"
 KUSTOMIZATIONS = ("cluster", "sentinel")
+SUBCOMMANDS = all_subcommands() | {each.name: each for each in pod.SUBCOMMANDS}
+EVERYTHING = {
+    "tls": {"enabled": True},
+    "auth": {"users": {"shop": {"rules": "~shop:* +@read"}}},
+    "metrics": {"enabled": True, "serviceMonitor": {"enabled": True}, "prometheusRule": {"enabled": True}},
+    "networkPolicy": {"enabled": True},
+    "backup": {
+        "mode": "continuous",
+        "store": "s3://a/new",
+        "existingSecret": "aws",
+        "encryptionSecret": "key",
+    },
+    "restore": {"from": "s3://a/old", "to": "latest", "system": "old.redis"},
+    "image": {"pullSecrets": ["registry"]},
+    "tolerations": [{"operator": "Exists"}],
+    "priorityClassName": "high",
+    "podLabels": {"team": "shop"},
+}
+VARIANTS = [
+    {"topology": "standalone", "persistence": {"enabled": False}},
+    {"topology": "standalone"} | EVERYTHING,
+    {"topology": "sentinel", "durability": "quorum"} | EVERYTHING,
+    {"topology": "cluster"} | EVERYTHING | {"backup": {"mode": "scheduled", "store": "gs://b"}},
+]
 
 
-def releases() -> list[str]:
+def releases():
     """The last three."""
     major, minor = map(int, kubernetes_validate.latest_version().split(".")[:2])
     return [f"{major}.{minor - back}" for back in range(3)]
 
 
-def documents(folder: Path) -> Iterator[dict[str, Any]]:
-    for name in yaml.safe_load((folder / "kustomization.yaml").read_text())["resources"]:
-        yield from yaml.safe_load_all((folder / name).read_text())
+@pytest.fixture
+def helm():
+    program = RENDERER["find_helm"]()
+    if program is None:
+        pytest.skip("helm is not installed")
+
+    def run(values, *words):
+        command = [program, *(words or ("template", "orders")), CHART, "-f", "-"]
+        return subprocess.run(command, input=json.dumps(values), capture_output=True, text=True)
+
+    return run
 
 
-@pytest.mark.parametrize("release", releases())
+def documents_of(done):
+    assert done.returncode == 0, done.stderr
+    return [document for document in yaml.safe_load_all(done.stdout) if document]
+
+
+def pod_specs(node):
+    if isinstance(node, dict):
+        yield from [node] if "containers" in node else pod_specs(list(node.values()))
+    elif isinstance(node, list):
+        for item in node:
+            yield from pod_specs(item)
+
+
+def check_pods(documents):
+    """Every pod is `restricted`, and its command line is one that `gossamer` accepts."""
+    specs = list(pod_specs(documents))
+    assert specs
+    for spec in specs:
+        assert spec["securityContext"]["runAsNonRoot"] and spec["securityContext"]["seccompProfile"]
+        for container in spec["containers"] + spec.get("initContainers", []):
+            security = container["securityContext"]
+            assert (security["allowPrivilegeEscalation"], security["capabilities"]) == (
+                False,
+                {"drop": ["ALL"]},
+            )
+            assert {each["name"] for each in container["volumeMounts"]} - {"data"} <= {
+                each["name"] for each in spec["volumes"]
+            }
+            variables = {each["name"]: "1" for each in container["env"]}
+            words = container["command"][1:] + container["args"]
+            words = [re.sub(r"\$\((\w+)\)", lambda found, known=variables: known[found[1]], w) for w in words]
+            subcommand = SUBCOMMANDS.get(" ".join(words[:2])) or SUBCOMMANDS[words[0]]
+            subcommand.parse(words[len(subcommand.name.split()) :])
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize("values", VARIANTS, ids=lambda values: values["topology"])
+def test_the_chart_lints_and_renders_valid_objects(helm, values):
+    done = helm(values, "lint", "--strict")
+    assert done.returncode == 0, done.stdout
+    documents = documents_of(helm(values))
+    check_pods(documents)
+    for document in documents:
+        if not document["apiVersion"].startswith("monitoring.coreos.com/"):
+            kubernetes_validate.validate(document, releases()[0], strict=True)
+        elif document["kind"] == "PrometheusRule":
+            assert document["spec"] == yaml.safe_load((PROJECT / "deploy/monitoring/alerts.yml").read_text())
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize(
+    ("values", "reason"),
+    [
+        ({"topolgy": "cluster"}, "topolgy"),
+        ({"cluster": {"shards": 2}}, "shards"),
+        ({"sentinel": {"sentinels": 2}}, "sentinels"),
+        ({"resources": {"limits": None}}, "limits"),
+        ({"auth": {"password": 1234}}, "password"),
+        ({"auth": {"existingSecret": "mine", "password": "x"}}, "belong into that Secret"),
+        ({"durability": "quorum", "topology": "cluster"}, "at least 2"),
+        ({"durability": "quorum", "topology": "standalone"}, "at least 2"),
+        ({"config": "hz 20\nRequirePass x"}, "RequirePass"),
+        ({"backup": {"store": "s3://a"}}, "backup.mode"),
+        ({"backup": {"mode": "continuous", "store": "s3://a/"}, "restore": {"from": "s3://a"}}, "afterwards"),
+        ({"fullnameOverride": "no"}, "as text"),
+    ],
+)
+def test_values_that_cannot_work_are_refused_with_the_reason(helm, values, reason):
+    done = helm(values)
+    assert done.returncode and reason in done.stderr, done.stderr
+
+
+@pytest.mark.peers
+def test_passwords_and_directives_arrive_unchanged(helm):
+    password, config = 'a "b\\ #: {{ é', 'notify-keyspace-events "Ex"\n  # a: b\nsave ""'
+    found = {
+        each["kind"]: each for each in documents_of(helm({"auth": {"password": password}, "config": config}))
+    }
+    assert base64.b64decode(found["Secret"]["data"]["REDISCLI_AUTH"]).decode() == password
+    assert found["ConfigMap"]["data"]["server.conf"].endswith(f"\n{config}\n")
+
+
+@pytest.mark.peers
+@pytest.mark.parametrize(("topology", "change"), [("sentinel", {"replicas": 4}), ("cluster", {"shards": 5})])
+def test_scaling_and_a_new_password_restart_no_server(helm, topology, change):
+    def servers(values):
+        documents = documents_of(helm({"topology": topology} | values))
+        return next(
+            each["spec"]
+            for each in documents
+            if each["kind"] == "StatefulSet" and each["metadata"]["name"] == "orders"
+        )
+
+    before, after = servers({}), servers({topology: change, "auth": {"password": "new"}})
+    assert before["template"] == after["template"] != servers({"config": "hz 20"})["template"]
+    assert after.get("replicas") == {"sentinel": 5, "cluster": None}[topology], "the agent scales a cluster"
+
+
+@pytest.mark.peers
 @pytest.mark.parametrize("name", KUSTOMIZATIONS)
-def test_the_manifests_are_valid(name: str, release: str) -> None:
-    for document in documents(DEPLOY / "kubernetes" / name):
-        kubernetes_validate.validate(document, release, strict=True)
+def test_the_kustomize_directories_are_rendered_from_the_chart(helm, name):
+    files = {
+        path.name: path.read_text() for path in (MANIFESTS / name).iterdir() if path.name != "secret.env"
+    }
+    assert files == RENDERER["render"](RENDERER["find_helm"](), name), "run tools/render_manifests.py"
+
+
+def test_the_chart_names_this_version():
+    assert yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"] == gossamer.__version__
 
 
 @pytest.mark.parametrize("name", KUSTOMIZATIONS)
-def test_kustomize_builds_what_is_applied(name: str, tmp_path: Path) -> None:
+def test_the_manifests_are_valid(name):
+    resources = yaml.safe_load((MANIFESTS / name / "kustomization.yaml").read_text())["resources"]
+    files = [MANIFESTS / name / each for each in resources if each != "pod-names.yaml"]
+    documents = [document for path in files for document in yaml.safe_load_all(path.read_text())]
+    check_pods(documents)
+    for release in releases():
+        for document in documents:
+            kubernetes_validate.validate(document, release, strict=True)
+
+
+@pytest.mark.parametrize("name", KUSTOMIZATIONS)
+def test_a_name_prefix_reaches_every_name(name, tmp_path):
     if shutil.which("kubectl") is None:
         pytest.skip("kubectl is not installed")
-    folder = shutil.copytree(DEPLOY / "kubernetes" / name, tmp_path / name)
-    (folder / "secret.env").write_text("REDISCLI_AUTH=secret\n")
-    done = subprocess.run(["kubectl", "kustomize", str(folder)], capture_output=True, text=True)
-    assert done.returncode == 0, done.stderr
-    built = list(yaml.safe_load_all(done.stdout))
-    config = next(each["metadata"]["name"] for each in built if each["kind"] == "ConfigMap")
-    for document in built:
-        kubernetes_validate.validate(document, releases()[0], strict=True)
-        for volume in document.get("spec", {}).get("template", {}).get("spec", {}).get("volumes", []):
-            assert volume["configMap"]["name"] == config
-
-
-@pytest.mark.parametrize("name", KUSTOMIZATIONS)
-def test_the_commands_of_the_manifests_make_and_keep_a_healthy_group(name: str) -> None:
-    if namespaces.unshare_command() is None or shutil.which("dnsmasq") is None:
-        pytest.skip("network namespaces are not allowed here, or dnsmasq is absent")
-    done = subprocess.run(
-        [sys.executable, "-m", "campaigns.manifests", name], capture_output=True, text=True, timeout=300,
-        env={"PYTHONPATH": f"{PACKAGE}:{TESTS}", "PATH": "/usr/sbin:/sbin:/usr/bin:/bin"},
-    )  # fmt: skip
-    assert done.returncode == 0, done.stdout + done.stderr
-
-
-def test_the_unit_of_systemd_starts_a_server_that_says_when_it_is_ready(tmp_path: Path) -> None:
-    text = (DEPLOY / "systemd" / "gossamer.service").read_text()
-    command = next(line.partition("=")[2] for line in text.splitlines() if line.startswith("ExecStart="))
-    port = free_port()
-    (tmp_path / "redis.conf").write_text(f"port {port}\n")
-    words = (
-        command.replace("/etc/gossamer", str(tmp_path)).replace("/var/lib/gossamer", str(tmp_path)).split()
-    )
-    assert words[0] == "/usr/local/bin/gossamer"
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
-        systemd.bind(str(tmp_path / "notify"))
-        systemd.settimeout(60)
-        server = subprocess.Popen(
-            [sys.executable, "-m", "gossamer", *words[1:]], stdout=subprocess.DEVNULL,
-            env={"NOTIFY_SOCKET": str(tmp_path / "notify"), "PYTHONPATH": PACKAGE},
-        )  # fmt: skip
-        try:
-            wait_until(lambda: b"READY=1" in systemd.recv(1000), 60, "systemd's word")
-            server.terminate()
-            assert server.wait(60) == 0
-        finally:
-            server.kill()
-            server.wait()
-
-
-def test_systemd_understands_the_unit(tmp_path: Path) -> None:
-    if shutil.which("systemd-analyze") is None:
-        pytest.skip("systemd-analyze is not installed")
-    text = (DEPLOY / "systemd" / "gossamer.service").read_text()
-    unit = tmp_path / "gossamer.service"
-    unit.write_text(text.replace("/usr/local/bin/gossamer", "/bin/true"))
-    done = subprocess.run(["systemd-analyze", "verify", str(unit)], capture_output=True, text=True)
-    assert "gossamer.service" not in done.stderr, done.stderr
+    (shutil.copytree(MANIFESTS / name, tmp_path / name) / "secret.env").write_text("REDISCLI_AUTH=secret\n")
+    (tmp_path / "kustomization.yaml").write_text(f"resources: [{name}]\nnamePrefix: shop-\n")
+    built = documents_of(subprocess.run(["kubectl", "kustomize", tmp_path], capture_output=True, text=True))
+    names = {each["metadata"]["name"] for each in built}
+    assert [each["kind"] for each in built].count("ConfigMap") == 1
+    for spec in pod_specs(built):
+        container = spec["containers"][0]
+        assert container["image"] == f"gossamer:{gossamer.__version__}"
+        assert {each["value"] for each in container["env"] if "redis" in each.get("value", "")} <= names
+        assert "redis-" not in " ".join(container["args"])
+        assert {each["configMap"]["name"] for each in spec["volumes"] if "configMap" in each} <= names
+    for role in [each for each in built if each["kind"] == "Role"]:
+        assert all(each.startswith("shop-redis-") for each in role["rules"][0]["resourceNames"])

@@ -1,92 +1,155 @@
+# Generated from the Helm chart by tools/render_manifests.py.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: redis
-  labels: {app: redis}
+  labels:
+    app: redis
+  annotations:
+    gossamer/topology: cluster
 spec:
   serviceName: redis-nodes
   replicas: 6
-  podManagementPolicy: Parallel # the nodes need one another
+  podManagementPolicy: Parallel
+  minReadySeconds: 5
   selector:
-    matchLabels: {app: redis}
+    matchLabels:
+      app: redis
   template:
     metadata:
-      labels: {app: redis}
+      labels:
+        app: redis
     spec:
-      automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 60
+      enableServiceLinks: false
       securityContext:
+        fsGroup: 999
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 999
         runAsNonRoot: true
         runAsUser: 999
-        runAsGroup: 999
-        fsGroup: 999
-        seccompProfile: {type: RuntimeDefault}
+        seccompProfile:
+          type: RuntimeDefault
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
-          nodeTaintsPolicy: Honor # do not count nodes that the pods cannot use
+          nodeTaintsPolicy: Honor
           labelSelector:
-            matchLabels: {app: redis}
+            matchLabels:
+              app: redis
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 120
       containers:
         - name: redis
           image: gossamer
-          # The password comes by standard input, where nobody else on the machine reads it.
-          # The agent reads the pod's ordinal from the host name, and its machine from the node name.
-          command:
-            - sh
-            - -c
-            - |
-              exec gossamer serve /etc/gossamer/server.conf --cluster-announce-ip "$POD_IP" - <<END
-              requirepass $REDISCLI_AUTH
-              masterauth $REDISCLI_AUTH
-              cluster-announce-hostname $POD_NAME.redis-nodes.$POD_NAMESPACE.svc
-              cluster-announce-human-nodename ${POD_NAME}_on_$NODE_NAME
-              END
-          env:
-            - name: POD_IP
-              valueFrom:
-                fieldRef: {fieldPath: status.podIP}
-            - name: POD_NAME
-              valueFrom:
-                fieldRef: {fieldPath: metadata.name}
-            - name: POD_NAMESPACE
-              valueFrom:
-                fieldRef: {fieldPath: metadata.namespace}
-            - name: NODE_NAME
-              valueFrom:
-                fieldRef: {fieldPath: spec.nodeName}
-          envFrom: # REDISCLI_AUTH
-            - secretRef: {name: redis}
-          ports:
-            - {name: redis, containerPort: 6379}
-            - {name: bus, containerPort: 16379}
-          # Ready is who answers. To wait for a healthy cluster would wait for ever: it needs the nodes first.
-          readinessProbe:
-            exec:
-              command: [gossamer, cli, -e, ping]
-            periodSeconds: 10
-            timeoutSeconds: 5
-          lifecycle:
-            preStop: # a replica takes over before the server ends, so that no write is lost and nobody waits for a timeout
-              exec:
-                command: [gossamer, failover, "127.0.0.1:6379", --step-down, --yes, --wait, "30"]
+          imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
+            capabilities:
+              drop:
+                - ALL
+          env:
+            - name: PYTHONUNBUFFERED
+              value: '1'
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.namespace
+            - name: POD_IP
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIP
+            - name: NAME
+              value: redis
+            - name: NODES_SERVICE
+              value: redis-nodes
+            - name: REDISCLI_AUTH
+              valueFrom:
+                secretKeyRef:
+                  name: redis
+                  key: REDISCLI_AUTH
+            - name: NODE_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
+            - name: MEMORY_LIMIT
+              valueFrom:
+                resourceFieldRef:
+                  resource: limits.memory
+                  divisor: '1'
+          command:
+            - gossamer
+            - pod
+            - server
+          args:
+            - --topology=cluster
+            - --user=gossamer.$(NAME).$(POD_NAMESPACE)
+            - --servers=$(NAME)-{}.$(NODES_SERVICE).$(POD_NAMESPACE).svc
+            - --name=$(POD_NAME).$(NODES_SERVICE).$(POD_NAMESPACE).svc
+            - --ip=$(POD_IP)
+            - --node=$(NODE_NAME)
+            - --memory-limit=$(MEMORY_LIMIT)
+            - --maxmemory-percent=50
+            - --stop-within=60s
+          ports:
+            - name: redis
+              containerPort: 6379
+            - name: bus
+              containerPort: 16379
+            - name: status
+              containerPort: 9379
+          readinessProbe:
+            httpGet:
+              path: /ready
+              port: status
+            periodSeconds: 3
+            timeoutSeconds: 5
+            failureThreshold: 2
+          livenessProbe:
+            httpGet:
+              path: /live
+              port: status
+            periodSeconds: 20
+            timeoutSeconds: 10
+            failureThreshold: 6
           resources:
-            requests: {cpu: 250m, memory: 1Gi}
-            limits: {memory: 1536Mi} # maxmemory, what a saving child copies, and buffers
+            limits:
+              memory: 1536Mi
+            requests:
+              cpu: 250m
+              memory: 1Gi
           volumeMounts:
-            - {name: data, mountPath: /data}
-            - {name: config, mountPath: /etc/gossamer}
+            - name: data
+              mountPath: /data
+            - name: run
+              mountPath: /run/gossamer
+            - name: config
+              mountPath: /etc/gossamer
+              readOnly: true
+            - name: secret
+              mountPath: /run/secret
+              readOnly: true
       volumes:
+        - name: run
+          emptyDir:
+            medium: Memory
         - name: config
-          configMap: {name: redis}
+          configMap:
+            name: redis
+        - name: secret
+          secret:
+            secretName: redis
   volumeClaimTemplates:
-    - metadata: {name: data}
+    - metadata:
+        name: data
       spec:
-        accessModes: [ReadWriteOnce]
+        accessModes:
+          - ReadWriteOnce
         resources:
-          requests: {storage: 4Gi}
+          requests:
+            storage: 4Gi

@@ -1,35 +1,43 @@
-# What the nodes are found by. It names pods before they are ready: a node is healthy only in a cluster, and the cluster is made of
-# what this name shows.
-apiVersion: v1
-kind: Service
-metadata:
-  name: redis-nodes
-  labels: {app: redis}
-spec:
-  clusterIP: None
-  publishNotReadyAddresses: true
-  selector: {app: redis}
-  ports:
-    - {name: redis, port: 6379}
-    - {name: bus, port: 16379}
----
-# What clients begin with.
-apiVersion: v1
-kind: Service
-metadata:
-  name: redis
-  labels: {app: redis}
-spec:
-  selector: {app: redis}
-  ports:
-    - {name: redis, port: 6379}
----
-# Nodes are drained one at a time.
+# Generated from the Helm chart by tools/render_manifests.py.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: redis
+  labels:
+    app: redis
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {app: redis}
+    matchLabels:
+      app: redis
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: redis-nodes
+  labels:
+    app: redis-nodes
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    app: redis
+  ports:
+    - name: redis
+      port: 6379
+    - name: bus
+      port: 16379
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: redis
+  labels:
+    app: redis
+spec:
+  type: ClusterIP
+  selector:
+    app: redis
+  ports:
+    - name: redis
+      port: 6379

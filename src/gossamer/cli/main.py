@@ -17,11 +17,12 @@ from typing import Final
 from gossamer.cli.tools import TOOLS, module_of, subcommands_of
 from gossamer.ops.common.console import drop_output
 
-# These take configuration directives instead of options.
+# These run servers, and take no target.
 SERVERS: Final = {
     "serve": "start a server; accepts the arguments of redis-server: [file.conf] [--directive value ...] [-]",
     "sentinel": "start a Sentinel; accepts the arguments of redis-sentinel: sentinel.conf [--directive value ...]",
     "test-server": "start an empty server for a test in any language; it exits with its parent process",
+    "pod": "the main process of a Kubernetes pod: a server, a Sentinel or a cluster's agent",
 }
 
 
@@ -125,10 +126,14 @@ def find(name: str) -> Callable[[list[str]], int] | None:
         from gossamer.cli.test_server import test_server
 
         return test_server
-    if name not in TOOLS:
+    if name not in TOOLS and name != "pod":
         return None
     from gossamer.cli.runner import run_tool
 
+    if name == "pod":
+        from gossamer.cli.pod import SUBCOMMANDS
+
+        return lambda argv: run_tool(name, SUBCOMMANDS, argv)
     return getattr(module_of(name), "main", lambda argv: run_tool(name, subcommands_of(name), argv))
 
 

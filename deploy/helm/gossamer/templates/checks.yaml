@@ -1,0 +1,53 @@
+{{- /* What the schema cannot express. */ -}}
+{{- $v := .Values }}
+{{- $name := include "gossamer.name" . }}
+{{- if not (regexMatch "^[a-z]([-a-z0-9]{0,38}[a-z0-9])?$" $name) }}
+{{- fail (printf "the name %q must begin with a letter, and have at most 40 letters, digits and hyphens: set fullnameOverride" $name) }}
+{{- end }}
+{{- if has $name (list "y" "n" "yes" "no" "on" "off" "true" "false" "null") }}
+{{- fail (printf "YAML does not read the name %q as text: set fullnameOverride" $name) }}
+{{- end }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $installed := dig "metadata" "annotations" "gossamer/topology" $v.topology . }}
+{{- if ne $installed $v.topology }}
+{{- fail (printf "the release has the topology %s: install a new one, and copy the data with `gossamer restore`" $installed) }}
+{{- end }}
+{{- if and (eq $v.topology "sentinel") (eq $v.durability "quorum") (le (mul 2 (add1 $v.sentinel.replicas)) (int .spec.replicas)) }}
+{{- fail "a quorum needs more than half of its present members: lower sentinel.replicas in smaller steps" }}
+{{- end }}
+{{- end }}
+{{- if eq $v.durability "quorum" }}
+{{- if or (eq $v.topology "standalone") (lt (int (get $v $v.topology).replicas) 2) }}
+{{- fail "durability quorum needs the topology sentinel or cluster, with sentinel.replicas or cluster.replicas of at least 2" }}
+{{- end }}
+{{- if not $v.persistence.enabled }}
+{{- fail "durability quorum needs persistence.enabled" }}
+{{- end }}
+{{- end }}
+{{- range $text := list $v.config $v.sentinel.config }}
+{{- with regexFind "(?mi)^[ \t]*(requirepass|(master|primary)(auth|user)|aclfile|(replica|slave)(of|-priority)|(tls-)?port|daemonize|dir)[ \t]" $text }}
+{{- fail (printf "config: `%s` is set by the chart" (trim .)) }}
+{{- end }}
+{{- end }}
+{{- if $v.auth.existingSecret }}
+{{- range $user := append (values $v.auth.users) $v.auth }}
+{{- if or $user.password $user.previousPassword }}
+{{- fail "with auth.existingSecret, passwords belong into that Secret" }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if and (or $v.tls.existingSecret $v.tls.authClients) (not $v.tls.enabled) }}
+{{- fail "tls.existingSecret and tls.authClients need tls.enabled" }}
+{{- end }}
+{{- if and (or $v.metrics.serviceMonitor.enabled $v.metrics.prometheusRule.enabled) (not $v.metrics.enabled) }}
+{{- fail "metrics.serviceMonitor and metrics.prometheusRule need metrics.enabled" }}
+{{- end }}
+{{- if ne (eq $v.backup.mode "none") (empty $v.backup.store) }}
+{{- fail "backups need both backup.store and backup.mode (scheduled or continuous)" }}
+{{- end }}
+{{- if and (or $v.restore.to $v.restore.system) (not $v.restore.from) }}
+{{- fail "restore.to and restore.system need restore.from" }}
+{{- end }}
+{{- if and .Release.IsInstall $v.backup.store (hasPrefix (printf "%s/" (trimSuffix "/" $v.backup.store)) (printf "%s/" $v.restore.from)) }}
+{{- fail "a backup of the empty release could become the one that is restored: turn backups to this store on afterwards" }}
+{{- end }}

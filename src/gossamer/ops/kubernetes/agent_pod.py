@@ -1,0 +1,82 @@
+"""The pod of a cluster's agent: `gossamer cluster join`, with the release's credentials, and scaling.
+
+Invariant: the StatefulSet shrinks only while every pod that it would remove answers, and has no role, slot or key.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from typing import Final
+
+from gossamer.ops.cluster.agent import ROUND_S, Agent, Joining
+from gossamer.ops.cluster.placement import ordinal
+from gossamer.ops.cluster.session import ClusterOptions, ClusterSession, Stop
+from gossamer.ops.cluster.view import Member
+from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.kubernetes.api import Api, ApiError
+from gossamer.ops.kubernetes.credentials import Credentials
+from gossamer.ops.kubernetes.release import Release, ReleaseError, StatusLog, log
+from gossamer.ops.kubernetes.status import Status, serve_status
+
+NEGOTIATE_EVERY_S: Final = 5.0
+
+
+def may_shrink(members: Sequence[Member], pods: int, wanted: int) -> bool:
+    if not set(range(pods)) <= set(map(ordinal, members)):
+        return False
+    return all(
+        member.is_primary and not (member.me.slots or member.me.importing or member.databases())
+        for member in members
+        if ordinal(member) >= wanted
+    )
+
+
+class AgentPod:
+    """`statefulset` is empty if the user scales it."""
+
+    def __init__(self, release: Release, joining: Joining, statefulset: str) -> None:
+        self.release = release
+        self.credentials = Credentials(release)
+        self.options = ClusterOptions(access=self.credentials.access(), yes=True)
+        self.agent = Agent(ClusterSession(self.options), joining)
+        self.statefulset = statefulset
+        self.api = Api()
+        self.status = Status("agent")
+        self.negotiated_s = 0.0
+
+    def run(self, ip: str) -> int:
+        serve_status(self.status, ip, self.release.status_port)
+        log_problem = StatusLog()
+        while True:
+            try:
+                self.status.unready = self.round()
+                log_problem("")
+            except (Unreachable, Refused, Stop, ApiError, ReleaseError) as error:
+                self.status.unready = str(error).strip()
+                log_problem(self.status.unready)
+            time.sleep(ROUND_S if self.status.unready else self.agent.joining.interval_s)
+
+    def round(self) -> str:
+        """Returns why the cluster is not as wanted."""
+        self.credentials.own_passwords()
+        is_due = time.monotonic() - self.negotiated_s > NEGOTIATE_EVERY_S
+        if is_due and (not self.credentials.is_current() or self.status.unready):
+            self.credentials.negotiate(sorted(self.agent.listed))
+            self.options.access = self.credentials.access()
+            self.negotiated_s = time.monotonic()
+        if not self.statefulset:
+            return "" if self.agent.round() else "the cluster is not complete"
+        wanted, pods = self.agent.joining.wanted.nodes(), self.api.replicas(self.statefulset)
+        if pods < wanted:
+            self.scale(pods, wanted)
+        self.agent.state.pods = max(pods, wanted)
+        if not self.agent.round():
+            return "the cluster is not complete"
+        if pods > wanted and may_shrink(self.agent.state.members, pods, wanted):
+            self.scale(pods, wanted)
+        return "" if pods == wanted == len(self.agent.state.members) else f"scaling to {wanted} pods"
+
+    def scale(self, before: int, after: int) -> None:
+        self.api.scale(self.statefulset, before, after)
+        log(f"scaled {self.statefulset} from {before} to {after} pods")

@@ -1,0 +1,83 @@
+"""The few requests that pods send to the Kubernetes API, with the token of their service account.
+
+The official client would take more memory than the rest of the pod's main process.
+"""
+
+from __future__ import annotations
+
+import http.client
+import json
+import os
+import ssl
+from pathlib import Path
+from typing import Any, Final
+
+ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+TIMEOUT_S: Final = 5.0
+
+
+class ApiError(Exception):
+    """`status` is that of HTTP; 0 if there was no reply."""
+
+    def __init__(self, text: str, status: int = 0) -> None:
+        super().__init__(f"Kubernetes API: {text}")
+        self.status = status
+
+
+class Api:
+    """The objects of the pod's own namespace."""
+
+    def request(self, method: str, group: str, path: str, body: object = None) -> Any:
+        """A body that is a list is a JSON patch, any other a merge patch. Raises ApiError."""
+        try:
+            host, port = os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"])
+            headers = {
+                "Authorization": f"Bearer {(ACCOUNT / 'token').read_text()}",
+                "Content-Type": f"application/{'json' if isinstance(body, list) else 'merge'}-patch+json",
+            }
+            url = f"/{group}/namespaces/{(ACCOUNT / 'namespace').read_text()}/{path}"
+            context = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
+            context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the CAs of older clusters do not pass it
+            connection = http.client.HTTPSConnection(host, port, timeout=TIMEOUT_S, context=context)
+            try:
+                connection.request(method, url, None if body is None else json.dumps(body), headers)
+                response = connection.getresponse()
+                document = json.loads(response.read())
+            finally:
+                connection.close()
+        except KeyError as error:
+            raise ApiError(f"{error} is not set") from None
+        except (OSError, http.client.HTTPException, ValueError) as error:
+            raise ApiError(f"{method} {path}: {error}") from None
+        if response.status >= 300:
+            raise ApiError(f"{method} {path}: {document.get('message')}", response.status)
+        return document
+
+    def label(self, pod: str, key: str) -> str:
+        """Empty if the pod or its label does not exist."""
+        try:
+            return str(
+                self.request("GET", "api/v1", f"pods/{pod}")["metadata"].get("labels", {}).get(key, "")
+            )
+        except ApiError as error:
+            if error.status != 404:
+                raise
+            return ""
+
+    def set_label(self, pod: str, key: str, value: str) -> None:
+        """An empty value removes it."""
+        self.request("PATCH", "api/v1", f"pods/{pod}", {"metadata": {"labels": {key: value or None}}})
+
+    def replicas(self, statefulset: str) -> int:
+        return int(
+            self.request("GET", "apis/apps/v1", f"statefulsets/{statefulset}/scale")["spec"].get(
+                "replicas", 0
+            )
+        )
+
+    def scale(self, statefulset: str, before: int, after: int) -> None:
+        """Fails if the number has changed since it was read."""
+        patch = [{"op": "add", "path": "/spec/replicas", "value": after}]
+        if before:
+            patch.insert(0, {"op": "test", "path": "/spec/replicas", "value": before})
+        self.request("PATCH", "apis/apps/v1", f"statefulsets/{statefulset}/scale", patch)

@@ -1,0 +1,81 @@
+"""The configuration files that a pod writes before it starts its server or Sentinel. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from gossamer.base.quoting import quote
+from gossamer.ops.common.targets import Tls
+from gossamer.ops.kubernetes.credentials import Users
+from gossamer.ops.kubernetes.release import ReleaseError, words_of
+
+RESERVED: Final = frozenset(
+    """requirepass masterauth masteruser primaryauth primaryuser aclfile replicaof slaveof port tls-port daemonize
+    dir replica-priority slave-priority""".split()
+)
+SENTINEL_STATE: Final = ("myid", "current-epoch")
+GROUP_STATE: Final = ("config-epoch", "leader-epoch", "known-replica", "known-slave", "known-sentinel")
+
+Directive = Sequence[str | int]
+
+
+def lines(directives: Iterable[Directive]) -> str:
+    def spell(word: str | int) -> str:
+        quoted = quote(str(word).encode("utf-8", "surrogateescape")).decode()
+        return str(word) if quoted == f'"{word}"' and word != "" and not {" ", "'"} & set(quoted) else quoted
+
+    return "".join(" ".join(map(spell, words)) + "\n" for words in directives)
+
+
+def checked(text: str, file: str, own: Sequence[Directive]) -> str:
+    """The user's directives. Raises ReleaseError for one that the pod would override."""
+    for words in filter(None, map(words_of, text.splitlines())):
+        name = words[0].lower()
+        if name in RESERVED and [name, *words[1:]] not in [list(map(str, each)) for each in own]:
+            raise ReleaseError(f"{file}: `{name}` is set by the pod; remove it")
+    return text.rstrip("\n") + "\n"
+
+
+def listening(port: int, tls: Tls | None) -> list[Directive]:
+    if tls is None:
+        return [("port", port)]
+    return [
+        ("port", 0),
+        ("tls-port", port),
+        ("tls-cert-file", tls.cert_file),
+        ("tls-key-file", tls.key_file),
+        ("tls-ca-cert-file", tls.ca_file),
+        ("tls-replication", "yes"),
+    ]
+
+
+def user_directives(users: Users) -> list[Directive]:
+    return [("user", name, *rules) for name, rules in users.items()]
+
+
+def server_file(defaults: Sequence[Directive], template: str, own: Sequence[Directive]) -> str:
+    return lines(defaults) + checked(template, "server.conf", own) + lines(own)
+
+
+def sentinel_state(previous: str, group: str) -> tuple[str, list[Directive]]:
+    """From a Sentinel's file: the primary, and what else it has learned or promised."""
+    primary = ""
+    state: list[Directive] = []
+    for words in map(words_of, previous.splitlines()):
+        if len(words) < 3 or words[0] != "sentinel":
+            continue
+        if words[1] == "monitor" and words[2] == group:
+            primary = words[3]
+        elif words[1] in SENTINEL_STATE or (words[1] in GROUP_STATE and words[2] == group):
+            state.append(words)
+    return primary, state
+
+
+def sentinel_file(template: str, primary: str, own: Sequence[Directive]) -> str:
+    def with_primary(line: str) -> str:
+        words = words_of(line)
+        is_monitor = [word.lower() for word in words[:2]] == ["sentinel", "monitor"]
+        return lines([[primary if word == "PRIMARY" else word for word in words]]) if is_monitor else line
+
+    return "".join(map(with_primary, checked(template, "sentinel.conf", own).splitlines(True))) + lines(own)

@@ -1,0 +1,132 @@
+"""The users of a running pod, kept equal to the Secret, and the password with which it logs in to its peers.
+
+A changed Secret reaches the pods at different times. So a pod accepts a new password at once, but uses it only when
+all peers that answer accept it too. Until then, and for a while after, the release's own user keeps the old one.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import time
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from typing import Final
+
+from gossamer.ops.common.client import Connection, Refused, Unreachable, pairs, text_of
+from gossamer.ops.common.targets import PASSWORD_VARIABLE, Access, Address
+from gossamer.ops.kubernetes.release import Release, ReleaseError, connect, log, words_of
+
+PREVIOUS: Final = "_PREVIOUS"  # the suffix of the key with a password that is still valid
+RETIRE_AFTER_S: Final = 300.0  # the kubelet updates a mounted Secret within about 90 s
+EVERYTHING: Final = ("~*", "&*", "+@all")
+THREADS: Final = 16
+
+Users = dict[str, list[str]]  # the ACL rules of each
+
+
+def login_rules(passwords: Sequence[str]) -> list[str]:
+    digests = {hashlib.sha256(each.encode("utf-8", "surrogateescape")).hexdigest() for each in passwords}
+    return ["on", *(f"#{digest}" for digest in sorted(digests))]
+
+
+class Credentials:
+    """The passwords of one pod."""
+
+    def __init__(self, release: Release) -> None:
+        self.release = release
+        self.outgoing = self.passwords(PASSWORD_VARIABLE)[0]
+        self.seen_s: dict[str, float] = {}  # when each password was last in the Secret, or in use
+
+    def passwords(self, key: str) -> list[str]:
+        """The current password, and the previous one if there is one."""
+        found = [self.release.secret(key), self.release.secret(key + PREVIOUS)]
+        if not found[0]:
+            raise ReleaseError(f"the Secret has no value for {key}")
+        return [password for password in found if password]
+
+    def own_passwords(self) -> list[str]:
+        """Those of the release's user, the newest first."""
+        now_s = time.monotonic()
+        listed = [*self.passwords(PASSWORD_VARIABLE), self.outgoing]
+        self.seen_s = {each: at_s for each, at_s in self.seen_s.items() if now_s - at_s < RETIRE_AFTER_S}
+        self.seen_s.update(dict.fromkeys(listed, now_s))
+        return list(dict.fromkeys([*listed, *self.seen_s]))
+
+    def users(self) -> Users:
+        users = {
+            "default": [*login_rules(self.passwords(PASSWORD_VARIABLE)), *EVERYTHING],
+            self.release.user: [*login_rules(self.own_passwords()), *EVERYTHING],
+        }
+        for name, rules in self.release.setting("users").items():
+            if name in users:
+                raise ReleaseError(f"the user name {name} is reserved")
+            users[name] = [*login_rules(self.passwords(f"USER_{name}")), *words_of(rules)]
+        return users
+
+    def access(self) -> Access:
+        return self.release.access(self.outgoing)
+
+    def is_current(self) -> bool:
+        return self.outgoing == self.passwords(PASSWORD_VARIABLE)[0]
+
+    def negotiate(self, peers: Sequence[Address]) -> str:
+        """Use the newest password that all answering peers accept. If there is none, returns who refuses."""
+        problem = ""
+        with ThreadPoolExecutor(THREADS) as pool:
+            for password in self.own_passwords():
+                refusals = pool.map(self.refuses, peers, [password] * len(peers))
+                names = [peer.host for peer, refuses in zip(peers, refusals, strict=True) if refuses]
+                if not names:
+                    self.outgoing = password
+                    return ""
+                problem = problem or f"the password is not accepted yet by {', '.join(names)}"
+        return problem
+
+    def refuses(self, peer: Address, password: str) -> bool:
+        access = self.release.access(password)
+        try:
+            try:
+                connect(peer, access).close()
+            except Refused:
+                with connect(peer, replace(access, user="")) as connection:
+                    self.add_own_user(connection, password)
+        except Refused:
+            return True
+        except Unreachable:
+            pass
+        return False
+
+    def add_own_user(self, connection: Connection, password: str) -> None:
+        """A pod of the 0.1.0 manifests has only the default user. A pod of another release is left alone."""
+        name = announced_name(connection, self.release)
+        pods = self.release.sentinels if is_sentinel(connection, self.release) else self.release.servers
+        if pods.ordinal(name) >= 0:
+            connection.call("ACL", "SETUSER", self.release.user, *login_rules([password]), *EVERYTHING)
+            log(f"added the user {self.release.user} to {name}")
+
+
+def is_sentinel(connection: Connection, release: Release) -> bool:
+    return connection.address.port == release.sentinels.port
+
+
+def announced_name(connection: Connection, release: Release) -> str:
+    if is_sentinel(connection, release):
+        reply = connection.call("SENTINEL", "CONFIG", "GET", "announce-ip")
+    else:
+        directive = "cluster-announce-hostname" if release.topology == "cluster" else "replica-announce-ip"
+        reply = connection.call("CONFIG", "GET", directive)
+    return text_of(next(iter(pairs(reply).values()), b""))
+
+
+def apply_users(connection: Connection, applied: Users, wanted: Users) -> None:
+    """Change the server's users, and record each change in `applied`. Clients stay connected."""
+    for name in [name for name in applied if name not in wanted]:
+        connection.call("ACL", "DELUSER", name)
+        del applied[name]
+        log(f"removed the user {name}")
+    for name, rules in wanted.items():
+        if applied.get(name) != rules:
+            connection.call("ACL", "SETUSER", name, "reset", *rules)
+            applied[name] = rules
+            log(f"updated the user {name}")

@@ -1,0 +1,167 @@
+"""The pod of a server under Sentinels. It applies `decisions.py`.
+
+A replica has priority 0 until it is in sync, when it falls behind a serving primary, and while it stops.
+"""
+
+from __future__ import annotations
+
+import io
+import threading
+import time
+from typing import Final
+
+from gossamer.ops.admin.failover import ReportRequest, run_failover
+from gossamer.ops.cluster.session import ClusterOptions, ClusterSession, Stop
+from gossamer.ops.common.client import Unreachable
+from gossamer.ops.common.targets import Address, Target
+from gossamer.ops.kubernetes.api import Api
+from gossamer.ops.kubernetes.config_files import Directive
+from gossamer.ops.kubernetes.decisions import STOPPING, Peer, may_replace_primary, why_not_primary
+from gossamer.ops.kubernetes.peers import absent_members
+from gossamer.ops.kubernetes.release import Release, connect, log
+from gossamer.ops.kubernetes.role_label import RoleLabel
+from gossamer.ops.kubernetes.server_pod import ReplicatedPod
+from gossamer.ops.kubernetes.supervisor import LINGER_S, NotYet, Pod
+
+PRIORITY: Final = 100
+BEHIND_S: Final = 3.0  # without a link to a primary that serves; longer than it takes to reconnect
+HANDOVER_STEP_S: Final = 15.0  # Sentinels read a replica's priority every 10 s
+
+
+class GroupPod(ReplicatedPod):
+    """A primary or a replica, as the Sentinels say."""
+
+    def __init__(self, release: Release, pod: Pod, stop: threading.Event) -> None:
+        super().__init__(release, pod, stop)
+        self.known: set[str] = set()  # the servers that the Sentinels know
+        self.named_s = 0.0  # since when they name this pod as the primary, before its start
+        self.priority = 0
+        self.is_monitored = False
+        self.unserved_s = time.monotonic()  # since when the primary does not serve
+        self.behind_s = 0.0  # since when the link is down while the primary serves
+        self.label = RoleLabel(self.observer, Api(), pod, self.local) if pod.role_label else None
+
+    def replicas(self) -> list[Address]:
+        """The other servers. A StatefulSet that is scaled by hand has more than the ConfigMap says."""
+        names = {address.host for address in self.release.server_addresses()}
+        names |= {name for name in self.known if self.pods.ordinal(name) >= 0}
+        return [Address(name, self.local.port) for name in sorted(names - {self.pod.name})]
+
+    def run(self) -> int:
+        if self.label is not None:
+            threading.Thread(target=self.label.run, daemon=True).start()
+        return super().run()
+
+    def defaults(self) -> list[Directive]:
+        return [*super().defaults(), ("safe-start-guard", "yes")]
+
+    def directives(self) -> list[Directive]:
+        views = self.observer.sentinels()
+        primary = self.observer.primary_in(views)
+        self.known = {name for view in views for name in view.replicas}
+        own: list[Directive] = [("replica-announce-ip", self.pod.name), ("replica-priority", self.priority)]
+        if primary != self.pod.name:
+            self.named_s = 0.0
+            if not primary:
+                raise NotYet(
+                    f"no majority of the {self.release.number('sentinels')} Sentinels names a primary"
+                )
+            log(f"starting as a replica of {primary}")
+            self.unserved_s = time.monotonic()
+            return [*own, ("replicaof", primary, self.local.port)]
+        self.named_s = self.named_s or time.monotonic()
+        peers = self.observer.servers(self.replicas())
+        if reason := why_not_primary(self.status.has_files, peers, time.monotonic() - self.named_s):
+            raise NotYet(reason)
+        if self.observer.primary_in(self.observer.sentinels()) != self.pod.name:
+            raise NotYet("the Sentinels have changed the primary")
+        log("starting as the primary")
+        return own
+
+    def set_priority(self, priority: int, reason: str = "") -> None:
+        if priority != self.priority:
+            self.call("CONFIG", "SET", "replica-priority", priority)
+            self.priority = priority
+            if reason:
+                log(f"{'may' if priority else 'must not'} be promoted: {reason}")
+
+    def primary(self) -> Address:
+        return Address(self.info("replication").get("master_host", ""), self.local.port)
+
+    def check(self) -> str:
+        me = self.me()
+        if not me.role:
+            return "loading"
+        if me.role == "slave" and not me.is_in_sync:
+            self.check_unlinked(me)
+            return "not in sync with the primary"
+        self.unserved_s = time.monotonic()
+        self.behind_s = 0.0
+        self.set_priority(PRIORITY)
+        if me.role == "master" and not me.is_serving:
+            return "the safe start guard refuses writes"
+        if me.role == "master":
+            self.remove_members()
+        if not self.is_monitored:  # or a rolling update would stop the primary before it can be replaced
+            views = self.observer.sentinels()
+            self.known = {name for view in views for name in view.replicas}
+            if 2 * sum(view.reaches(self.pod.name) for view in views) <= self.release.number("sentinels"):
+                return "no majority of the Sentinels reaches this server"
+            self.is_monitored = True
+        return self.label.problem() if self.label is not None else ""
+
+    def remove_members(self) -> None:
+        """With `durability quorum`, a pod that a scale-down has removed would count for the majority for ever."""
+        for member in absent_members(self.info("replication")):
+            if self.pods.ordinal(member.rpartition(":")[0]) >= self.release.number("servers"):
+                try:
+                    self.call("REPLCONF", "QUORUM", "REMOVE", member)
+                    log(f"removed {member} from the quorum")
+                except Refused as error:  # the members change one at a time
+                    self.log_problem(f"{member} is not removed from the quorum yet: {error}")
+
+    def check_unlinked(self, me: Peer) -> None:
+        address = self.primary()
+        primary = self.observer.server(address)
+        now_s = time.monotonic()
+        if primary is not None and primary.is_serving:
+            self.unserved_s, self.behind_s = now_s, self.behind_s or now_s
+            if now_s - self.behind_s > BEHIND_S:
+                self.set_priority(0, f"{address.host} takes writes that this replica does not get")
+            return
+        self.behind_s = 0.0
+        if self.priority:
+            return
+        others = self.observer.servers([other for other in self.replicas() if other != address])
+        is_overdue = now_s - self.unserved_s > self.release.number("primaryGraceSeconds")
+        if may_replace_primary(me, primary, others, is_overdue):
+            self.set_priority(
+                PRIORITY, f"{address.host} has lost its data or stays away, and no replica has more"
+            )
+
+    def hand_over(self, successor: Address) -> None:
+        views = self.observer.sentinels()
+        able = [view for view in views if view.primary == self.pod.name and view.reaches(successor.host)]
+        if not able or any(view.is_failing_over() for view in views):
+            raise Unreachable(successor, "no Sentinel can promote it now")
+        pods = self.observer.pods([view.address for view in able])
+        sentinel = min(able, key=lambda view: getattr(pods[view.address.host], "phase", "") == STOPPING)
+        target = Target((sentinel.address,), self.credentials.access(), sentinel_name=self.release.group())
+        output = io.StringIO()
+        try:
+            run_failover(
+                ClusterSession(ClusterOptions(yes=True, wait_s=HANDOVER_STEP_S), connect, output),
+                target,
+                ReportRequest(),
+            )
+        except Stop as stop:
+            raise Unreachable(sentinel.address, str(stop)) from None
+        finally:
+            for line in output.getvalue().splitlines():
+                log(line)
+
+    def stop_replica(self, end_s: float) -> None:
+        self.set_priority(0)
+        time.sleep(LINGER_S)
+        if self.me().role == "slave":
+            self.linger(self.primary(), end_s)

@@ -1,0 +1,159 @@
+"""Asks the other pods of a release: their status over HTTP, their servers and Sentinels as a client."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import re
+import socket
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, replace
+from typing import Final, TypeVar
+
+from gossamer.ops.common.client import Refused, Reply, Unreachable, info_fields, key_count, pairs, text_of
+from gossamer.ops.common.discovery import as_list, divergence_in
+from gossamer.ops.common.targets import Address
+from gossamer.ops.kubernetes.credentials import THREADS, Credentials
+from gossamer.ops.kubernetes.decisions import WAITING, Peer, majority_of
+from gossamer.ops.kubernetes.release import CONNECT_S, connect
+
+STATUS_MAX_BYTES: Final = 4096
+T = TypeVar("T")
+
+
+def in_parallel(function: Callable[[Address], T], addresses: Sequence[Address]) -> list[T]:
+    with ThreadPoolExecutor(THREADS) as pool:
+        return list(pool.map(function, addresses))
+
+
+def is_in_sync(fields: dict[str, str]) -> bool:
+    """With `durability quorum`, a replica must also count for the majority."""
+    is_member = fields.get("quorum_is_member") != "0"
+    return fields.get("master_link_status") == "up" and not divergence_in(fields) and is_member
+
+
+def absent_members(fields: dict[str, str]) -> list[str]:
+    """The addresses of the quorum's members that have no link to this primary."""
+    lines = [value for name, value in fields.items() if re.fullmatch("quorum_member[0-9]+", name)]
+    members = [dict(part.partition("=")[::2] for part in line.split(",")) for line in lines]
+    return [member["address"] for member in members if member.get("state") == "absent"]
+
+
+def with_info(peer: Peer, fields: dict[str, str]) -> Peer:
+    """Add what the server's INFO says."""
+    if fields.get("loading") == "1":
+        return peer
+    role = fields.get("role", "")
+    guard = fields.get("safe_start_state", "serving")
+    return replace(
+        peer,
+        role=role,
+        keys=key_count(fields),
+        offset=int(fields.get("slave_repl_offset") or fields.get("master_repl_offset", "0")),
+        is_in_sync=is_in_sync(fields),
+        is_promotable=role == "slave" and fields.get("slave_priority") != "0",
+        is_outdated=role == "master" and guard in ("outdated", "conflict"),
+        is_serving=role == "master" and guard == "serving",
+    )
+
+
+@dataclass(frozen=True)
+class SentinelView:
+    """What one Sentinel knows. The dictionaries have the flags of each instance, by host name."""
+
+    address: Address
+    primary: str
+    epoch: int
+    flags: frozenset[str]
+    replicas: dict[str, frozenset[str]]
+    sentinels: dict[str, frozenset[str]]
+
+    def is_primary_up(self) -> bool:
+        return self.flags == {"master"}
+
+    def is_failing_over(self) -> bool:
+        return "failover_in_progress" in self.flags
+
+    def reaches(self, name: str) -> bool:
+        if name == self.primary:
+            return self.is_primary_up()
+        flags = (self.replicas | self.sentinels).get(name)
+        return flags is not None and flags.isdisjoint(("s_down", "disconnected"))
+
+
+def flags_in(entry: dict[str, Reply]) -> frozenset[str]:
+    return frozenset(text_of(entry.get("flags", b"")).split(","))
+
+
+def flags_by_host(reply: Reply) -> dict[str, frozenset[str]]:
+    return {text_of(entry.get("ip")): flags_in(entry) for entry in map(pairs, as_list(reply))}
+
+
+def addresses_of(name: str) -> set[str]:
+    try:
+        return {str(entry[4][0]) for entry in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)}
+    except OSError:
+        return set()
+
+
+class Observer:
+    """The questions of one pod. A peer that does not answer, or is another pod than its name says, gives None."""
+
+    def __init__(self, credentials: Credentials) -> None:
+        self.credentials = credentials
+        self.release = credentials.release
+
+    def pod(self, address: Address) -> Peer | None:
+        connection = http.client.HTTPConnection(address.host, self.release.status_port, timeout=CONNECT_S)
+        try:
+            connection.request("GET", "/status")
+            status = json.loads(connection.getresponse().read(STATUS_MAX_BYTES))
+            if status["name"] != (address.hostname or address.host):
+                return None
+            return Peer(status["name"], status["phase"], status["has_files"])
+        except ConnectionRefusedError:  # a pod of the 0.1.0 manifests has only its server
+            return Peer("")
+        except (OSError, http.client.HTTPException, ValueError, KeyError, TypeError):
+            return None
+        finally:
+            connection.close()
+
+    def server(self, address: Address) -> Peer | None:
+        peer = self.pod(address)
+        if peer is None or peer.phase == WAITING:
+            return peer
+        try:
+            with connect(address, self.credentials.access()) as connection:
+                fields = info_fields(text_of(connection.call("INFO")))
+        except (Unreachable, Refused):
+            return peer if peer.name else None
+        return with_info(replace(peer, name=address.hostname or address.host), fields)
+
+    def servers(self, addresses: Sequence[Address]) -> dict[str, Peer | None]:
+        return dict(zip([a.host for a in addresses], in_parallel(self.server, addresses), strict=True))
+
+    def pods(self, addresses: Sequence[Address]) -> dict[str, Peer | None]:
+        return dict(zip([a.host for a in addresses], in_parallel(self.pod, addresses), strict=True))
+
+    def sentinel(self, address: Address) -> SentinelView | None:
+        group = self.release.group()
+        try:
+            with connect(address, self.credentials.access()) as connection:
+                entry = pairs(connection.call("SENTINEL", "MASTER", group))
+                current = as_list(connection.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", group))
+                replicas = flags_by_host(connection.call("SENTINEL", "REPLICAS", group))
+                sentinels = flags_by_host(connection.call("SENTINEL", "SENTINELS", group))
+        except (Unreachable, Refused):
+            return None
+        epoch = int(text_of(entry["config-epoch"]))
+        return SentinelView(address, text_of(current[0]), epoch, flags_in(entry), replicas, sentinels)
+
+    def sentinels(self) -> list[SentinelView]:
+        return [view for view in in_parallel(self.sentinel, self.release.sentinel_addresses()) if view]
+
+    def primary_in(self, views: Sequence[SentinelView]) -> str:
+        """The server that a majority of all Sentinels names, unless one of them knows of a later failover."""
+        newest = max((view.epoch for view in views), default=0)
+        answers = [view.primary for view in views if view.epoch == newest]
+        return majority_of(answers, self.release.number("sentinels"))

@@ -1,0 +1,144 @@
+"""What a pod knows of its release: the names of its peers, and the files of its ConfigMap and Secret.
+
+The files are read at every use: Kubernetes replaces them in a running pod.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from gossamer.base.quoting import split_arguments
+from gossamer.base.text_files import plain_text
+from gossamer.ops.common.client import Connection
+from gossamer.ops.common.targets import Access, Address, Tls
+
+CONNECT_S: Final = 2.0  # the cached address of a deleted pod answers nothing
+REPLY_S: Final = 5.0
+
+
+class ReleaseError(Exception):
+    """The ConfigMap or the Secret is not usable; the text says why."""
+
+
+def log(text: str) -> None:
+    sys.stdout.write(f"{time.strftime('%d %b %Y %H:%M:%S')} pod: {text}\n")
+    sys.stdout.flush()
+
+
+class StatusLog:
+    """Logs a line unless it repeats the last one."""
+
+    def __init__(self) -> None:
+        self.last = ""
+
+    def __call__(self, text: str) -> None:
+        if text and text != self.last:
+            log(text)
+        self.last = text
+
+
+def connect(address: Address, access: Access) -> Connection:
+    connection = Connection(address, access, CONNECT_S)
+    connection.set_timeout(REPLY_S)
+    return connection
+
+
+@dataclass(frozen=True)
+class Pods:
+    """The pods of a StatefulSet. In `pattern`, `{}` stands for the ordinal: `redis-{}.redis-nodes.orders.svc`."""
+
+    pattern: str
+    port: int
+
+    def name(self, ordinal: int) -> str:
+        return self.pattern.replace("{}", str(ordinal))
+
+    def ordinal(self, name: str) -> int:
+        """-1 for a name that is not of this StatefulSet."""
+        found = re.fullmatch("([0-9]{1,6})".join(map(re.escape, self.pattern.split("{}"))), name)
+        return int(found[1]) if found else -1
+
+    def addresses(self, count: int) -> list[Address]:
+        return [Address(self.name(ordinal), self.port) for ordinal in range(count)]
+
+
+@dataclass(frozen=True)
+class Release:
+    """The options that all pods of a release share."""
+
+    topology: str  # standalone, sentinel or cluster
+    user: str  # its name is unique to the release, so the pods of another one refuse it
+    servers: Pods
+    sentinels: Pods
+    config_directory: Path
+    secret_directory: Path
+    tls_directory: Path | None
+    status_port: int
+
+    def setting(self, name: str) -> Any:
+        """A field of pod.json."""
+        path = self.config_directory / "pod.json"
+        try:
+            return json.loads(plain_text(path.read_bytes()))[name]
+        except (ValueError, TypeError) as error:
+            raise ReleaseError(f"{path} is not a valid JSON object: {error}") from None
+        except KeyError:
+            raise ReleaseError(f'{path} lacks "{name}"') from None
+
+    def number(self, name: str) -> int:
+        value = self.setting(name)
+        if type(value) is not int or value < 0:
+            raise ReleaseError(f'"{name}" in {self.config_directory / "pod.json"} must be a whole number')
+        return value
+
+    def server_addresses(self) -> list[Address]:
+        return self.servers.addresses(self.number("servers"))
+
+    def sentinel_addresses(self) -> list[Address]:
+        return self.sentinels.addresses(self.number("sentinels"))
+
+    def config_text(self, name: str) -> str:
+        return plain_text((self.config_directory / name).read_bytes()).decode("utf-8", "surrogateescape")
+
+    def group(self) -> str:
+        """The name under which the Sentinels know the primary."""
+        for words in map(words_of, self.config_text("sentinel.conf").splitlines()):
+            if len(words) == 6 and [word.lower() for word in words[:2]] == ["sentinel", "monitor"]:
+                return words[2]
+        raise ReleaseError("sentinel.conf lacks the line `sentinel monitor NAME PRIMARY PORT QUORUM`")
+
+    def secret(self, key: str) -> str:
+        """The value of a key of the Secret, without the line end that `echo` adds; empty if there is none."""
+        try:
+            content = (self.secret_directory / key).read_bytes()
+        except FileNotFoundError:
+            return ""
+        return content.rstrip(b"\r\n").decode("utf-8", "surrogateescape")
+
+    def tls(self) -> Tls | None:
+        if self.tls_directory is None:
+            return None
+        directory = self.tls_directory
+        return Tls(str(directory / "ca.crt"), str(directory / "tls.crt"), str(directory / "tls.key"))
+
+    def certificate(self) -> bytes:
+        """Changes when the certificate or its CA is renewed."""
+        tls = self.tls()
+        return b"" if tls is None else Path(tls.cert_file).read_bytes() + Path(tls.ca_file).read_bytes()
+
+    def access(self, password: str) -> Access:
+        return Access(self.user, password, self.tls())
+
+
+def words_of(line: str) -> list[str]:
+    """The words of a line of a configuration file; none for a comment or a malformed line."""
+    words = (
+        None if line.lstrip().startswith("#") else split_arguments(line.encode("utf-8", "surrogateescape"))
+    )
+    return [word.decode("utf-8", "surrogateescape") for word in words or []]

@@ -1,0 +1,133 @@
+"""The pod of a Sentinel. Its file is built at every start: settings from the ConfigMap, state from the last file."""
+
+from __future__ import annotations
+
+import threading
+import time
+from typing import Final
+
+from gossamer.ops.common.targets import Address
+from gossamer.ops.kubernetes.config_files import (
+    Directive,
+    listening,
+    sentinel_file,
+    sentinel_state,
+    user_directives,
+)
+from gossamer.ops.kubernetes.decisions import first_primary
+from gossamer.ops.kubernetes.peers import SentinelView
+from gossamer.ops.kubernetes.release import Release, log
+from gossamer.ops.kubernetes.supervisor import LINGER_S, TICK_S, NotYet, Pod, Supervisor, write_private
+
+SLOT_S: Final = 15  # Sentinels reset or restart one at a time, each in its own period of the clock
+
+
+class SentinelPod(Supervisor):
+    """One of the Sentinels."""
+
+    def __init__(self, release: Release, pod: Pod, stop: threading.Event) -> None:
+        super().__init__(release, pod, release.sentinels, stop)
+        self.path = pod.data_directory / "sentinel.conf"
+        self.status.has_files = self.path.exists()
+        self.begun_s = time.monotonic()
+        self.has_joined = False
+        self.pruned_s = 0.0
+
+    def prepare(self) -> list[str]:
+        group = self.release.group()
+        previous = self.path.read_text("utf-8", "surrogateescape") if self.path.exists() else ""
+        primary, state = sentinel_state(previous, group)
+        if not primary:
+            epoch, primary = self.find_primary()
+            state = [("sentinel", "config-epoch", group, epoch), ("sentinel", "current-epoch", epoch)]
+        own: list[Directive] = [
+            ("dir", str(self.pod.data_directory)),
+            *listening(self.local.port, self.release.tls()),
+            *user_directives(self.users),
+            ("sentinel", "announce-ip", self.pod.name),
+            ("sentinel", "sentinel-user", self.release.user),
+            ("sentinel", "sentinel-pass", self.password),
+            ("sentinel", "auth-user", group, self.release.user),
+            ("sentinel", "auth-pass", group, self.password),
+            *([self.qualified(word) for word in words] for words in state),
+        ]
+        template = self.release.config_text("sentinel.conf")
+        write_private(self.path, sentinel_file(template, str(self.qualified(primary)), own))
+        return ["sentinel", str(self.path)]
+
+    def qualified(self, word: str | int) -> str | int:
+        """Older files have host names without the namespace."""
+        for pods in (self.release.servers, self.release.sentinels):
+            name = ".".join([str(word), *pods.pattern.split(".")[2:]])
+            if pods.ordinal(name) >= 0:
+                return name
+        return word
+
+    def find_primary(self) -> tuple[int, str]:
+        others = [peer for peer in self.peers() if peer.port == self.local.port]
+        found = first_primary(
+            [(view.epoch, view.primary) for view in self.observer.sentinels()],
+            self.observer.servers(self.release.server_addresses()),
+            self.observer.pods(others),
+            time.monotonic() - self.begun_s,
+        )
+        if found is None:
+            raise NotYet("this volume is empty, and another Sentinel may know the primary")
+        return found
+
+    def view(self) -> SentinelView | None:
+        return self.observer.sentinel(self.local)
+
+    def check(self) -> str:
+        self.call("PING")
+        if not self.has_joined:  # later, it is needed most while the primary is down
+            view = self.view()
+            if view is None or not view.is_primary_up():
+                return "the primary is not reached yet"
+            others = sum(
+                other.reaches(self.pod.name) and view.reaches(other.address.host)
+                for other in self.observer.sentinels()
+            )
+            if others < self.release.number("sentinels") // 2:
+                return "not connected to a majority of the Sentinels yet"
+            self.has_joined = True
+        if self.is_own_slot() and time.monotonic() - self.pruned_s > SLOT_S:
+            self.pruned_s = time.monotonic()
+            self.prune()
+        return ""
+
+    def is_own_slot(self) -> bool:
+        slot, into_s = divmod(time.time(), SLOT_S)
+        count = max(self.release.number("sentinels"), 1)
+        return slot % count == self.pods.ordinal(self.pod.name) and into_s < SLOT_S / 3
+
+    def prune(self) -> None:
+        """Forget the pods that a scale-down has removed: a Sentinel that is remembered counts for the majority."""
+        view = self.view()
+        wanted = {peer.host for peer in self.peers()}
+        if view is None or not all(map(view.reaches, wanted)):
+            return
+        known = view.replicas | view.sentinels
+        if removed := [name for name, flags in known.items() if name not in wanted and "s_down" in flags]:
+            self.call("SENTINEL", "RESET", self.release.group())
+            log(f"forgot {', '.join(removed)}")
+
+    def use_password(self, password: str) -> None:
+        self.call("SENTINEL", "SET", self.release.group(), "auth-pass", password)
+        self.call("SENTINEL", "CONFIG", "SET", "sentinel-pass", password)
+
+    def use_new_certificate(self) -> None:
+        """A Sentinel has no CONFIG SET."""
+        view = self.view()
+        if self.is_own_slot() and (view is None or not view.is_failing_over()):
+            log("restarting for the renewed certificate")
+            self.child.terminate()
+            self.child.wait()
+            self.spawn()
+
+    def drain(self, end_s: float) -> None:
+        time.sleep(LINGER_S)
+        if (view := self.view()) is not None:
+            self.linger(Address(view.primary), end_s)
+        while (view := self.view()) is not None and view.is_failing_over() and time.monotonic() < end_s:
+            time.sleep(TICK_S / 2)

@@ -1,0 +1,200 @@
+"""The pod of a server: on its own, or as a node of a cluster. `group_pod.py` has the one under Sentinels."""
+
+from __future__ import annotations
+
+import threading
+import time
+from pathlib import Path
+from typing import Final
+
+from gossamer.ops.cluster.view import wait_for
+from gossamer.ops.common.client import Refused, Unreachable, info_fields, text_of
+from gossamer.ops.common.discovery import DiscoveredNode, parse_nodes
+from gossamer.ops.common.targets import Address
+from gossamer.ops.kubernetes.config_files import Directive, listening, server_file, user_directives
+from gossamer.ops.kubernetes.decisions import RUNNING, STOPPING, Peer
+from gossamer.ops.kubernetes.peers import in_parallel, with_info
+from gossamer.ops.kubernetes.release import Release, StatusLog, connect, log
+from gossamer.ops.kubernetes.supervisor import LINGER_S, TICK_S, Pod, Supervisor, write_private
+
+CLUSTER_FAILOVER_S: Final = 6.0  # nodes give up a manual failover after 5 s
+
+
+def has_data_files(directory: Path) -> bool:
+    """Whether there is a snapshot or an append-only file, under any name."""
+    return any(
+        path.is_file() and path.stat().st_size and not path.name.startswith((".", "temp-"))
+        for pattern in ("*", "*/*.manifest")
+        for path in directory.glob(pattern)
+        if path.suffix not in (".log", ".pid", ".diverged")
+    )
+
+
+class ServerPod(Supervisor):
+    """A server without peers."""
+
+    def __init__(self, release: Release, pod: Pod, stop: threading.Event) -> None:
+        super().__init__(release, pod, release.servers, stop)
+        self.status.has_files = has_data_files(pod.data_directory)
+
+    def defaults(self) -> list[Directive]:
+        """Directives that server.conf may override."""
+        return [("maxmemory", self.pod.maxmemory_bytes)]
+
+    def directives(self) -> list[Directive]:
+        """Those of the topology. Raises NotYet."""
+        return []
+
+    def prepare(self) -> list[str]:
+        own = [
+            ("dir", str(self.pod.data_directory)),
+            *listening(self.local.port, self.release.tls()),
+            *user_directives(self.users),
+            ("masteruser", self.release.user),
+            ("masterauth", self.password),
+            *self.directives(),
+        ]
+        path = self.pod.run_directory / "server.conf"
+        write_private(path, server_file(self.defaults(), self.release.config_text("server.conf"), own))
+        return ["serve", str(path)]
+
+    def me(self) -> Peer:
+        return with_info(Peer(self.pod.name), self.info("replication", "persistence", "keyspace"))
+
+    def check(self) -> str:
+        return "" if self.me().role else "loading"
+
+    def use_password(self, password: str) -> None:
+        self.call("CONFIG", "SET", "masterauth", password)
+
+    def use_new_certificate(self) -> None:
+        tls, certificate = self.release.tls(), self.release.certificate()
+        assert tls is not None
+        files = (
+            "tls-cert-file",
+            tls.cert_file,
+            "tls-key-file",
+            tls.key_file,
+            "tls-ca-cert-file",
+            tls.ca_file,
+        )
+        self.call("CONFIG", "SET", *files)
+        self.certificate = certificate
+        log("loaded the renewed certificate")
+
+    def drain(self, end_s: float) -> None:
+        """There is nobody to hand over to."""
+
+
+class ReplicatedPod(ServerPod):
+    """A server that hands over to a replica before it stops."""
+
+    def replicas(self) -> list[Address]:
+        raise NotImplementedError
+
+    def hand_over(self, successor: Address) -> None:
+        """One attempt. Raises Unreachable and Refused."""
+        raise NotImplementedError
+
+    def stop_replica(self, end_s: float) -> None:
+        raise NotImplementedError
+
+    def stop_primary(self) -> None:
+        """The server's own shutdown pauses writes until the replicas have them all."""
+
+    def drain(self, end_s: float) -> None:
+        log_problem = StatusLog()
+        begun_s = time.monotonic()
+        while time.monotonic() < end_s:
+            if self.me().role != "master":
+                self.stop_replica(end_s)
+                if self.me().role != "master":
+                    return
+                continue  # it was promoted meanwhile
+            time.sleep(max(begun_s + LINGER_S / 2 - time.monotonic(), TICK_S / 2))
+            replicas = self.replicas()
+            found = zip(replicas, in_parallel(self.observer.server, replicas), strict=True)
+            staying = {address: peer for address, peer in found if peer and peer.phase != STOPPING}
+            in_sync = [address for address, peer in staying.items() if peer.is_in_sync]
+            if not any(peer.phase == RUNNING for peer in staying.values()):
+                log("no replica stays: stopping as the primary")
+                self.stop_primary()
+                return
+            try:
+                if not in_sync:
+                    log_problem("waiting for a replica to be in sync")
+                else:
+                    self.hand_over(max(in_sync, key=lambda address: staying[address].offset))
+            except (Unreachable, Refused) as error:
+                log_problem(f"the handover failed: {error}")
+        log("no replica has taken over in time: stopping as the primary")
+
+
+class ClusterPod(ReplicatedPod):
+    """A node of a cluster. The agent gives it its role."""
+
+    has_joined = False
+
+    def directives(self) -> list[Directive]:
+        return [
+            ("cluster-enabled", "yes"),
+            ("cluster-announce-ip", self.pod.ip),
+            ("cluster-announce-hostname", self.pod.name),
+            ("cluster-announce-human-nodename", f"{self.pod.name.partition('.')[0]}_on_{self.pod.node}"),
+            *([("tls-cluster", "yes")] if self.release.tls_directory else []),
+        ]
+
+    def nodes(self) -> tuple[DiscoveredNode, list[DiscoveredNode]]:
+        known = parse_nodes(text_of(self.call("CLUSTER", "NODES")), self.local)
+        return next(node for node in known if "myself" in node.flags), known
+
+    def check(self) -> str:
+        me = self.me()
+        if not me.role:
+            return "loading"
+        if me.role == "slave" and not me.is_in_sync:
+            return "not in sync with the primary"
+        if not self.has_joined:  # later, a failure elsewhere must not take this pod out of its Service
+            if info_fields(text_of(self.call("CLUSTER", "INFO"))).get("cluster_state") != "ok":
+                return "the cluster does not serve yet"
+            is_surplus = self.pods.ordinal(self.pod.name) >= self.release.number("servers")
+            if me.role == "master" and not self.nodes()[0].slots and not is_surplus:
+                return "waiting for the agent to assign slots or a primary"
+            self.has_joined = True
+        return ""
+
+    def replicas(self) -> list[Address]:
+        me, known = self.nodes()
+        return [
+            Address(node.address.host, self.local.port, hostname=node.hostname)
+            for node in known
+            if node.primary == me.node_id and node.address.port and me.slots
+        ]
+
+    def hand_over(self, successor: Address) -> None:
+        with connect(successor, self.credentials.access()) as connection:
+            connection.call("CLUSTER", "FAILOVER")
+        if wait_for(lambda: self.me().role != "master", CLUSTER_FAILOVER_S):
+            log(f"handed over to {successor.hostname}")
+
+    def stop_primary(self) -> None:
+        """The node's own shutdown would promote a replica that is stopping too, which then takes writes alone."""
+        self.call("CLIENT", "PAUSE", int(1000 * self.pod.stop_within_s), "WRITE")
+        replicas = self.replicas()
+
+        def have_all() -> bool:
+            offset = self.me().offset
+            peers = in_parallel(self.observer.server, replicas)
+            return all(peer.offset >= offset for peer in peers if peer and peer.is_in_sync)
+
+        wait_for(have_all, CLUSTER_FAILOVER_S)
+        self.call("CONFIG", "SET", "shutdown-timeout", 0)
+
+    def stop_replica(self, end_s: float) -> None:
+        if not self.me().role:
+            return
+        time.sleep(LINGER_S)  # clients that wrote here are redirected meanwhile
+        me, known = self.nodes()
+        for node in known:
+            if node.node_id == me.primary and node.address.port:
+                self.linger(Address(node.address.host, hostname=node.hostname), end_s)

@@ -1,0 +1,71 @@
+"""A pod's HTTP endpoint, for the kubelet's probes and for its peers. It changes nothing, and shows no data.
+
+A probe costs no process and no request to the server: the main loop keeps the answers up to date.
+"""
+
+from __future__ import annotations
+
+import json
+import socket
+import socketserver
+import threading
+import time
+from dataclasses import dataclass, field
+from http.server import BaseHTTPRequestHandler
+from typing import Final
+
+from gossamer.ops.kubernetes.decisions import RUNNING, WAITING
+
+SILENT_S: Final = 15.0  # a server that has not answered for so long is not ready
+HUNG_S: Final = 300.0
+
+
+@dataclass
+class Status:
+    """What the endpoint reports."""
+
+    name: str
+    has_files: bool = False
+    phase: str = WAITING
+    unready: str = "starting"  # why the pod is not ready
+    answered_s: float = field(default_factory=time.monotonic)
+
+    def reply(self, path: str) -> tuple[int, str]:
+        silent_s = time.monotonic() - self.answered_s if self.phase == RUNNING else 0.0
+        silence = f"the server has not answered for {silent_s:.0f} s"
+        if path == "/ready":
+            reason = silence if silent_s > SILENT_S else self.unready
+            return (503, reason) if reason else (200, "ready")
+        if path == "/live":  # a server answers while it loads, and a pod may wait for its peers for any time
+            return (503, silence) if silent_s > HUNG_S else (200, "alive")
+        if path == "/status":
+            return 200, json.dumps({"name": self.name, "phase": self.phase, "has_files": self.has_files})
+        return 404, "not found"
+
+
+def serve_status(status: Status, host: str, port: int) -> None:
+    """Answer in the background until the process ends."""
+
+    class Handler(BaseHTTPRequestHandler):
+        timeout = 5
+
+        def do_GET(self) -> None:
+            code, text = status.reply(self.path)
+            body = f"{text}\n".encode("utf-8", "replace")
+            self.send_response_only(code)
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+        def log_message(self, format: str, *args: object) -> None:
+            """Probes would fill the log."""
+
+    class Server(socketserver.ThreadingTCPServer):
+        address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        allow_reuse_address = daemon_threads = True
+        request_queue_size = 64
+
+        def handle_error(self, request: object, client_address: object) -> None:
+            """A client that has gone needs no reply."""
+
+    threading.Thread(target=Server((host, port), Handler).serve_forever, daemon=True).start()

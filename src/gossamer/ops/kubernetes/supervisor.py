@@ -1,0 +1,200 @@
+"""The life of a pod with a server or a Sentinel: wait until it is safe to start, start, watch, prepare the stop.
+
+Owns the child process, the connection to it, and its users. Subclasses decide.
+"""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import threading
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word, info_fields, text_of
+from gossamer.ops.common.targets import Address
+from gossamer.ops.common.whole_file import WholeFile
+from gossamer.ops.kubernetes.credentials import Credentials, Users, apply_users
+from gossamer.ops.kubernetes.decisions import RUNNING, STOPPING
+from gossamer.ops.kubernetes.peers import Observer, addresses_of, in_parallel
+from gossamer.ops.kubernetes.release import Pods, Release, ReleaseError, StatusLog, connect, log
+from gossamer.ops.kubernetes.status import Status, serve_status
+from gossamer.resp.reply_reader import ErrorReply
+
+TICK_S: Final = 1.0
+FILES_EVERY_S: Final = 3.0
+LINGER_S: Final = 3.0  # pods that are deleted together get their signals within this time
+
+
+class NotYet(Exception):
+    """The pod must not start its child now; the text says why."""
+
+
+@dataclass(frozen=True)
+class Pod:
+    """The options of one pod."""
+
+    name: str  # its DNS name
+    ip: str
+    data_directory: Path
+    run_directory: Path
+    stop_within_s: float
+    node: str = ""
+    maxmemory_bytes: int = 0
+    role_label: str = ""
+
+
+class Supervisor:
+    """The main process of a pod."""
+
+    def __init__(self, release: Release, pod: Pod, pods: Pods, stop: threading.Event) -> None:
+        if pods.ordinal(pod.name) < 0:
+            raise ReleaseError(f"the pod's name {pod.name} does not match {pods.pattern}")
+        self.release = release
+        self.pod = pod
+        self.pods = pods
+        self.stop = stop
+        self.local = Address(pod.ip, pods.port)
+        self.credentials = Credentials(release)
+        self.observer = Observer(self.credentials)
+        self.status = Status(pod.name)
+        self.connection: Connection | None = None
+        self.users: Users = {}  # as the child has them
+        self.password = ""  # with which the child logs in to its peers
+        self.certificate = b""
+        self.files_read_s = 0.0
+        self.log_problem = StatusLog()
+        self.child: subprocess.Popen[bytes]
+
+    def prepare(self) -> list[str]:
+        """Write the configuration, and return the arguments of `gossamer`. Raises NotYet."""
+        raise NotImplementedError
+
+    def check(self) -> str:
+        """Look after the running child. Returns why the pod is not ready."""
+        raise NotImplementedError
+
+    def use_password(self, password: str) -> None:
+        raise NotImplementedError
+
+    def use_new_certificate(self) -> None:
+        raise NotImplementedError
+
+    def drain(self, end_s: float) -> None:
+        """Do what must precede the child's shutdown."""
+        raise NotImplementedError
+
+    def run(self) -> int:
+        serve_status(self.status, self.pod.ip, self.release.status_port)
+        if not self.start():
+            return 0
+        log_readiness = StatusLog()
+        while self.child.poll() is None and not self.stop.wait(TICK_S):
+            try:
+                if time.monotonic() - self.files_read_s > FILES_EVERY_S:
+                    self.follow_files()
+                self.status.unready = self.check()
+            except (Unreachable, Refused, ReleaseError) as error:
+                if not (isinstance(error, Refused) and error.code() == "BUSY"):
+                    self.status.unready = str(error)
+            log_readiness(f"not ready: {self.status.unready}" if self.status.unready else "ready")
+        if self.child.poll() is None:
+            self.status.phase = STOPPING
+            try:
+                self.drain(time.monotonic() + self.pod.stop_within_s)
+            except (Unreachable, Refused, ReleaseError) as error:
+                log(f"stopping without a handover: {error}")
+            finally:
+                self.child.terminate()
+        status = self.child.wait()
+        return 128 - status if status < 0 else status
+
+    def start(self) -> bool:
+        """False if the pod is stopped before it may start."""
+        log_reason = StatusLog()
+        while True:
+            try:
+                self.check_address()
+                if problem := self.credentials.negotiate(self.peers()):
+                    raise NotYet(problem)
+                self.spawn()
+                return True
+            except NotYet as reason:
+                self.status.unready = str(reason)
+                log_reason(f"waiting: {reason}")
+            if self.stop.wait(TICK_S):
+                return False
+
+    def spawn(self) -> None:
+        self.users, self.password = self.credentials.users(), self.credentials.outgoing
+        self.certificate = self.release.certificate()
+        self.child = subprocess.Popen([sys.executable, "-m", "gossamer", *self.prepare()])
+        self.status.answered_s = time.monotonic()
+        self.status.phase = RUNNING
+
+    def peers(self) -> list[Address]:
+        everybody = self.release.server_addresses() + self.release.sentinel_addresses()
+        return [address for address in everybody if address.host != self.pod.name]
+
+    def check_address(self) -> None:
+        """While DNS has this address cached for a deleted peer, the others would take this pod for that one."""
+        siblings = [peer for peer in self.peers() if peer.port == self.local.port]
+        for peer, found in zip(siblings, in_parallel(lambda a: addresses_of(a.host), siblings), strict=True):
+            if self.pod.ip in found:
+                raise NotYet(f"DNS still gives this pod's address for {peer.host}")
+
+    def follow_files(self) -> None:
+        """Apply changes of the Secrets and of the users. If they are not usable, the child keeps what it has."""
+        self.files_read_s = time.monotonic()
+        self.call("PING")
+        assert self.connection is not None
+        try:
+            apply_users(self.connection, self.users, self.credentials.users())
+            problem = ""
+            if self.status.unready or not self.credentials.is_current():
+                problem = self.credentials.negotiate(self.peers())
+            if self.password != self.credentials.outgoing:
+                self.use_password(self.credentials.outgoing)
+                self.password = self.credentials.outgoing
+                log("logging in to the peers with another password")
+            if self.certificate != self.release.certificate():
+                self.use_new_certificate()
+            self.log_problem(problem)
+        except (ReleaseError, Refused, OSError) as error:
+            self.log_problem(f"a change is not applied: {error}")
+
+    def call(self, *words: Word) -> Reply:
+        """A request to the child; again on a new connection, since a Sentinel may close all of them."""
+        was_connected = self.connection is not None
+        try:
+            if self.connection is None:
+                self.connection = connect(self.local, self.release.access(self.password))
+            self.connection.send(words)
+            reply = self.connection.receive()
+        except Unreachable:
+            self.connection = None
+            if was_connected:
+                return self.call(*words)
+            raise
+        self.status.answered_s = time.monotonic()
+        if isinstance(reply, ErrorReply) and words[0] != "PING":
+            raise Refused(self.local, reply)
+        return reply
+
+    def info(self, *sections: str) -> dict[str, str]:
+        return info_fields(text_of(self.call("INFO", *sections)))
+
+    def linger(self, primary: Address, end_s: float) -> None:
+        """Stay while the primary is stopping too: it needs its replicas and Sentinels until its last write."""
+        while time.monotonic() < end_s:
+            peer = self.observer.pod(primary)
+            if peer is None or peer.phase != STOPPING or peer.name == self.pod.name:
+                return
+            time.sleep(TICK_S / 2)
+
+
+def write_private(path: Path, text: str) -> None:
+    with WholeFile(path, 0o600) as file:
+        file.write(text.encode("utf-8", "surrogateescape"))

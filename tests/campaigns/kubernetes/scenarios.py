@@ -1,0 +1,321 @@
+"""What happens to a release while its client writes. Each scenario returns its figures, or raises AssertionError."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import shutil
+import tempfile
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+from campaigns.kubernetes.kube import PROJECT, SMALL, Release, export_released, pod_spec, resource, wait
+
+CRASH_LOSS = 10  # a second of writes, which asynchronous replication may lose
+SYNC_DELAY_S = 25
+TEAR = """
+import glob, os, signal
+server = int(open("/proc/1/task/1/children").read().split()[0])
+os.kill(server, signal.SIGSTOP)
+with open(max(glob.glob("/data/appendonlydir/*.incr.aof"), key=os.path.getmtime), "ab") as file:
+    file.write(b"*3\\r\\n$3\\r\\nSET\\r\\n$4\\r\\nto")
+os.kill(server, signal.SIGKILL)
+"""
+SCRAPE = """
+import base64, sys, urllib.request
+login = base64.b64encode(b"prometheus:" + sys.argv[2].encode()).decode()
+request = urllib.request.Request(f"http://{sys.argv[1]}:63790/metrics", headers={"Authorization": "Basic " + login})
+print(urllib.request.urlopen(request).read().decode())
+"""
+
+
+@dataclass
+class Setting:
+    released_image: str
+    store: str
+    store_environment: dict[str, str]
+
+
+def unplanned_loss(release: Release) -> int:
+    return (
+        0 if release.topology == "standalone" or release.values.get("durability") == "quorum" else CRASH_LOSS
+    )
+
+
+def install(release: Release, setting: Setting) -> str:
+    release.helm({})
+    release.test()
+    release.start_client()
+    figures = release.verify(time.time())
+    assert "805306368" in release.call(release.pods()[0], "CONFIG", "GET", "maxmemory")
+    if release.topology == "sentinel":
+        for _ in range(4):
+            assert "'slave'" in release.client(
+                "call", f"{release.name}-replicas", "default", release.password, "ROLE"
+            )
+    return figures
+
+
+def rolling_restart(release: Release, setting: Setting) -> str:
+    """Restarted replicas need a full sync, which starts late."""
+    begun_s = time.time()
+    for pod in release.pods():
+        slow = ("repl-diskless-sync-delay", SYNC_DELAY_S, "repl-backlog-size", 16384)
+        assert release.call(pod, "CONFIG", "SET", *slow) == "OK"
+    release.kube("rollout", "restart", "statefulset", "-l", f"app.kubernetes.io/instance={release.name}")
+    return release.verify(begun_s)
+
+
+def delete_primary(release: Release, setting: Setting) -> str:
+    begun_s = time.time()
+    release.kube("delete", "pod", release.primary())
+    return release.verify(begun_s)
+
+
+def delete_all(release: Release, setting: Setting) -> str:
+    begun_s = time.time()
+    release.kube(
+        "delete", "pod", "-l", f"app in ({release.name},{release.name}-sentinel,{release.name}-agent)"
+    )
+    return release.verify(begun_s)
+
+
+def delete_all_and_volume(release: Release, setting: Setting) -> str:
+    """With the Sentinels, or without them, as the clock has it."""
+    begun_s, primary = time.time(), release.primary()
+    volume = release.kube.get("pvc", f"data-{primary}")["metadata"]["uid"]
+    release.kube("delete", "pvc", f"data-{primary}", "--wait=false")
+    with_sentinels = f",{release.name}-sentinel" if int(begun_s) % 2 else ""
+    release.kube("delete", "pod", "-l", f"app in ({release.name}{with_sentinels})")
+    figures = release.verify(begun_s)
+    assert release.kube.get("pvc", f"data-{primary}")["metadata"]["uid"] != volume
+    return figures
+
+
+def torn_aof(release: Release, setting: Setting) -> str:
+    """The primary is killed in the middle of a write to its file."""
+    begun_s, primary = time.time(), release.primary()
+
+    def restarts() -> int:
+        return release.kube.get("pod", primary)["status"]["containerStatuses"][0]["restartCount"]
+
+    before = restarts()
+    release.kube("exec", primary, "--", "sh", "-c", '(sleep 1; python -c "$0") >/dev/null 2>&1 &', TEAR)
+    wait(lambda: restarts() > before, "the restart")
+    figures = release.verify(begun_s, unplanned_loss(release))
+    assert "truncat" in release.kube("logs", primary).lower()
+    return figures
+
+
+def scale(release: Release, setting: Setting) -> str:
+    """Up, and down again with a primary on a pod that is removed."""
+    begun_s = time.time()
+    name = "shards" if release.topology == "cluster" else "replicas"
+    usual = 3 if release.topology == "cluster" else release.copies() - 1
+    release.helm({release.topology: {name: usual + 1}})
+    release.verify(begun_s)
+    if release.topology == "sentinel":
+        target = f"sentinel://{release.name}-sentinels/mymaster"
+        options = ["--yes", "--to", release.host(release.pods()[-1]), f"--pass={release.password}"]
+        options += ["--cacert=/run/tls/ca.crt"] if release.values.get("tls") else []
+        release.kube("exec", f"{release.name}-client", "--", "gossamer", "failover", target, *options)
+    release.helm({release.topology: {name: usual}})
+    figures = release.verify(begun_s)
+    release.test()
+    return figures
+
+
+def rotate_password(release: Release, setting: Setting) -> str:
+    """As the manual says. An ACL user is added on the way, and no pod restarts."""
+    begun_s, old, new = time.time(), release.password, f'a "b\\ #{secrets.token_hex(8)}'
+
+    def pod_ids() -> set[str]:
+        return {pod["metadata"]["uid"] for pod in release.kube.get("pods")["items"] if release.owns(pod)}
+
+    before = pod_ids()
+    users = {"shop": {"rules": "~shop:* +get"}}
+    release.helm({"auth": {"password": new, "previousPassword": old, "users": users}})
+    release.test()
+    release.set_password(new)
+    release.helm({"auth": {"previousPassword": ""}})
+    for pod in release.pods():
+        wait(
+            lambda pod=pod: "WRONGPASS" in release.client("call", release.host(pod), "default", old, "PING"),
+            pod,
+        )
+    assert "NOPERM" in release.client("call", release.name, "shop", release.secret("USER_shop"), "GET", "k:1")
+    figures = release.verify(begun_s)
+    assert pod_ids() == before and release.longest_gap_s < 5, figures
+    return figures
+
+
+def replace_password(release: Release, setting: Setting) -> str:
+    """Against the manual: the old password is dropped at once, and the pods are restarted."""
+    begun_s, new = time.time(), secrets.token_hex(8)
+    release.helm({"auth": {"password": new}})
+    release.kube("rollout", "restart", "statefulset", "-l", f"app.kubernetes.io/instance={release.name}")
+    wait(lambda: release.client("call", release.name, "default", new, "PING") == "PONG", "the new password")
+    release.set_password(new)
+    return release.verify(begun_s)
+
+
+def metrics(release: Release, setting: Setting) -> str:
+    release.helm({"metrics": {"enabled": True}})
+    scrape = ["python", "-c", SCRAPE, f"{release.name}-metrics", release.secret("GOSSAMER_STAT_PASSWORD")]
+
+    def all_are_up() -> bool:
+        lines = release.kube("exec", f"{release.name}-client", "--", *scrape).splitlines()
+        ups = [
+            line.split()[-1] for line in lines if line.startswith("redis_up{") and '"sentinel"' not in line
+        ]
+        return ups == ["1"] * len(release.pods())
+
+    wait(all_are_up, "redis_up for every server")
+    release.helm({"metrics": {"enabled": False}})
+    return f"{len(release.pods())} servers are up"
+
+
+def restore(release: Release, setting: Setting) -> str:
+    """A scheduled backup, then continuous ones, and a second release in the namespace from those."""
+    kube, store = release.kube, f"{setting.store}/{release.kube.namespace}"
+    kube.apply(resource("Secret", "store", stringData=setting.store_environment))
+    release.helm({"backup": {"mode": "scheduled", "store": store, "existingSecret": "store"}})
+    job = f"backup-{secrets.token_hex(3)}"
+    kube("create", "job", job, f"--from=cronjob/{release.name}-backup")
+    wait(lambda: kube.get("job", job)["status"].get("succeeded"), "the scheduled backup")
+    release.helm({"backup": {"mode": "continuous"}})
+    listing = [
+        "exec",
+        f"deployment/{release.name}-backup",
+        "--",
+        "gossamer",
+        "backup",
+        "list",
+        store,
+        "--metrics",
+    ]
+
+    def archived_until_s() -> float:
+        lines = kube(*listing).splitlines()
+        return max(
+            (float(x.split()[-1]) for x in lines if x.startswith("gossamer_backup_archive_end")), default=0
+        )
+
+    wait(archived_until_s, "the archive")
+    until_s = time.time() + 5
+    wait(lambda: archived_until_s() > until_s + 1, "the last writes in the archive")
+    release.helm({"backup": {"mode": "none", "store": ""}})
+    values = {key: value for key, value in release.values.items() if key not in ("tls", "auth")}
+    copy = Release(kube, "copy", release.image, values)
+    copy.helm({"restore": {"from": store, "to": "latest"}, "auth": {"password": release.password}})
+    try:
+        plain = [
+            "env",
+            "PLAIN=1",
+            "python",
+            "/client/client.py",
+            "verify",
+            "copy",
+            *map(copy.host, copy.pods()),
+        ]
+        result = json.loads(kube("exec", f"{release.name}-client", "--", *plain))
+        numbers = kube("exec", f"{release.name}-client", "--", "cat", "/tmp/acknowledged").splitlines()
+        archived = {
+            int(line.split()[0]) for line in numbers[:-1] if float(line.split()[1]) < until_s
+        } - release.lost
+        missing = archived & set(result["lost"])
+        assert not missing, f"{len(missing)} archived writes are not restored"
+        assert result["lost"], "the copy has writes that were made after the archive ended"
+        return f"{len(archived)} keys restored; {two_releases(release, copy)}"
+    finally:
+        kube.run("helm", "uninstall", "copy")
+
+
+def two_releases(release: Release, other: Release) -> str:
+    """Both have the same password, and their pods are replaced together."""
+    begun_s = time.time()
+    other.start_client()
+    other.settle()
+    apps = [f"{name}{suffix}" for name in (release.name, other.name) for suffix in ("", "-sentinel")]
+    release.kube("delete", "pod", "-l", f"app in ({','.join(apps)})")
+    figures = release.verify(begun_s)
+    other.verify(begun_s)
+    release.kube("delete", "pod", f"{other.name}-client")
+    for pod in release.pods():
+        assert f"{other.name}-nodes" not in release.call(pod, "CLUSTER", "NODES") + release.call(pod, "INFO")
+    return f"two releases restarted together: {figures}"
+
+
+def upgrade(release: Release, setting: Setting) -> str:
+    """From the last release's image and manifests to today's manifests, and from those to the chart."""
+    kube = release.kube
+    with tempfile.TemporaryDirectory() as directory:
+        if release.topology == "standalone":
+            start_released_server(release, setting.released_image)
+        else:
+            export_released(Path(directory), "deploy/kubernetes")
+            apply_kustomization(release, Path(directory) / "deploy/kubernetes", setting.released_image)
+            wait(release.is_rolled_out, "the released manifests")
+            if release.topology == "sentinel":  # they have no Service for the primary
+                kube.apply(
+                    resource(
+                        "Service",
+                        "redis",
+                        spec=service_spec({"statefulset.kubernetes.io/pod-name": "redis-0"}),
+                    )
+                )
+        release.start_client()
+        wait(lambda: float(release.client("last")) < 1, "writes")
+        begun_s = time.time()
+        if release.topology == "standalone":
+            kube("delete", "pod/released", "service/redis", "secret/redis")
+            release.helm({"auth": {"password": release.password}})
+            return release.verify(begun_s)
+        shutil.copytree(PROJECT / "deploy/kubernetes", Path(directory) / "today")
+        keep_route = release.topology == "sentinel"
+        apply_kustomization(release, Path(directory) / "today", release.image, keep_route)
+        if keep_route:
+            wait(lambda: kube.get("pods", "-l", "gossamer/role=primary")["items"], "a labelled primary")
+            apply_kustomization(release, Path(directory) / "today", release.image)
+        figures = release.verify(begun_s)
+    begun_s = time.time()
+    release.helm({"auth": {"existingSecret": "redis"}}, "--take-ownership", "--force-conflicts")
+    return f"{figures}; to Helm: {release.verify(begun_s)}"
+
+
+def service_spec(selector: dict[str, str]) -> dict[str, object]:
+    return {"selector": selector, "ports": [{"name": "redis", "port": 6379}]}
+
+
+def start_released_server(release: Release, image: str) -> None:
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "4Gi"}}}
+    command = ["gossamer", "serve", "--dir", "/data", "--appendonly", "yes", "--requirepass", "released"]
+    spec = pod_spec(image, command, {"/data": {"persistentVolumeClaim": {"claimName": "data-redis-0"}}})
+    release.kube.apply(resource("PersistentVolumeClaim", "data-redis-0", spec=claim))
+    release.kube.apply(resource("Secret", "redis", stringData={"REDISCLI_AUTH": "released"}))
+    release.kube.apply(resource("Service", "redis", spec=service_spec({"app": "released"})))
+    release.kube.apply(resource("Pod", "released", labels={"app": "released"}, spec=spec))
+
+
+def apply_kustomization(release: Release, root: Path, image: str, keep_route: bool = False) -> None:
+    """`keep_route`: the client's Service stays as it is."""
+    (root / release.topology / "secret.env").write_text("REDISCLI_AUTH=released\n")
+    name, _, tag = image.rpartition(":")
+    requests = [
+        {
+            "op": "add",
+            "path": "/spec/template/spec/containers/0/resources/requests",
+            "value": SMALL["requests"],
+        }
+    ]
+    patches = [{"target": {"kind": "StatefulSet"}, "patch": json.dumps(requests)}]
+    if keep_route:
+        patches.append({"patch": json.dumps(resource("Service", "redis") | {"$patch": "delete"})})
+    overlay = {
+        "resources": [release.topology],
+        "images": [{"name": "gossamer", "newName": name, "newTag": tag}],
+        "patches": patches,
+    }
+    (root / "kustomization.yaml").write_text(json.dumps(overlay))
+    release.kube("apply", "-k", root)
