@@ -35,3 +35,18 @@ def test_a_primary_that_is_reset_no_longer_waits_for_its_former_replica() -> Non
         wait_until(lambda: cluster.call(0, "PING") != b"+PONG\r\n", 30.0, "a primary that waits")
         assert cluster.call(0, "CLUSTER", "RESET", "HARD") == b"+OK\r\n"
         assert cluster.call(0, "PING") == b"+PONG\r\n"
+
+
+def test_a_replica_does_not_copy_another_node_that_has_its_primarys_address() -> None:
+    arguments = [*NO_FAILOVER, "--repl-diskless-sync-delay", "2"]
+    with ClusterOfProcesses(["gossamer"], shards=1, replicas=1, arguments=arguments) as cluster:
+        primary = cluster.nodes[0]
+        with primary.client() as client:
+            assert client.call("SET", KEY, "1").raw == b"+OK\r\n"
+            assert client.call("WAIT", 1, 30000).raw == b":1\r\n"
+        primary.crash()
+        for file in [*primary.directory.glob("*.rdb"), primary.directory / "nodes.conf"]:
+            file.unlink()
+        primary.start()
+        wait_until(lambda: b"master_port:0\r" in cluster.call(1, "INFO"), 30.0, "the end of the link")
+        assert cluster.call(1, "DBSIZE") == b":1\r\n"

@@ -158,3 +158,13 @@ def test_a_promotion_is_told_when_redis_sentinels_can_take_it(down_after_ms: int
     assert bench.now - promoted <= told_after_ms
     if down_after_ms == 1000:
         assert bench.now - promoted > 100
+
+
+def test_a_promoted_replica_whose_name_has_moved_does_not_become_its_own_replica(bench: Bench) -> None:
+    bench.state.resolve_hostnames = True
+    bench.add_replicas(2)[0].address.hostname = b"redis-1"
+    bench.backend.names[b"redis-1"] = b"10.0.0.77"
+    bench.meet(2)
+    bench.hello(b"10.0.1.2,26379,%s,4,main,redis-1,6379,4" % OTHER)
+    assert bench.primary.address.hostname == b"redis-1"
+    assert b"redis-1" not in [each.address.hostname for each in bench.primary.replicas.values()]

@@ -78,6 +78,15 @@ def test_what_was_found_once_outlives_a_failure(server: NameServer) -> None:
     assert server.names.resolve("cache") == "10.0.0.1"
 
 
+def test_a_name_that_is_removed_loses_its_address(server: NameServer) -> None:
+    server.names.resolve("cache")
+    server.table["cache"] = None
+    server.now_s += 2
+    server.names.resolve("cache")
+    server.settle()
+    assert server.names.resolve("cache") == ""
+
+
 def test_a_name_that_was_not_there_is_found_when_it_is(server: NameServer) -> None:
     assert server.names.resolve("late") == ""
     server.table["late"] = "10.0.0.3"
@@ -93,4 +102,4 @@ def test_a_bounded_number_of_names_is_kept(server: NameServer) -> None:
 
 def test_the_system_knows_this_machine() -> None:
     assert look_up("localhost") in ("127.0.0.1", "::1")
-    assert look_up("nosuch.invalid") == ""
+    assert not look_up("nosuch.invalid")

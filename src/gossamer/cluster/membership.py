@@ -178,6 +178,8 @@ def lose_address(core: Core, node: Node) -> None:
     node.plain_port = 0
     if node.link is not None:
         core.close_link(node.link)
+    if core.state.myself.primary is node:
+        core.backend.primary_moved(b"", 0)  # or the other node's data would replace this replica's
     core.unsaved = True
 
 

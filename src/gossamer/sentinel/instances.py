@@ -101,12 +101,10 @@ class Address:
         self.port: int = port
 
     def same_as(self, other: Address) -> bool:
-        """Whether both are the same IP address and port, whatever host name was given."""
-        return self.port == other.port and self.ip.lower() == other.ip.lower()
-
-    def place(self) -> tuple[bytes, int]:
-        """IP address and port, in a form that is equal for equal addresses."""
-        return self.ip.lower(), self.port
+        """Whether both have the same port, and the same IP address or host name: a name's address can change."""
+        if self.port != other.port:
+            return False
+        return self.ip.lower() == other.ip.lower() or self.hostname.lower() == other.hostname.lower()
 
 
 class Request:

@@ -96,7 +96,8 @@ def reconnect(core: SentinelCore, instance: Instance) -> None:
     if 0 <= now - link.last_reconnect_ms < retry_ms(core, instance):
         return
     link.last_reconnect_ms = now
-    refresh_address(core, instance)
+    if not refresh_address(core, instance):
+        return
     if link.commands is None:
         open_commands(core, instance)
     if not instance.flags & SENTINEL and link.messages is None:
@@ -105,13 +106,15 @@ def reconnect(core: SentinelCore, instance: Instance) -> None:
         link.disconnected = False
 
 
-def refresh_address(core: SentinelCore, instance: Instance) -> None:
-    """Resolve a host name again: its address may have changed."""
+def refresh_address(core: SentinelCore, instance: Instance) -> bool:
+    """Resolve a host name again. False if it has no address now: its last one may be another server's."""
     address = instance.address
-    if core.state.resolve_hostnames and address.hostname != address.ip:
+    if core.state.resolve_hostnames:
         ip = core.backend.resolve(address.hostname, True)
-        if ip is not None:
-            address.ip = ip
+        if ip is None:
+            return False
+        address.ip = ip
+    return True
 
 
 def open_connection(core: SentinelCore, instance: Instance, purpose: int) -> Connection | None:

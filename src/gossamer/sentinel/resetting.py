@@ -70,8 +70,8 @@ def change_address(core: SentinelCore, primary: Instance, address: Address) -> N
     ]
     if not old.same_as(address):
         kept.append(old)
-    deposed = {each.address.place() for each in primary.replicas.values() if each.is_deposed}
-    deposed.add(old.place())
+    deposed = [each.address for each in primary.replicas.values() if each.is_deposed]
+    deposed.append(old)
     reset_primary(core, primary, False, False)
     primary.address = Address(address.hostname, address.ip, address.port)
     if not old.same_as(address):
@@ -83,7 +83,7 @@ def change_address(core: SentinelCore, primary: Instance, address: Address) -> N
             replica = add_replica(core.state, core.backend, primary, known.hostname, known.port, core.now_ms)
         except InstanceError:
             continue
-        replica.is_deposed = known.place() in deposed
+        replica.is_deposed = any([known.same_as(each) for each in deposed])
         core.event(LOG_NOTICE, b"+slave", replica)
     core.has_unsaved_changes = True
 

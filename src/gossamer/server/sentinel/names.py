@@ -6,7 +6,7 @@ is needed.
 Owns: the cache, and when the system is asked again.
 Invariants: the first request for a name waits for the answer. A later request gets the last answer at once,
 and if that is older than FRESH_S, another look-up begins. A look-up that fails does not remove an address
-that was found before. At most NAMES_MAX names are kept.
+that was found before, but the answer that there is no such name does. At most NAMES_MAX names are kept.
 """
 
 import socket
@@ -20,11 +20,13 @@ FRESH_S: Final = 1.0
 WAIT_LIMIT_S: Final = 0.1  # how long to wait for a name that was not found the last time
 
 
-def look_up(name: str) -> str:
-    """The first address that the system has for a name, or nothing."""
+def look_up(name: str) -> str | None:
+    """The first address that the system has for a name; empty if the look-up fails, None if there is no such name."""
     try:
         found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
         return str(found[0][4][0])
+    except socket.gaierror as error:
+        return None if error.errno == socket.EAI_NONAME else ""
     except (OSError, UnicodeError, ValueError):
         return ""
 
@@ -42,7 +44,7 @@ class Names:
     """Resolves names; `ask` is the look-up, which may take long."""
 
     def __init__(
-        self, ask: Callable[[str], str] = look_up, clock_s: Callable[[], float] = time.monotonic
+        self, ask: Callable[[str], str | None] = look_up, clock_s: Callable[[], float] = time.monotonic
     ) -> None:
         self.ask = ask
         self.clock_s = clock_s
@@ -74,5 +76,5 @@ class Names:
     def answer(self, name: str, entry: Name) -> None:
         """The look-up, in its thread."""
         found = self.ask(name)
-        if found:
-            entry.address = found
+        if found != "":
+            entry.address = found or ""
