@@ -106,7 +106,7 @@ format: $(STAMPS)/test-tools ## let ruff format everything and fix what it can
 docs: $(STAMPS)/test-tools ## build the manual as a searchable site in build/site
 	$(BIN)/mkdocs build --strict
 
-peers: $(STAMPS)/venv ## install the Redis and Valkey releases and the S3 server that tests compare with; needs micromamba
+peers: $(STAMPS)/venv ## install the Redis and Valkey releases, the S3 server and Helm for the tests; needs micromamba
 	@tools/install-peers
 	@$(BIN)/python tools/requirements.py peers > $(STAMPS)/requirements-peers.txt
 	@$(BIN)/python -m pip install --quiet --requirement $(STAMPS)/requirements-peers.txt

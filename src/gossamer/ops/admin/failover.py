@@ -190,8 +190,9 @@ def by_hand(
         timeout_ms = int(session.options.wait_s * 1000)
         primary.call("FAILOVER", "TO", place.host, place.port, "TIMEOUT", timeout_ms)
     except Refused as error:
-        if "unknown command" in str(error):
-            raise Stop(f"[ERR] {primary} cannot hand over: that needs Redis 6.2 or later.") from None
+        if error.is_denial():
+            reason = "that needs Redis 6.2 or later, and the right to send FAILOVER"
+            raise Stop(f"[ERR] {primary} cannot hand over: {reason} ({error})") from None
         raise
 
     def has_ended() -> bool:

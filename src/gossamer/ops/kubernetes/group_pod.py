@@ -10,9 +10,9 @@ import threading
 import time
 from typing import Final
 
-from gossamer.ops.admin.failover import ReportRequest, run_failover
+from gossamer.ops.admin.failover import FailoverRequest, run_failover
 from gossamer.ops.cluster.session import ClusterOptions, ClusterSession, Stop
-from gossamer.ops.common.client import Unreachable
+from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.targets import Address, Target
 from gossamer.ops.kubernetes.api import Api
 from gossamer.ops.kubernetes.config_files import Directive
@@ -51,9 +51,6 @@ class GroupPod(ReplicatedPod):
         if self.label is not None:
             threading.Thread(target=self.label.run, daemon=True).start()
         return super().run()
-
-    def defaults(self) -> list[Directive]:
-        return [*super().defaults(), ("safe-start-guard", "yes")]
 
     def directives(self) -> list[Directive]:
         views = self.observer.sentinels()
@@ -152,7 +149,7 @@ class GroupPod(ReplicatedPod):
             run_failover(
                 ClusterSession(ClusterOptions(yes=True, wait_s=HANDOVER_STEP_S), connect, output),
                 target,
-                ReportRequest(),
+                FailoverRequest(),
             )
         except Stop as stop:
             raise Unreachable(sentinel.address, str(stop)) from None

@@ -53,8 +53,8 @@ def with_info(peer: Peer, fields: dict[str, str]) -> Peer:
         offset=int(fields.get("slave_repl_offset") or fields.get("master_repl_offset", "0")),
         is_in_sync=is_in_sync(fields),
         is_promotable=role == "slave" and fields.get("slave_priority") != "0",
-        is_outdated=role == "master" and guard in ("outdated", "conflict"),
-        is_serving=role == "master" and guard == "serving",
+        is_outdated=role == "master" and guard == "outdated",
+        is_serving=role == "master" and guard in ("serving", "conflict"),
     )
 
 

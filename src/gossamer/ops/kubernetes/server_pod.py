@@ -89,6 +89,9 @@ class ServerPod(Supervisor):
 class ReplicatedPod(ServerPod):
     """A server that hands over to a replica before it stops."""
 
+    def defaults(self) -> list[Directive]:
+        return [*super().defaults(), ("safe-start-guard", "yes")]
+
     def replicas(self) -> list[Address]:
         raise NotImplementedError
 
