@@ -118,8 +118,13 @@ def pods(tmp_path):
 
 @pytest.mark.slow
 def test_a_group_keeps_every_write_through_a_new_password_a_handover_and_a_lost_volume(pods):
+    pods.write("secret/USER_shop", "own")
+    pods.configure(users={"shop": "~shop:* +get"})
     pods.start(*SERVERS, *SENTINELS)
     pods.wait_ready()
+    assert pods.call(SENTINELS[0], "SENTINEL", "MASTERS", user="shop", password="own")
+    with pytest.raises(Refused, match="NOPERM"):
+        pods.call(SENTINELS[0], "SENTINEL", "FAILOVER", "mymaster", user="shop", password="own")
     acknowledged, done = [], threading.Event()
 
     def write():

@@ -20,6 +20,12 @@ from gossamer.ops.kubernetes.release import Release, ReleaseError, connect, log,
 PREVIOUS: Final = "_PREVIOUS"  # the suffix of the key with a password that is still valid
 RETIRE_AFTER_S: Final = 300.0  # the kubelet updates a mounted Secret within about 90 s
 EVERYTHING: Final = ("~*", "&*", "+@all")
+# What an application's user may do on a Sentinel, which does not know the commands in its rules.
+DISCOVERY: Final = (
+    "&* +auth +hello +ping +role +subscribe +psubscribe +unsubscribe +punsubscribe +client|setname "
+    "+sentinel|get-master-addr-by-name +sentinel|master +sentinel|masters +sentinel|replicas +sentinel|slaves "
+    "+sentinel|sentinels"
+)
 THREADS: Final = 16
 
 Users = dict[str, list[str]]  # the ACL rules of each
@@ -53,7 +59,7 @@ class Credentials:
         self.seen_s.update(dict.fromkeys(listed, now_s))
         return list(dict.fromkeys([*listed, *self.seen_s]))
 
-    def users(self) -> Users:
+    def users(self, is_sentinel: bool) -> Users:
         users = {
             "default": [*login_rules(self.passwords(PASSWORD_VARIABLE)), *EVERYTHING],
             self.release.user: [*login_rules(self.own_passwords()), *EVERYTHING],
@@ -61,7 +67,7 @@ class Credentials:
         for name, rules in self.release.setting("users").items():
             if name in users:
                 raise ReleaseError(f"the user name {name} is reserved")
-            users[name] = [*login_rules(self.passwords(f"USER_{name}")), *words_of(rules)]
+            users[name] = [*login_rules(self.passwords(f"USER_{name}")), *words_of(DISCOVERY if is_sentinel else rules)]
         return users
 
     def access(self) -> Access:
@@ -119,14 +125,22 @@ def announced_name(connection: Connection, release: Release) -> str:
     return text_of(next(iter(pairs(reply).values()), b""))
 
 
-def apply_users(connection: Connection, applied: Users, wanted: Users) -> None:
-    """Change the server's users, and record each change in `applied`. Clients stay connected."""
+def apply_users(connection: Connection, applied: Users, wanted: Users) -> str:
+    """Change the server's users, and record each change in `applied`. Returns which rules were refused."""
+    problem = ""
     for name in [name for name in applied if name not in wanted]:
         connection.call("ACL", "DELUSER", name)
         del applied[name]
         log(f"removed the user {name}")
     for name, rules in wanted.items():
         if applied.get(name) != rules:
-            connection.call("ACL", "SETUSER", name, "reset", *rules)
+            try:
+                connection.call("ACL", "SETUSER", name, "reset", *rules)
+            except Refused as error:
+                if "ACL SETUSER" not in str(error):
+                    raise
+                problem = f"the user {name} is not updated: {error}"
+                continue
             applied[name] = rules
             log(f"updated the user {name}")
+    return problem

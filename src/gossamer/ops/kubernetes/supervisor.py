@@ -128,11 +128,14 @@ class Supervisor:
                 return False
 
     def spawn(self) -> None:
-        self.users, self.password = self.credentials.users(), self.credentials.outgoing
+        self.users, self.password = self.wanted_users(), self.credentials.outgoing
         self.certificate = self.release.certificate()
         self.child = subprocess.Popen([sys.executable, "-m", "gossamer", *self.prepare()])
         self.status.answered_s = time.monotonic()
         self.status.phase = RUNNING
+
+    def wanted_users(self) -> Users:
+        return self.credentials.users(self.pods is self.release.sentinels)
 
     def peers(self) -> list[Address]:
         everybody = self.release.server_addresses() + self.release.sentinel_addresses()
@@ -151,10 +154,9 @@ class Supervisor:
         self.call("PING")
         assert self.connection is not None
         try:
-            apply_users(self.connection, self.users, self.credentials.users())
-            problem = ""
+            problem = apply_users(self.connection, self.users, self.wanted_users())
             if self.status.unready or not self.credentials.is_current():
-                problem = self.credentials.negotiate(self.peers())
+                problem = self.credentials.negotiate(self.peers()) or problem
             if self.password != self.credentials.outgoing:
                 self.use_password(self.credentials.outgoing)
                 self.password = self.credentials.outgoing
