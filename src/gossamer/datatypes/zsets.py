@@ -408,7 +408,7 @@ class ZSet(Value):
             taken += 1
 
     def drop(self, start: i64, count: i64) -> None:
-        """take() for a caller that does not ask what was there."""
+        """pop_range() for a caller that does not ask what was there."""
         if self.table is None:
             self.pairs = listpack.delete_at(self.pairs, listpack.seek(self.pairs, 2 * start), 2 * count)
         else:

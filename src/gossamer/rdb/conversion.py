@@ -79,7 +79,7 @@ class Converter(RawValueHandler):
         self.keys: i64 = 0
         self.rewritten: i64 = 0
 
-    def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
+    def handle_value(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
         value_type = attributes.value_type
         if value_type == TYPE_MODULE_2 and not self.keeps_modules:
             skip_module(source)

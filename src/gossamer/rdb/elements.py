@@ -106,7 +106,7 @@ class ElementReader(RawValueHandler):
         self.keys: KeyFilter | None = keys
         self.is_valkey_file: bool = False
 
-    def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
+    def handle_value(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
         keys = self.keys
         value_type = attributes.value_type
         if keys is not None and not keys.accepts(key, attributes):

@@ -59,7 +59,7 @@ class Gatherer:
     def add(self, piece: bytes) -> None:
         self.pieces.append(piece)
 
-    def take(self) -> bytes:
+    def pop_bytes(self) -> bytes:
         """All that was added since the last call."""
         value = b"".join(self.pieces)
         self.pieces = []
@@ -76,14 +76,14 @@ class _Collector(RawValueHandler):
         self.is_valkey: bool = False
         self.entries: list[Entry] = []
 
-    def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
+    def handle_value(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
         start: i64 = source.offset()
         source.begin_copy(self.add_piece)
         skip_value(source, attributes.value_type, self.is_valkey)
         value = source.end_copy()
         if i64(len(value)) < source.offset() - start:
             self.gatherer.add(value)
-            value = self.gatherer.take()
+            value = self.gatherer.pop_bytes()
         self.entries.append(Entry(key, value, attributes))
 
 

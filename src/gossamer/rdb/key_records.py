@@ -93,18 +93,18 @@ class KeyRecords(RawValueHandler):
         self.fingerprint: Fingerprint = Fingerprint()
         self.elements: ElementReader = ElementReader(self.fingerprint)
 
-    def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
+    def handle_value(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
         self.measurer.is_valkey_file = self.is_valkey_file
         self.elements.is_valkey_file = self.is_valkey_file
         self.fingerprint.sum = 0
         if self.with_content:
             pieces: list[bytes] = []
             source.begin_copy(pieces.append)
-            self.measurer.take(source, key, attributes)
+            self.measurer.handle_value(source, key, attributes)
             pieces.append(source.end_copy())
-            self.elements.take(Input(b"".join(pieces)), key, attributes)
+            self.elements.handle_value(Input(b"".join(pieces)), key, attributes)
         else:
-            self.measurer.take(source, key, attributes)
+            self.measurer.handle_value(source, key, attributes)
         part = (i64(hash(key)) & _MASK) % self.parts
         writer = self.writers[part]
         stats = self.measurer.stats

@@ -183,7 +183,7 @@ class Measurer(RawValueHandler):
         self.stats: KeyStats = KeyStats()
         self.scan: PackedScan = PackedScan()
 
-    def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
+    def handle_value(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
         keys = self.keys
         value_type = attributes.value_type
         if keys is not None and not keys.accepts(key, attributes):

@@ -124,7 +124,7 @@ class Visitor:
 class RawValueHandler:
     """Takes the values in place of the decoder, for code that needs less, or only their bytes."""
 
-    def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
+    def handle_value(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
         """The value begins at the source's position: leave the source behind it.
 
         `attributes` is used again for the next key; its `size_bytes` is not known yet.
@@ -200,7 +200,9 @@ class Reader:
             attributes.value_type = code
             key = source.string()
             if raw_handler is not None:
-                raw_handler.take(self._without_template() if is_templated(code) else source, key, attributes)
+                raw_handler.handle_value(
+                    self._without_template() if is_templated(code) else source, key, attributes
+                )
             elif code == TYPE_MODULE_2:
                 module_type, data = copy_module(source)
                 attributes.size_bytes = source.offset() - attributes.offset

@@ -315,7 +315,7 @@ def takes_early(original: Original) -> Original:
         known: bool = original(jobs, client, word)
         for job in jobs.active():
             if job.client is client and job.state == WAITING_FOR_PAUSED:
-                jobs.take_over(job)
+                jobs.claim_slots(job)
         return known
 
     return on_source_word

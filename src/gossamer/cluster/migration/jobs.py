@@ -328,7 +328,7 @@ class SlotJobs:
             self.engine.backends.replication.ask_for_acknowledgements()
             self.try_request(job)
         elif word == b"failover-granted" and job.state == REQUESTED and not job.hands_over:
-            self.take_over(job)
+            self.claim_slots(job)
         elif word != b"capa":
             self.fail(job, b"Unexpected state machine transition")
         return True
@@ -366,7 +366,7 @@ class SlotJobs:
         client.push_writer(True).raw(writer.out.getvalue())
         client.mark_pending()
 
-    def take_over(self, job: MigrationJob) -> None:
+    def claim_slots(self, job: MigrationJob) -> None:
         """Every write is here and the source holds new ones: take the slots."""
         core = self.core
         if core.now_ms >= job.take_by_ms:

@@ -171,7 +171,7 @@ class EngineLuaHost(LuaHost):
 
     def source(self, text: bytes, name: bytes, is_main: bool) -> object:
         try:
-            problem = self.scripts.judge().problem(text, name)
+            problem = self.scripts.syntax_checker().problem(text, name)
             if problem is not None:
                 return False, problem
             spelled = respelled(text, is_main)
@@ -275,7 +275,7 @@ class Scripts:
             self.made = world
         return world
 
-    def judge(self) -> SyntaxChecker:
+    def syntax_checker(self) -> SyntaxChecker:
         """The checker that tells whether a text is valid Lua 5.1, for scripts and functions."""
         judge = self.parser
         if judge is None:

@@ -52,7 +52,7 @@ def memory_needed(entry: Entry) -> int:
     attributes.value_type = entry.value_type
     measurer = Measurer(KeyStatsVisitor(), False, False)
     measurer.is_valkey_file = entry.value_type == TYPE_HASH_2
-    measurer.take(Input(entry.value), entry.key, attributes)
+    measurer.handle_value(Input(entry.value), entry.key, attributes)
     if entry.value_type == TYPE_BITMAP and not is_long_bitmap(entry):
         return 2 * int(measurer.stats.elements) + KEY_OVERHEAD_BYTES  # as a string
     return int(measurer.stats.memory_bytes) + len(entry.value) + KEY_OVERHEAD_BYTES

@@ -51,7 +51,7 @@ def visit(entry: Entry, visitor: ElementVisitor) -> None:
     reader = ElementReader(visitor)
     reader.is_valkey_file = entry.value_type == TYPE_HASH_2
     try:
-        reader.take(Input(entry.value), entry.key, attributes)
+        reader.handle_value(Input(entry.value), entry.key, attributes)
     except CorruptError as error:
         raise DataError(f"cannot decode key {key_text(entry.key)}: {error.reason}") from None
 

@@ -45,7 +45,7 @@ class SingleCopy(Gatherer):
     def add(self, piece: bytes) -> None:
         self.buffer.write(piece)
 
-    def take(self) -> bytes:
+    def pop_bytes(self) -> bytes:
         buffer, self.buffer = self.buffer, BytesIO()
         return buffer.getvalue()
 

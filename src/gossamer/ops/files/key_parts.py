@@ -38,10 +38,10 @@ class Chosen(RawValueHandler):
         self.keys = selection.key_filter()
         self.is_valkey_file = False
 
-    def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
+    def handle_value(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
         self.records.is_valkey_file = self.is_valkey_file
         if self.keys is None or self.keys.accepts(key, attributes):
-            self.records.take(source, key, attributes)
+            self.records.handle_value(source, key, attributes)
         else:
             skip_value(source, attributes.value_type, self.is_valkey_file)
 

@@ -105,9 +105,9 @@ class OneDatabase(RawValueHandler):
         self.head = head
         self.db_index = db_index
 
-    def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
+    def handle_value(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
         if attributes.db_index == self.db_index:
-            self.raw_handler.take(source, key, attributes)
+            self.raw_handler.handle_value(source, key, attributes)
         else:
             skip_value(source, attributes.value_type, self.head.is_valkey)
 

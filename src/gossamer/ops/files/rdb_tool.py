@@ -113,7 +113,7 @@ class KeysOnlyHandler(RawValueHandler):
         self.keys = selection.key_filter()
         self.is_valkey_file = False
 
-    def take(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
+    def handle_value(self, source: Input, key: bytes, attributes: KeyAttributes) -> None:
         if self.keys is None or self.keys.accepts(key, attributes):
             self.text.begin(key, 0, attributes)
         skip_value(source, attributes.value_type, self.is_valkey_file)

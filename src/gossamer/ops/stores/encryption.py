@@ -101,9 +101,9 @@ class SealedWriter:
 
     def write(self, data: bytes) -> None:
         self.plain_bytes += len(data)
-        self.take_packed(self.packer.compress(data))
+        self.write_compressed(self.packer.compress(data))
 
-    def take_packed(self, data: bytes) -> None:
+    def write_compressed(self, data: bytes) -> None:
         if self.aead is None:
             if data:
                 self.store(data)
@@ -120,7 +120,7 @@ class SealedWriter:
 
     def finish(self) -> None:
         """Store the rest, and give the file its name."""
-        self.take_packed(self.packer.flush())
+        self.write_compressed(self.packer.flush())
         if self.aead is not None:
             self.store_piece(bytes(self.piece), True)
         self.upload.finish()
