@@ -21,6 +21,7 @@ nav:
       - Configuration: configuration.md
       - Persistence: persistence.md
       - Replication: replication.md
+      - Durability: durability.md
       - Sentinel: sentinel.md
       - Cluster: cluster.md
       - Access control: acl.md
@@ -60,6 +61,7 @@ nav:
       - Compiled code: design/conventions.md
       - Persistence: design/persistence.md
       - Replication: design/replication.md
+      - Quorum durability: design/quorum.md
       - Sentinel: design/sentinel.md
       - Cluster: design/cluster.md
       - Join agent: design/joining.md

@@ -43,6 +43,7 @@ OURS = {
     "rdb-load-allow-loss",
     "builtin-modules",
     "search-split-lines",
+    "durability",
     "safe-start-delay",
     "safe-start-guard",
     "safe-start-replicas",

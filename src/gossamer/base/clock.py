@@ -25,6 +25,10 @@ class Clock:
         """now_us(), after a look whether the wall clock was set: once a turn, and before a time that is to be kept."""
         return self.now_us()
 
+    def monotonic_us(self) -> i64:
+        """For leases: no setting of the wall clock affects it, however small. Its origin is arbitrary."""
+        return self.now_us()
+
     def unix_us(self) -> i64:
         """What the wall clock says."""
         return self.now_us() + self.steps_us

@@ -272,6 +272,7 @@ DIRECTIVES: Final[tuple[Directive, ...]] = (
     integer("repl-backlog-ttl", 3600, 0, LONG_MAX),
     also(integer("replica-priority", 100, 0, INT_MAX), "slave-priority"),
     yes_no("replica-announced", True),
+    choice("durability", 0, numbered("async quorum")),
     yes_no("safe-start-guard", False),
     integer("safe-start-delay", 3, 0, INT_MAX),
     integer("safe-start-replicas", 0, 0, INT_MAX),

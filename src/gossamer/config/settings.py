@@ -83,6 +83,7 @@ class Settings:
         self.extended_redis_compatibility: bool = False
         self.import_mode: bool = False
         self.hide_user_data_from_log: bool = False
+        self.durability: bytes = b""
         self.hz: int = 0
         self.latency_monitor_threshold: int = 0
         self.latency_tracking: bool = False

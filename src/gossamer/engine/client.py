@@ -34,6 +34,7 @@ CLIENT_LARGE_REQUEST: Final = 1 << 8  # what has arrived may hold a request for 
 
 CLIENT_CAPA_REDIRECT: Final = 1 << 16  # CLIENT CAPA redirect: it follows -REDIRECT
 CLIENT_ASKING: Final = 1 << 9  # ASKING counts for its next command
+GATE_NO_DATA: Final = 1 << 17  # durability quorum: it has not accessed data yet, so its replies need not wait
 
 REPLY_ON: Final = 0
 REPLY_OFF: Final = 1
@@ -50,6 +51,13 @@ class ClientTransport:
 
     def flush(self) -> None:
         """Send what the client's reply buffer holds."""
+
+    def send_released(self, pieces: list[bytes]) -> None:
+        """Send output that was held until its commit."""
+
+    def gathered_bytes(self) -> i64:
+        """Reply bytes that left the writer and wait for the next flush."""
+        return 0
 
     def resume(self) -> None:
         """The client waits no longer: run the requests that have arrived meanwhile."""
@@ -199,6 +207,8 @@ class Client(Session):
         self.last_write: i64 = 0  # what was fed to the append only file ended here then
         self.is_replica: bool = False  # it has asked for the stream of writes
         self.last_offset: i64 = 0  # and here in the stream for replicas
+        self.uncommitted_bytes: i64 = 0  # of its output, in reply_hold.py
+        self.quorum_member: bytes = b""  # whose control connection it is
         self.is_import_source: bool = False
         self.read_events: i64 = 0
         self.monitor: bool = False

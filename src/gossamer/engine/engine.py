@@ -33,6 +33,7 @@ from gossamer.engine.client import (
     CLIENT_MULTI,
     CLIENT_NO_TOUCH,
     CLIENT_REPLY_SUPPRESSED,
+    GATE_NO_DATA,
     REPLY_SKIP,
     REPLY_SKIPPING,
     Client,
@@ -66,6 +67,7 @@ from gossamer.engine.observation.command_log import wire_bytes
 from gossamer.engine.observation.key_sizes import KeySizes
 from gossamer.engine.observation.logs import Logs
 from gossamer.engine.observation.statistics import Statistics
+from gossamer.engine.reply_hold import ReplyHold
 from gossamer.engine.scripts.functions import Functions
 from gossamer.engine.scripts.scripting import Scripts
 from gossamer.engine.server_flags import (
@@ -132,6 +134,7 @@ class Engine:
         self.pubsub: PubSub = PubSub()
         self.watches: Watches = Watches(self.keyspace)
         self.effects: Effects = Effects(limits)
+        self.reply_hold: ReplyHold = ReplyHold(self.loop_state, self.backends, self.effects)
         self.tracking: Tracking = Tracking(self.clients, self.loop_state, self.commands, self.config.settings)
         self.client_memory: ClientMemory = ClientMemory(
             self.clients, self.loop_state, self.backends, self.statistics
@@ -175,6 +178,7 @@ class Engine:
             self.acl,
             self.functions,
             self.pausing,
+            self.reply_hold,
         )
 
     def use_config(self, config: Config) -> None:
@@ -196,6 +200,8 @@ class Engine:
         client = Caller(self, self.next_client_id)
         self.next_client_id += 1
         act_as_default(self.acl, client)
+        if self.reply_hold.is_on:
+            client.flags |= GATE_NO_DATA
         self.clients[client.client_id] = client
         return client
 
@@ -244,7 +250,7 @@ class Engine:
         if state.importing:
             state.hides_expired = True
         state.importing = self.config.settings.import_mode and not self.is_replica
-        state.expires_now = not (self.is_replica or state.importing)
+        state.expires_now = not (self.is_replica or state.importing or self.reply_hold.suspends_expiry)
         self.server_flags.set(SERVER_IMPORTING, state.importing)
 
     # -- an iteration: begin_iteration(), any number of requests, end_iteration() ------------------------------

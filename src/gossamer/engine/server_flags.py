@@ -23,6 +23,7 @@ SERVER_GUARDED: Final = 1 << 16  # safe-start-guard: replicas may have more than
 SERVER_NO_TOUCH: Final = 1 << 17
 SERVER_SLOT_STATS: Final = 1 << 18  # cluster-slot-stats-enabled: requests are counted by slot
 GATE_OUTDATED: Final = 1 << 24  # with SERVER_GUARDED: a replica does have more, so PING fails too
+GATE_NO_QUORUM: Final = 1 << 28  # durability quorum: data commands wait or are refused
 
 AGAINST_WRITES: Final = SERVER_DISK_ERROR | SERVER_GUARDED | SERVER_TOO_FEW_REPLICAS | SERVER_READ_ONLY
 AGAINST_REQUESTS: Final = AGAINST_WRITES | SERVER_STALE | SERVER_ASYNC_LOADING | SERVER_LOADING | SERVER_BUSY

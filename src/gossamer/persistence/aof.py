@@ -98,6 +98,10 @@ class AppendOnlyFile(WriteFeed):
         self.timestamp_s: i64 = 0  # told last
         self.annotate_history: Callable[[bool], bytes] | None = None  # its argument: the file has none yet
         self.lacks_history: bool = True
+        # With `durability quorum`: given the buffer's size and whether the file has none yet (aof_batches.py)
+        self.batch_header: Callable[[i64, bool], bytes] | None = None
+        self.has_batch_header: bool = False
+        self.header: bytes = b""  # is written before the buffer
         # The file
         self.file: OutputFile | None = None
         self.written_bytes: i64 = 0  # how long the file is
@@ -124,6 +128,9 @@ class AppendOnlyFile(WriteFeed):
         self.with_timestamps = config.settings.aof_timestamp_enabled
         self.with_checksums = config.settings.aof_checksum_enabled
         self.skips_syncs = config.settings.no_appendfsync_on_rewrite
+        if self.batch_header is not None:  # a quorum member confirms only what is on its disk
+            self.policy = ALWAYS
+            self.skips_syncs = False
 
     # -- the file -----------------------------------------------------------------------------------------
 
@@ -142,6 +149,7 @@ class AppendOnlyFile(WriteFeed):
         self.database = -1
         self.timestamp_s = 0
         self.lacks_history = True
+        self.has_batch_header = False
         self.rest = b""
 
     def detach(self) -> None:
@@ -276,7 +284,11 @@ class AppendOnlyFile(WriteFeed):
         if annotate is not None:
             self.out.write(annotate(self.lacks_history))
             self.lacks_history = False
-        if len(self.out) == 0 and not self.rest:
+        make_header = self.batch_header
+        if make_header is not None and not self.rest:
+            self.header = make_header(i64(len(self.out)), not self.has_batch_header)
+            self.has_batch_header = self.has_batch_header or len(self.header) > 0
+        if len(self.out) == 0 and not self.rest and not self.header:
             if self.synced_bytes < self.written_bytes:
                 self.sync_by_policy(file)
             return
@@ -309,6 +321,9 @@ class AppendOnlyFile(WriteFeed):
         sums = self.sums
         if not data:
             data = self.out.getvalue()
+            if self.header:
+                data = self.header + data
+                self.header = b""
             sums = sums.copy()
             sums.add(data)
             if self.with_checksums:

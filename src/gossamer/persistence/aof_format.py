@@ -8,6 +8,7 @@ A file is a row of items: commands, as a client sends them, and annotations, lin
                                                  the bytes since the end of the last such line (or the beginning)
     #HISTORY:0 8c1f...e2 5120 empty\\r\\n            with safe-start-guard: the replication history of the data so far
     #OFFSET:5347\\r\\n                               and its offset in that history (replication/history.py)
+    #QUORUM:61 5347 0 8c1f...e2\\r\\n               with durability quorum: the next 61 bytes count only as a whole
 
 Other annotations are passed over, as Redis does; so does Redis with the checksum lines.
 
@@ -63,6 +64,7 @@ _CHECKSUM_SHAPE: Final = b"#CRC64:hhhhhhhhhhhhhhhh:hhhhhhhhhhhhhhhh\r\n"
 DAMAGED_MAX_BYTES: Final = 8  # so many bytes may differ from the shape in what was a checksum line once
 HISTORY_MARK: Final = b"#HISTORY:"
 OFFSET_MARK: Final = b"#OFFSET:"
+BATCH_MARK: Final = b"#QUORUM:"
 _TIMESTAMP_MARK: Final = b"#TS:"
 _INCOMPLETE: Final = -1
 _DIGITS_MAX: Final = 18
@@ -319,6 +321,10 @@ class AofScanner:
             raise self._fail("Checksum line is damaged", start)
         else:
             self.annotation = line
+            if line.startswith(BATCH_MARK) and 0 <= self.total_bytes < self.end_offset + batch_bytes(line):
+                self.end_offset = self.offset
+                self._give_up_item()  # a torn batch
+                return NEED_MORE
         self.position = end + 1
         if self.unit_start < 0:
             self.complete_end = self.end_offset
@@ -388,9 +394,12 @@ class AofScanner:
         """An argument, CR LF included, goes up to there. Where it cannot, what is left is only looked at."""
         self.needed = end
         if 0 <= self.total_bytes <= end - 2:
-            self.hopeless = True
-            self._sum_item_begin()
-            self._look_behind(b"")
+            self._give_up_item()
+
+    def _give_up_item(self) -> None:
+        self.hopeless = True
+        self._sum_item_begin()
+        self._look_behind(b"")
 
     def _look_behind(self, data: bytes) -> None:
         """Look for checksum lines in what cannot be read, and keep no more of it than may begin one."""
@@ -425,6 +434,12 @@ class AofScanner:
         self.position -= keep
         self.waiting = []
         self.waiting_bytes = 0
+
+
+def batch_bytes(line: bytes) -> i64:
+    """The length that a #QUORUM line gives to its batch; 0 if it gives none."""
+    digits = line[len(BATCH_MARK) :].partition(b" ")[0]
+    return i64(int(digits)) if digits.isdigit() and len(digits) <= _DIGITS_MAX else i64(0)
 
 
 def is_timestamp(line: bytes) -> bool:

@@ -23,6 +23,7 @@ from gossamer.config.config import Config
 from gossamer.engine.client import Client
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import SnapshotBackend, WriteFeed
+from gossamer.persistence.aof_batches import LoadedBatches
 from gossamer.persistence.aof_format import (
     COMMAND,
     HISTORY_MARK,
@@ -220,6 +221,7 @@ class AofLoading:
         self.history: bytes = b""  # of the last such annotations
         self.history_offset: bytes = b""
         self.commands_after_history: i64 = 0
+        self.batches: LoadedBatches = LoadedBatches()
         # The file under way
         self.index: i64 = -1
         self.input: InputFile | None = None
@@ -376,6 +378,7 @@ class AofLoading:
         self.engine.loop_state.running = self.client.client
         self.file_since_us = self.engine.clock.now_us()
         self.scanner = AofScanner(0, self.sizes[self.index])
+        self.batches.begin_file()
         if not begins_snapshot(head):
             self.scanner.feed(head)
             return
@@ -428,10 +431,13 @@ class AofLoading:
             if kind == COMMAND:
                 client.run_command(scanner.argv, scanner.unit_start >= 0, scanner.offset)
                 self.commands_after_history += 1
+                if scanner.end_offset > self.batches.batch_end:
+                    self.batches.void()
                 if limits.key_load_delay_us != 0:
                     self.engine.state.delay(limits.key_load_delay_us)
             elif kind == OTHER_ANNOTATION:
                 self.record_history(scanner.annotation)
+                self.batches.read_annotation(scanner.annotation, scanner.end_offset)
             elif kind == NEED_MORE:
                 data = file.read(READ_BYTES)
                 if not data:
@@ -458,6 +464,8 @@ class AofLoading:
     def end_file(self, file: AofFile, was_truncated: bool) -> None:
         """Go on to the next file."""
         size = self.sizes[self.index]
+        if was_truncated and self.scanner.complete_end < self.batches.batch_end:
+            self.batches.void()  # damage was cut out of the middle of a batch
         is_last = self.index == i64(len(self.files)) - 1
         if was_truncated:
             size = self.scanner.complete_end

@@ -455,6 +455,8 @@ class Rewrites:
             if not self.aof.sync_all():
                 raise OSError(5, "the increment cannot be written")
             disk.rename(self.temporary_increment(), self.path(listed.add_increment(self.prefix)))
+        elif self.aof.batch_header is not None:
+            self.aof.flush()  # the position must be in the new increment before the old ones go
         listed.retire_increments()
         if self.state == OFF:
             for last in listed.increments:

@@ -86,6 +86,7 @@ class Persistence:
         self.start_deadline_us: i64 = 0  # until when the start waits for that rewrite
         self.replacing = False  # a replica's data set is: nothing may be written of it
         self.loaded_aux: dict[bytes, bytes] = {}  # of the snapshot that was loaded at the start
+        self.loaded_position: dict[bytes, bytes] = {}  # of a quorum member's AOF (aof_batches.py)
         self.starts_as_replica: bool = config.primary() is not None  # then its primary says what has expired
         self.transfer_runs = False  # a child makes a snapshot for replicas
         self.fail: Callable[[str], None] = self.raise_failure
@@ -218,6 +219,7 @@ class Persistence:
             return -1
         self.snapshots.record_loaded(loading.report)
         self.loaded_aux = loading.history_aux()
+        self.loaded_position = loading.batches.fields()
         self.begin_appending(loading.current_bytes, loading)
         if self.rewrites_at_start and self.rewrites.is_due() and self.rewrites.start():
             now_us: i64 = self.engine.clock.now_us()
@@ -356,6 +358,7 @@ class Persistence:
         finally:
             server_flags.set(SERVER_LOADING, was_loading)
         self.snapshots.record_loaded(loading.report)
+        self.loaded_position = loading.batches.fields()
         self.log.notice("Append Only File loaded by DEBUG LOADAOF")
         return None
 

@@ -14,7 +14,9 @@ from gossamer.engine.engine import Caller
 from gossamer.engine.interfaces import NO_REPLICATION
 from gossamer.replication.failover import NOTHING
 from gossamer.replication.history import COPY_OPTION
-from gossamer.replication.primary_link import CONNECTED, NO_PRIMARY, STATE_NAMES
+from gossamer.replication.primary_link import CONNECTED, STATE_NAMES
+from gossamer.replication.quorum.commands import quorum_command
+from gossamer.replication.quorum.service import QuorumService
 from gossamer.replication.replica import ONLINE, STOPS_AT_ERRORS, WITHOUT_DATA, WITHOUT_FUNCTIONS
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.role import Role
@@ -98,7 +100,7 @@ def replicaof(client: Caller, argv: list[bytes]) -> None:
         raise CommandError(b"ERR Invalid master port")
     host = argv[1]
     port: i64 = to_int64(argv[2])
-    if link.state != NO_PRIMARY and link.host.lower() == host.lower() and link.port == port:
+    if link.has_primary() and link.host.lower() == host.lower() and link.port == port:
         link.log.notice(
             "REPLICAOF would result into synchronization with the master we are already connected with."
         )
@@ -143,6 +145,10 @@ def replconf(client: Caller, argv: list[bytes]) -> None:
     """REPLCONF option value [option value ...]"""
     replicas = replicas_of(client)
     n: i64 = len(argv)
+    quorum = replicas.quorum
+    if n > 2 and argv[1].lower() == b"quorum" and isinstance(quorum, QuorumService):
+        quorum_command(quorum, client, argv)
+        return
     if n % 2 == 0:
         raise CommandError(SYNTAX)
     for i in range(1, n, 2):
@@ -194,6 +200,8 @@ def configure(replicas: Replicas, client: Caller, name: bytes, value: bytes) -> 
             replica.knows_psync2 = True
         elif value.lower() == STOPS_AT_ERRORS:
             replica.stops_at_errors = True
+    elif name == b"quorum-log":
+        replicas.replica_of(client).quorum_log = value
     elif name == b"rdb-only":
         if not is_int64(value):
             raise CommandError(NOT_INTEGER)
@@ -232,7 +240,7 @@ def role(client: Caller, argv: list[bytes]) -> None:
     backend = client.engine.backends.replication
     own = client.engine.backends.role
     link = own.link if isinstance(own, Role) else None
-    if link is not None and link.state != NO_PRIMARY:
+    if link is not None and link.has_primary():
         reply.array(5)
         reply.bulk(b"slave")
         reply.bulk(link.host)

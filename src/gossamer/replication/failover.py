@@ -68,6 +68,8 @@ class Failover:
                 raise CommandError(b"ERR FAILOVER target HOST and PORT is not a replica.")
             if not target.is_online():
                 raise CommandError(b"ERR FAILOVER target replica is not online.")
+            if replicas.quorum.has_group() and not target.quorum_log:
+                raise CommandError(b"ERR FAILOVER target replica does not have durability quorum.")
         self.host = host
         self.port = port
         self.forced = forced
@@ -119,6 +121,8 @@ class Failover:
         offset: i64 = replicas.offset()
         for replica in replicas.attached():
             if not replica.is_online() or replica.acknowledged != offset:
+                continue
+            if replicas.quorum.has_group() and not replica.quorum_log:
                 continue
             if self.host and (replica.port != self.port or replica.host() != self.host):
                 continue

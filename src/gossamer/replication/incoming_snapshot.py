@@ -197,7 +197,7 @@ class IncomingSnapshot(LinkBackend):
     def begin_snapshot(self, size: i64) -> None:
         mode = self.config.settings.repl_diskless_load
         is_empty: bool = self.engine.keyspace.size() == 0 and not self.engine.functions.codes
-        if self.link.guard.needs_snapshot_check():
+        if self.link.is_guarded() and self.link.guard.needs_snapshot_check():
             mode = b"disabled"
         elif (
             self.link.guard.is_on() and not is_empty and mode not in (b"disabled", b"on-empty-db", b"swapdb")
@@ -261,7 +261,9 @@ class IncomingSnapshot(LinkBackend):
             if not check.step(self.persistence.step_bytes()):
                 return 0
             link = self.link
-            if link.guard.refuses_snapshot(check.target.keys, link.coming_id, link.coming_offset):
+            if link.is_guarded() and link.guard.refuses_snapshot(
+                check.target.keys, link.coming_id, link.coming_offset
+            ):
                 link.health.back_off(self.engine.loop_state.now_us)
                 self.close_file()
                 link.snapshot_loaded(False, 0)
@@ -420,6 +422,7 @@ class IncomingSnapshot(LinkBackend):
         engine.state.dirty = 0
         self.end_loading("")
         self.inherit_moves(report.aux)
+        self.link.replicas.quorum.on_snapshot_loaded(report.aux)
         engine.state.primary_compat = primary_compat_of(report.aux)
         stands = position_of(report.aux, len(engine.keyspace.databases))
         self.link.snapshot_loaded(True, stands.database)
@@ -448,7 +451,9 @@ class IncomingSnapshot(LinkBackend):
             self.log.notice(problem)
             if self.replaced:
                 self.empty()
-                self.link.health.record_sync_error(self.link.health.sync_error or problem)
+                # Else the rewrite that follows would replace the acknowledged writes in the AOF by nothing.
+                if not self.link.replicas.quorum.restore_data():
+                    self.link.health.record_sync_error(self.link.health.sync_error or problem)
         self.engine.server_flags.set(SERVER_LOADING | SERVER_ASYNC_LOADING, False)
         self.replaced = False
         self.persistence.replacing = False

@@ -8,6 +8,7 @@ is never inside one, nor behind a write that failed; a stream that ends leaves n
 the next one goes on.
 """
 
+from collections.abc import Callable
 from typing import Final, final
 
 from mypy_extensions import i64
@@ -55,6 +56,7 @@ class IncomingStream:
         self.applied: i64 = 0  # so many of fed_bytes are run, transactions only as a whole
         self.durable_pairs: list[tuple[i64, i64]] = []  # bytes fed to the AOF, and the offset that they mean
         self.durable_offset: i64 = -1
+        self.on_marker: Callable[[bytes], None] | None = None  # see Stream.feed_marker()
         self.next_disk_warning_us: i64 = 0
 
     def start_over(self, database: i64, offset: i64) -> None:
@@ -145,6 +147,8 @@ class IncomingStream:
                     return  # the command ended this link
                 if client.queued is None:
                     self.applied = self.fed_bytes - parser.buffered_bytes()
+                    if len(argv) == 2 and argv[0] == b"PING" and self.on_marker is not None:
+                        self.on_marker(argv[1])
         finally:
             state.hides_expired = hid
         self.forward()

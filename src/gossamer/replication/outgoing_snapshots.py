@@ -259,7 +259,7 @@ class OutgoingSnapshots(TransferBackend):
             if pipe is None:
                 return
             receivers = self.receivers()
-            if self.record_progress(receivers):
+            if self.record_progress(receivers) or (receivers and self.replicas.is_withheld(receivers[0])):
                 pipe.watch(None)  # the end of each iteration looks again
                 return
             data = pipe.read(PIECE_BYTES)

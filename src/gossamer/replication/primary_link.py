@@ -47,6 +47,7 @@ ASKED_ADDRESS: Final = 3
 ASKED_CAPABILITIES: Final = 4
 ASKED_VERSION: Final = 5
 ASKED_PSYNC: Final = 6
+ASKED_QUORUM: Final = 7
 ASKED_COPY: Final = 20  # these three before PSYNC, with safe-start-guard
 ASKED_INFO: Final = 21
 ASKED_INFO_END: Final = 22
@@ -89,6 +90,9 @@ class PrimaryLink:
         self.state: i64 = NO_PRIMARY
         self.host: bytes = b""
         self.port: i64 = 0
+        self.is_fetching: bool = (
+            False  # this is a quorum candidate, and the link leads to one of its replicas
+        )
         self.knows_history: bool = False  # and may ask to go on from where it stands
         self.incoming: IncomingStream = IncomingStream(engine, replicas.stream)
         self.health: ReplicaHealth = ReplicaHealth(engine)
@@ -115,6 +119,7 @@ class PrimaryLink:
     def follow(self, host: bytes, port: i64) -> None:
         """Begin to follow a server; the link to another one has ended."""
         self.host = host
+        self.is_fetching = False
         self.port = port
         self.health.reset_pause()
         self.guard.reset()
@@ -131,6 +136,20 @@ class PrimaryLink:
         self.engine.state.primary_compat = None
         self.knows_history = False
 
+    def await_election(self) -> None:
+        """This server is a primary that writes nothing yet, so it keeps the history that it has followed."""
+        self.host = b""
+        self.is_fetching = False
+        self.enter(NO_PRIMARY)
+        self.set_server_flags()
+
+    def has_primary(self) -> bool:
+        return self.state != NO_PRIMARY and not self.is_fetching
+
+    def is_guarded(self) -> bool:
+        """Whether `safe-start-guard` judges the primary. A quorum group has a stricter rule."""
+        return not self.replicas.quorum.has_group() and not self.is_fetching
+
     def leave(self) -> None:
         """End the link as it stands."""
         if self.state >= CONNECTING:
@@ -139,10 +158,16 @@ class PrimaryLink:
 
     def silence_ms(self) -> i64:
         """The ms since the primary was last heard; very large before the first copy of its data."""
+        if self.is_electable():
+            return 0
         if not self.has_data:
             return NEVER_MS
         since_us: i64 = self.last_received_us if self.state == CONNECTED else self.down_since_us
         return (self.engine.loop_state.now_us - since_us) // 1000
+
+    def is_electable(self) -> bool:
+        """A quorum member may be promoted however old its data is: it fetches what it lacks before it serves."""
+        return self.knows_history and self.replicas.quorum.has_group()
 
     def label(self) -> str:
         return f"{self.host.decode('utf-8', 'replace')}:{self.port}"
@@ -268,6 +293,12 @@ class PrimaryLink:
                 self.abort_link("AUTH was refused")
         elif what == ASKED_PSYNC:
             self.handle_psync_reply(line, text)
+        elif what == ASKED_QUORUM:
+            # Its stream would continue this log with writes of no term, or its snapshot would replace it.
+            if line.startswith(b"-") and self.replicas.quorum.has_group():
+                self.abort_link(
+                    "this replica belongs to a quorum group, and its primary does not support one"
+                )
         elif what == ASKED_COPY:
             if not self.guard.read_copy(line):
                 self.send_request(ASKED_INFO, [b"INFO"])
@@ -282,12 +313,10 @@ class PrimaryLink:
     def introduce(self) -> None:
         """Tell the primary our name, our address and what we understand."""
         config = self.engine.config
-        password = config.text(self.directive("auth"))
-        if password:
-            user = config.text(self.directive("user"))
-            self.send_request(ASKED_AUTH, [b"AUTH", user, password] if user else [b"AUTH", password])
-        own = "tls-port" if config.settings.tls_replication else "port"
-        port: i64 = config.settings.replica_announce_port or config.number(own)
+        login = self.login_request()
+        if login:
+            self.send_request(ASKED_AUTH, login)
+        port: i64 = self.announced_port()
         self.send_request(ASKED_PORT, [b"REPLCONF", b"listening-port", b"%d" % port])
         address = config.settings.replica_announce_ip
         if address:
@@ -296,16 +325,31 @@ class PrimaryLink:
             ASKED_CAPABILITIES, [b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", STOPS_AT_ERRORS]
         )
         self.send_request(ASKED_VERSION, [b"REPLCONF", b"version", READS_LIKE])
+        if self.replicas.quorum.is_on():
+            self.send_request(ASKED_QUORUM, self.replicas.quorum.introduction())
         request = self.guard.begin_handshake()
-        if request:
+        if request and self.is_guarded():
             self.send_request(ASKED_COPY, request)
+
+    def login_request(self) -> list[bytes]:
+        config = self.engine.config
+        password = config.text(self.directive("auth"))
+        user = config.text(self.directive("user"))
+        if not password:
+            return []
+        return [b"AUTH", user, password] if user else [b"AUTH", password]
+
+    def announced_port(self) -> i64:
+        config = self.engine.config
+        own = "tls-port" if config.settings.tls_replication else "port"
+        return config.settings.replica_announce_port or config.number(own)
 
     def directive(self, what: str) -> str:
         return ("primary" if self.engine.limits.compat.primary_directives else "master") + what
 
     def ask_for_stream(self) -> None:
         stream = self.replicas.stream
-        if not self.asks_to_take_over and self.guard.refuses_primary():
+        if not self.asks_to_take_over and self.is_guarded() and self.guard.refuses_primary():
             self.abort_link("safe-start-guard refuses the primary's data set")
             return
         if not self.knows_history:
@@ -549,9 +593,10 @@ class PrimaryLink:
         """Close or open the flags that follow from the role, the state of the link and the configuration."""
         engine = self.engine
         config = engine.config
-        is_replica: bool = self.state != NO_PRIMARY
-        engine.server_flags.set(SERVER_READ_ONLY, is_replica and config.settings.replica_read_only)
-        engine.own_expiring.is_on = is_replica and not config.settings.replica_read_only
+        is_replica: bool = self.has_primary()
+        is_read_only: bool = config.settings.replica_read_only or engine.reply_hold.is_on
+        engine.server_flags.set(SERVER_READ_ONLY, is_replica and is_read_only)
+        engine.own_expiring.is_on = is_replica and not is_read_only
         stale: bool = is_replica and self.state != CONNECTED and not config.settings.replica_serve_stale_data
         engine.server_flags.set(SERVER_STALE, stale)
 
@@ -560,7 +605,7 @@ class PrimaryLink:
     def add_info_fields(self, info_fields: InfoFields) -> None:
         """INFO replication of a replica."""
         info_fields[b"total_net_repl_input_bytes"] = self.received_bytes
-        if self.state == NO_PRIMARY:
+        if not self.has_primary():
             return
         now_us = self.engine.loop_state.now_us
         up = self.state == CONNECTED
@@ -585,13 +630,12 @@ class PrimaryLink:
                 100 * int(self.taken_bytes) / int(total) if total else 0.0
             )
             info_fields[b"master_sync_last_io_seconds_ago"] = (now_us - self.last_received_us) // 1_000_000
-        if not up:
-            info_fields[b"master_link_down_since_seconds"] = max(
-                0, (now_us - self.down_since_us) // 1_000_000
-            )
+        if not up:  # Sentinels pass over a replica whose link is down for long
+            down_us: i64 = i64(0) if self.is_electable() else now_us - self.down_since_us
+            info_fields[b"master_link_down_since_seconds"] = max(0, down_us // 1_000_000)
         config = self.engine.config
         info_fields[b"slave_priority"] = config.settings.replica_priority
-        info_fields[b"slave_read_only"] = 1 if config.settings.replica_read_only else 0
+        info_fields[b"slave_read_only"] = 1 if self.engine.server_flags.bits & SERVER_READ_ONLY else 0
         info_fields[b"replica_announced"] = 1 if config.settings.replica_announced else 0
         self.guard.add_info_fields(info_fields, up)
         self.health.add_info_fields(info_fields)

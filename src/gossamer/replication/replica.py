@@ -43,6 +43,7 @@ class Replica:
         self.is_server: bool = False  # it announced a listening port, which tools do not
         self.stops_at_errors: bool = False
         self.copy: Copy | None = None  # what it holds, if it has safe-start-guard
+        self.quorum_log: bytes = b""  # its position, if it has `durability quorum`
         self.supported: set[bytes] | None = None  # see requirements.py; None: it is sent everything
         self.is_identified: bool = False  # `supported` is its own answer, and not an assumption
         self.is_being_probed: bool = False
@@ -62,6 +63,7 @@ class Replica:
         self.progress_us: i64 = 0  # when that changed last
         self.since_us: i64 = 0  # it waits for a snapshot
         self.awaits_acknowledgement: bool = False  # the stream starts with its first
+        self.withheld_seconds: i64 = 0  # for which its snapshot has waited for a commit
         self.soft_limit_since_us: i64 = 0
 
     def host(self) -> bytes:
@@ -93,6 +95,7 @@ class Replica:
             and self.version == other.version
             and self.wanted_back_lengths() == other.wanted_back_lengths()
             and self.supported == other.supported
+            and bool(self.quorum_log) == bool(other.quorum_log)
         )
 
     def label(self) -> str:

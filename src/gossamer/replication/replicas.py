@@ -10,7 +10,7 @@ exactly while it has a backlog.
 
 from __future__ import annotations
 
-from typing import final
+from typing import Final, final
 
 from mypy_extensions import i64, mypyc_attr
 
@@ -23,6 +23,7 @@ from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import InfoFields, ReplicationBackend
 from gossamer.engine.server_flags import SERVER_TOO_FEW_REPLICAS
 from gossamer.replication.capabilities import Capabilities, explanation
+from gossamer.replication.quorum.hooks import QuorumHooks
 from gossamer.replication.replica import (
     BULK,
     HANDSHAKE,
@@ -36,6 +37,8 @@ from gossamer.replication.replica import (
 from gossamer.replication.safe_start import SafeStart
 from gossamer.replication.snapshot_versions import NONE_OLDER, OLDER_NEXT, SnapshotVersions
 from gossamer.replication.stream import ReplicationStream
+
+WITHHELD_MAX_S: Final = 2
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -75,6 +78,7 @@ class Replicas(ReplicationBackend):
         self.capabilities: Capabilities = Capabilities(engine)
         self.seconds: i64 = 0
         self.safe_start: SafeStart = SafeStart(engine, self.stream, self.disconnect_replicas)
+        self.quorum: QuorumHooks = QuorumHooks()
         self.serves: bool = True  # not a replica whose own link is down
 
     def new_id(self) -> bytes:
@@ -157,7 +161,11 @@ class Replicas(ReplicationBackend):
         replica = self.replica_of(client)
         if replica.state != HANDSHAKE or replica.is_being_probed:
             return
-        if not self.serves:
+        objection = self.quorum.refusal_to_supply(replica)
+        if objection:
+            client.reply.error(b"NOMASTERLINK Quorum: " + objection.encode())
+            return
+        if not self.serves and not (replica.quorum_log and self.quorum.has_group()):  # a candidate fetches
             client.reply.error(b"NOMASTERLINK Can't SYNC while not connected with my master")
             return
         refusal = self.safe_start.refusal(replica, replication_id, offset)
@@ -195,6 +203,10 @@ class Replicas(ReplicationBackend):
     def on_probed(self, replica: Replica) -> None:
         self.synchronize(replica.client, replica.wanted_id, replica.wanted_offset, replica.acknowledges)
         replica.client.mark_pending()
+
+    def is_withheld(self, replica: Replica) -> bool:
+        """Whether the replica's snapshot has writes that are not committed, and it is no quorum member."""
+        return not replica.quorum_log and replica.position - 1 > self.quorum.visible_offset()
 
     def may_be_sent(self, replica: Replica, offset: i64) -> bool:
         """Whether the replica can apply the stream from this offset on. Logs the reason if not."""
@@ -286,7 +298,7 @@ class Replicas(ReplicationBackend):
         to_disk = not config.settings.repl_diskless_sync or not all([r.knows_eof for r in chosen])
         if first.filter and all([r.knows_eof for r in chosen]):
             to_disk = False
-        if not to_disk:
+        if not to_disk and not first.quorum_log:  # commits may be waiting for a member
             longest_us: i64 = max([self.engine.loop_state.now_us - replica.since_us for replica in chosen])
             most = config.settings.repl_diskless_sync_max_replicas
             if longest_us < config.settings.repl_diskless_sync_delay * 1_000_000:
@@ -427,6 +439,12 @@ class Replicas(ReplicationBackend):
             ):
                 self.log.notice(f"Disconnecting timedout replica (full sync): {replica.label()}")
                 replica.client.transport.close()  # the others would wait for it for ever
+            elif replica.state in (WAIT_END, BULK) and self.is_withheld(replica):
+                replica.withheld_seconds += 1
+                if replica.withheld_seconds > WITHHELD_MAX_S:  # its child keeps members from a full sync
+                    self.log.notice(f"Disconnecting {replica.label()}: its snapshot has uncommitted writes")
+                    replica.version = 0
+                    replica.client.transport.close()
             elif replica.state == WAIT_START or (replica.state == WAIT_END and self.backend.runs_to_disk()):
                 replica.client.reply.raw(b"\n")  # patience: a snapshot is being made
                 replica.client.mark_pending()
@@ -441,7 +459,7 @@ class Replicas(ReplicationBackend):
         self.refuse_or_allow_writes()
         ttl_us: i64 = bounded(config.settings.repl_backlog_ttl * 1_000_000)
         idle: bool = not attached and not self.engine.is_replica and not config.settings.safe_start_guard
-        if idle and self.stream.backlog is not None and ttl_us > 0:
+        if idle and not self.quorum.is_on() and self.stream.backlog is not None and ttl_us > 0:
             if self.engine.loop_state.now_us - self.without_replicas_since_us > ttl_us:
                 self.close_stream()
                 self.log.notice(

@@ -25,6 +25,9 @@ from gossamer.replication.interfaces import ReplicationEnvironment
 from gossamer.replication.outgoing_snapshots import ITERATION_BYTES, PIECE_BYTES, OutgoingSnapshots, unsent
 from gossamer.replication.position import PRIMARY_COMPAT_FIELD, position_of, primary_compat_of
 from gossamer.replication.primary_link import CONNECTING, PrimaryLink
+from gossamer.replication.quorum.hooks import EVERYTHING
+from gossamer.replication.quorum.info import add_quorum_facts
+from gossamer.replication.quorum.service import QuorumService
 from gossamer.replication.replica import BULK, ONLINE, WAIT_END, Replica
 from gossamer.replication.replicas import Replicas
 from gossamer.replication.role import Role
@@ -49,6 +52,8 @@ class Replication:
         self.link: PrimaryLink = self.sync.link
         self.role: Role = Role(engine, self.replicas, self.link)
         self.file_guard: FileGuard = FileGuard(persistence, self.replicas.safe_start.history)
+        self.quorum: QuorumService = QuorumService(persistence, self.role, self.sync, environment)
+        self.link.incoming.on_marker = self.quorum.on_marker
         self.last_second: i64 = 0
         self.find_primary: Callable[[], tuple[bytes, i64] | None] = (
             nobody  # whom a node of a cluster replicates
@@ -75,12 +80,14 @@ class Replication:
             self.engine.state.primary_compat = primary_compat_of(self.persistence.loaded_aux)
             self.role.begin_as_replica(wanted[0], wanted[1], stood)
         else:
-            self.link.health.recover()
+            if not (self.quorum.is_wanted() and self.persistence.loaded_position):
+                self.link.health.recover()  # a quorum member first fetches a complete data set
             if stood.replication_id:
                 self.replicas.restore_history(stood.replication_id, stood.offset)
         self.follow_guard()
         if self.engine.config.settings.safe_start_guard:
             self.replicas.safe_start.begin(self.persistence.loaded_aux)
+        self.quorum.begin()
 
     def follow_guard(self) -> None:
         """With `safe-start-guard` every write counts in the offset, and the AOF records the position."""
@@ -106,6 +113,7 @@ class Replication:
             (b"repl-id", stream.replication_id),
             (b"repl-offset", b"%d" % stream.offset()),
         ]
+        fields += self.quorum.snapshot_fields()
         primary = self.engine.state.primary_compat
         if primary is not None and primary.name != self.engine.limits.compat.name:
             fields.append((PRIMARY_COMPAT_FIELD, primary.name.encode()))
@@ -118,6 +126,27 @@ class Replication:
 
     # -- each iteration ----------------------------------------------------------------------------------------
 
+    def write_and_replicate(self) -> None:
+        """Before replies leave: the writes of this loop iteration go to the AOF and to the replicas."""
+        quorum = self.quorum
+        if not quorum.has_timer:
+            self.persistence.before_flush()
+            self.feed_replicas()
+            return
+        quorum.receive()
+        quorum.release_replies()
+        self.feed_replicas()  # first, so that the members sync while this server does
+        self.persistence.before_flush()
+        quorum.after_sync()
+
+    def feed_replicas(self) -> None:
+        if self.replicas.stream.backlog is not None:
+            try:
+                self.before_flush()
+            except Exception as bug:
+                self.log.bug("feeding replicas", bug)
+                self.drop_replicas()
+
     def before_flush(self) -> None:
         """Send every replica what it does not have yet, as far as its connection takes it."""
         replicas = self.replicas
@@ -128,7 +157,7 @@ class Replication:
         stream.seal()
         self.transfers.pass_on()
         for replica in list(replicas.by_client.values()):
-            if replica.state == BULK:
+            if replica.state == BULK and not replicas.is_withheld(replica):
                 self.transfers.send_file(replica)
             if replica.state == ONLINE and not replica.awaits_acknowledgement:
                 self.send_stream(replica)
@@ -146,15 +175,16 @@ class Replication:
             client.transport.close()
             return
         sent: i64 = 0
-        while backlog is not None and replica.position <= backlog.end and unsent(client) == 0:
+        last: i64 = EVERYTHING if replica.quorum_log else self.quorum.visible_offset()
+        while backlog is not None and replica.position <= min(backlog.end, last) and unsent(client) == 0:
             if client.closed:
                 return
             if sent >= ITERATION_BYTES:
                 client.mark_pending()  # so that the next iteration does not wait
                 return
             gathered: i64 = 0
-            while gathered < PIECE_BYTES:
-                data = backlog.read(replica.position, PIECE_BYTES)
+            while gathered < PIECE_BYTES and replica.position <= last:
+                data = backlog.read(replica.position, min(last - replica.position, PIECE_BYTES - 1) + 1)
                 if not data:
                     break
                 client.reply.raw(data)
@@ -208,6 +238,7 @@ class Replication:
 
     def close(self) -> None:
         """The server ends."""
+        self.quorum.close()
         self.sync.close()
         self.transfers.close()
 
@@ -217,6 +248,8 @@ class Replication:
         info_fields[b"master_failover_state"] = self.role.failover.name()
         self.replicas.safe_start.add_info_fields(info_fields)
         self.link.add_info_fields(info_fields)
+        if self.quorum.is_on():
+            add_quorum_facts(info_fields, self.quorum)
         sync = self.sync
         if sync.loading is not None:
             beside = self.engine.server_flags.bits & SERVER_ASYNC_LOADING

@@ -3,7 +3,8 @@
 REPLICAOF (of a client or a Sentinel), FAILOVER, PSYNC ... FAILOVER and a cluster's node all come here. Owns what a
 change consists of: the configuration, the engine, the stream to replicas, the link to the primary.
 
-Invariant: `engine.is_replica` exactly while `link.state` is not NO_PRIMARY.
+Invariant: `engine.is_replica` exactly while this server adds nothing to the stream: it follows a primary, or it is a
+primary with `durability quorum` that has not been elected.
 """
 
 from typing import final
@@ -15,7 +16,7 @@ from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import RoleBackend
 from gossamer.replication.failover import Failover
 from gossamer.replication.position import Position
-from gossamer.replication.primary_link import NO_PRIMARY, PrimaryLink
+from gossamer.replication.primary_link import PrimaryLink
 from gossamer.replication.replicas import Replicas
 
 
@@ -32,24 +33,25 @@ class Role(RoleBackend):
         engine.backends.role = self
 
     def is_primary(self) -> bool:
-        return self.link.state == NO_PRIMARY
+        return not self.link.has_primary()
 
     def follow(self, host: bytes, port: i64) -> None:
         """Become the replica of another server."""
         link = self.link
-        was_primary: bool = self.is_primary()
+        quorum = self.replicas.quorum
+        if quorum.is_on():
+            quorum.before_follow()
         if self.engine.backends.cluster is None:
             self.engine.config.put("replicaof", (host, int(port)))
         link.leave()
-        if was_primary:
-            link.knows_history = True  # its own
-            self.become_replica()
-            link.incoming.database = max(self.replicas.stream.database, 0)
+        if not self.engine.is_replica:
+            self.stop_writing()
         link.follow(host, port)
         link.guard.is_reassigned = True
         link.backend.role_changed()
         link.log.notice(f"Connecting to MASTER {link.label()}")
         link.connect()
+        quorum.after_follow()
 
     def promote(self) -> None:
         """Become a primary, whose history continues that of the old primary (PSYNC2)."""
@@ -59,6 +61,18 @@ class Role(RoleBackend):
         if self.engine.backends.cluster is None:
             self.engine.config.put("replicaof", ())
         link.leave()
+        quorum = self.replicas.quorum
+        if not quorum.is_on():
+            self.start_writing()
+            return
+        if not quorum.has_group() and not link.knows_history:
+            link.health.recover()
+            self.resume_history(Position(self.replicas.new_id(), self.replicas.offset(), 0))
+        link.await_election()
+        quorum.on_promoted()
+
+    def start_writing(self) -> None:
+        link = self.link
         if link.health.is_unfit():
             link.log.warning("Promoting a replica that lacks writes of its former primary")
         goes_on: bool = link.knows_history
@@ -67,6 +81,31 @@ class Role(RoleBackend):
         self.replicas.become_primary(goes_on)
         link.set_server_flags()
         link.backend.role_changed()
+
+    def stop_writing(self) -> None:
+        self.link.knows_history = True  # its own
+        self.become_replica()
+        self.link.incoming.database = max(self.replicas.stream.database, 0)
+
+    def fetch(self, host: bytes, port: i64) -> None:
+        """A quorum candidate replicates from one of its replicas, and still calls itself a primary."""
+        link = self.link
+        link.follow(host, port)
+        link.is_fetching = True
+        link.set_server_flags()
+        link.connect()
+
+    def stop_fetching(self) -> None:
+        self.link.leave()
+        self.link.await_election()
+
+    def resume_history(self, stood: Position) -> None:
+        """The data set of a server that writes nothing is that of this position."""
+        link = self.link
+        self.replicas.stream.restart(stood.replication_id, stood.offset)
+        self.replicas.keep_stream()
+        link.knows_history = not link.health.divergence
+        link.incoming.database = stood.database
 
     def begin_as_replica(self, host: bytes, port: i64, stood: Position) -> None:
         """Begin as a replica, at the start of the server. `stood` is the position in its file, if that has an id."""

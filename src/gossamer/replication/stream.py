@@ -160,5 +160,9 @@ class ReplicationStream(WriteFeed):
     def feed_ping(self) -> None:
         self.writer.raw(_PING)
 
+    def feed_marker(self, text: bytes) -> None:
+        """A text for Gossamer replicas, as a command that has no effect on any server."""
+        self.writer.bulk_array([b"PING", text])
+
     def feed_acknowledgement_request(self) -> None:
         self.writer.raw(_GETACK)

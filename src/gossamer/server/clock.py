@@ -12,6 +12,7 @@ from gossamer.base.intrinsics import truncated
 from gossamer.base.rng import Random64
 
 SUSPECT_US: Final = 20_000
+BOOT_CLOCK: Final[int] = getattr(clock, "CLOCK_BOOTTIME", -1)  # monotonic, and it counts a suspend too
 TOLERATED_US: Final = 10_000  # the system may let the process wait between the readings of the two clocks
 
 
@@ -44,6 +45,11 @@ class SystemClock(Clock):
         if elapsed_us < 0 or elapsed_us > SUSPECT_US:
             self.compare(unix_us)
         return unix_us - self.steps_us
+
+    def monotonic_us(self) -> i64:
+        if BOOT_CLOCK >= 0:
+            return truncated(clock.clock_gettime(BOOT_CLOCK) * 1000000.0)
+        return truncated(monotonic_s() * 1000000.0)
 
     def compare(self, unix_us: i64) -> None:
         """See by how much the wall clock was set since the start."""

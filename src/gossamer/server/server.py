@@ -22,7 +22,7 @@ from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import EngineHooks
 from gossamer.engine.memory import MemoryAccount
 from gossamer.engine.observation.info import EngineInfo
-from gossamer.engine.server_flags import SERVER_BUSY, SERVER_LOADING
+from gossamer.engine.server_flags import GATE_NO_QUORUM, SERVER_BUSY, SERVER_LOADING
 from gossamer.keyspace.eviction import Evictor
 from gossamer.persistence.info import PersistenceInfo
 from gossamer.persistence.persistence import LoadingFailed, Persistence
@@ -85,13 +85,7 @@ class ServerEngineHooks(EngineHooks):
         server = self.server
         if server.cluster is not None:
             server.cluster.before_flush()
-        server.persistence.before_flush()
-        if server.replication.replicas.stream.backlog is not None:
-            try:
-                server.replication.before_flush()
-            except Exception as bug:
-                server.log.bug("feeding replicas", bug)
-                server.replication.drop_replicas()
+        server.replication.write_and_replicate()
 
     def free_memory(self) -> bool:
         return self.server.free_memory()
@@ -243,9 +237,10 @@ class Server:
 
     def free_memory(self) -> bool:
         """Evict until `maxmemory` is met; False where it cannot be. A replica leaves that to its primary."""
-        if self.engine.is_replica and self.config.settings.replica_ignore_maxmemory:
+        engine = self.engine
+        if engine.is_replica and (self.config.settings.replica_ignore_maxmemory or engine.reply_hold.is_on):
             return True
-        if self.engine.server_flags.bits & (SERVER_BUSY | SERVER_LOADING):
+        if self.engine.server_flags.bits & (SERVER_BUSY | SERVER_LOADING | GATE_NO_QUORUM):
             return True  # a script is atomic, and a file that is being replayed still needs its keys
         used: i64 = self.memory.counted_for_eviction_bytes()
         if used > self.engine.limits.maxmemory_bytes and self.engine.scripts.running is None:

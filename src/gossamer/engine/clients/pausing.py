@@ -57,6 +57,11 @@ class Pausing:
         self.released.extend(self.clients)
         self.clients = {}
 
+    def retry_requests(self) -> None:
+        """Admit the waiting requests anew. Those that a pause still stops come back here."""
+        self.released.extend(self.clients)
+        self.clients = {}
+
     def end_if_over(self) -> None:
         """End a CLIENT PAUSE whose time has come."""
         if self.until_ms != 0 and not self.is_on():

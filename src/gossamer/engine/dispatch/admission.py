@@ -15,7 +15,7 @@ from typing import Final, final
 from mypy_extensions import i64
 
 from gossamer.base.compat import Compat
-from gossamer.commands.table import DENYOOM, NO_AUTH, NO_MULTI, PROTECTED, READONLY, WRITE, Command
+from gossamer.commands.table import ADMIN, DENYOOM, NO_AUTH, NO_MULTI, PROTECTED, READONLY, WRITE, Command
 from gossamer.config.config import Config
 from gossamer.engine.access.enforcing import refusal_text
 from gossamer.engine.access.users import Acl
@@ -26,6 +26,7 @@ from gossamer.engine.client import (
     CLIENT_CLOSING,
     CLIENT_NEEDS_AUTH,
     CLIENT_PUBSUB,
+    GATE_NO_DATA,
     Client,
 )
 from gossamer.engine.clients.pausing import BY_FAILOVER, BY_SAFE_START, Pausing
@@ -34,8 +35,10 @@ from gossamer.engine.dispatch.protected import disabled_reason
 from gossamer.engine.dispatch.replica_clients import NO_KEYSPACE, may_ask
 from gossamer.engine.dispatch.request_flags import may_write, request_flags
 from gossamer.engine.interfaces import Backends
+from gossamer.engine.reply_hold import ReplyHold, accesses_data
 from gossamer.engine.scripts.functions import Functions
 from gossamer.engine.server_flags import (
+    GATE_NO_QUORUM,
     GATE_OUTDATED,
     SERVER_ASYNC_LOADING,
     SERVER_BUSY,
@@ -81,6 +84,17 @@ PUBSUB_CONTEXT: Final = frozenset(
 )
 UNSUBSCRIBING: Final = frozenset((b"unsubscribe", b"punsubscribe", b"sunsubscribe"))
 KEEPING_ASKING: Final = frozenset((b"asking", b"multi"))
+CHANGING_ROLE: Final = frozenset(
+    (
+        b"replicaof",
+        b"slaveof",
+        b"cluster|failover",
+        b"cluster|replicate",
+        b"cluster|reset",
+        b"cluster|setslot",
+    )
+)
+ROLE_CHANGE_WITH_DATA: Final = b"ERR With durability quorum, a transaction that changes the role cannot write"
 LEAVING_MULTI: Final = frozenset((b"discard", b"quit", b"reset"))
 MULTI_CONTEXT: Final = frozenset((b"exec", b"discard", b"multi", b"watch", b"quit", b"reset"))
 
@@ -98,6 +112,7 @@ class Admission:
         acl: Acl,
         functions: Functions,
         pausing: Pausing,
+        reply_hold: ReplyHold,
     ) -> None:
         self.server_flags: ServerFlags = server_flags
         self.backends: Backends = backends
@@ -106,6 +121,7 @@ class Admission:
         self.acl: Acl = acl
         self.functions: Functions = functions
         self.pausing: Pausing = pausing
+        self.reply_hold: ReplyHold = reply_hold
 
     def answer(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
         """None where the command may be called now; else QUEUED, PAUSED, IGNORED or the error for the client."""
@@ -114,6 +130,10 @@ class Admission:
         if not client.brings_own_data:
             flags: i64 = request_flags(self.functions, client, command, argv)
             refusal = self.refusal_of_client(client, command, argv, flags)
+            if refusal is None and self.reply_hold.is_on:
+                verdict = self.quorum_verdict(client, command, argv)
+                if verdict is not None:
+                    return verdict
             if refusal is None and self.backends.cluster is not None:
                 redirection = self.redirection(client, command, argv)
                 if redirection is not None:
@@ -144,6 +164,45 @@ class Admission:
         if client.queued is not None and command.name not in MULTI_CONTEXT:
             return QUEUED
         return None
+
+    def quorum_verdict(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
+        """PAUSED or an error, if `durability quorum` does not let the request run now."""
+        hold = self.reply_hold
+        if client.flags & GATE_NO_DATA:
+            hold.classify(client, command)
+        queued = client.queued if command.name == b"exec" else None
+        if queued is not None and client.queued_flags & ADMIN and self.changes_role_and_writes(queued):
+            # Its writes would be in the data set and the AOF, but not in the replication stream.
+            return for_command(command, ROLE_CHANGE_WITH_DATA)
+        if not self.server_flags.bits & GATE_NO_QUORUM:
+            return None
+        if command.name == b"ping" and hold.fails_ping:
+            return hold.refusal
+        if not (accesses_data(command) if queued is None else self.any_accesses_data(queued)):
+            return None
+        cluster = self.backends.cluster
+        if cluster is not None:
+            redirection = cluster.refusal(client, command, argv)
+            if redirection is not None and redirection.startswith(b"MOVED "):
+                return redirection  # but not ASK, which says that a key is missing here
+        refusal = hold.refusal
+        return PAUSED if refusal is None else for_command(command, refusal)
+
+    def any_accesses_data(self, requests: list[list[bytes]]) -> bool:
+        for request in requests:
+            command = self.commands.find(request)
+            if command is not None and accesses_data(command):
+                return True
+        return False
+
+    def changes_role_and_writes(self, requests: list[list[bytes]]) -> bool:
+        changes_role = writes = False
+        for request in requests:
+            command = self.commands.find(request)
+            if command is not None:
+                changes_role = changes_role or command.full_name in CHANGING_ROLE
+                writes = writes or (accesses_data(command) and may_write(self.functions, command, request))
+        return changes_role and writes
 
     def refusal_of_client(
         self, client: Client, command: Command, argv: list[bytes], flags: i64
@@ -232,7 +291,7 @@ class Admission:
 
     def must_wait(self, client: Client, command: Command, argv: list[bytes]) -> bool:
         """Whether a request has to wait for the end of the pause: where only writes do, one that writes, or may."""
-        if client.is_replica:
+        if client.is_replica or client.quorum_member:
             return False
         if self.pausing.stops_everything():
             return True

@@ -355,8 +355,8 @@ def section_lines(engine: Engine, section: bytes, info_fields: InfoFields) -> li
         return engine.backends.cluster.info_text().splitlines()
     lines: list[bytes] = []
     for field in fields_of(section, engine.limits.compat):
-        if field.name == b"slave*":
-            lines += replica_lines(info_fields)
+        if field.name.endswith(b"*"):
+            lines += numbered_lines(info_fields, field.name[:-1])
             continue
         value = info_fields.get(field.name, field.default)
         if value is not None:
@@ -364,11 +364,11 @@ def section_lines(engine: Engine, section: bytes, info_fields: InfoFields) -> li
     return lines
 
 
-def replica_lines(info_fields: InfoFields) -> list[bytes]:
+def numbered_lines(info_fields: InfoFields, prefix: bytes) -> list[bytes]:
     """slave0, slave1 and so on, as many as there are."""
     lines: list[bytes] = []
     while True:
-        name = b"slave%d" % len(lines)
+        name = prefix + b"%d" % len(lines)
         text = info_fields.get(name)
         if not isinstance(text, bytes):
             return lines

@@ -304,7 +304,22 @@ SECTIONS: Final = {
         repl_backlog_active 0
         repl_backlog_size -
         repl_backlog_first_byte_offset 0
-        repl_backlog_histlen 0""",
+        repl_backlog_histlen 0
+        quorum_state -
+        quorum_problem -
+        quorum_id -
+        quorum_is_member -
+        quorum_group -
+        quorum_term -
+        quorum_log_term -
+        quorum_log_offset -
+        quorum_commit_offset -
+        quorum_commit_lag_bytes -
+        quorum_commit_lag_ms -
+        quorum_members -
+        quorum_members_online -
+        quorum_failures_tolerated -
+        quorum_member* -""",
     b"cpu": """
         used_cpu_sys -
         used_cpu_user -

@@ -27,7 +27,7 @@ from gossamer.config.config import Config
 from gossamer.engine.clients.pausing import BY_FAILOVER
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import InfoFields, WriteFeed
-from gossamer.replication.primary_link import NO_PRIMARY, PrimaryLink
+from gossamer.replication.primary_link import PrimaryLink
 from gossamer.server.cluster.bus import Bus, BusConnection
 from gossamer.server.cluster.file import FileOfNodes
 from gossamer.server.cluster.node_request import NodeRequest
@@ -86,7 +86,7 @@ class SystemClusterBackend(ClusterBackend):
     def follow(self, ip: bytes, port: i64) -> None:
         node = self.node
         link = node.replication
-        if node.is_loaded and (link.state == NO_PRIMARY or link.host != ip or link.port != port):
+        if node.is_loaded and (not link.has_primary() or link.host != ip or link.port != port):
             node.engine.backends.role.follow(ip, port)
 
     def primary_moved(self, ip: bytes, port: i64) -> None:
@@ -101,11 +101,11 @@ class SystemClusterBackend(ClusterBackend):
         self.node.engine.backends.role.promote()
 
     def has_primary(self) -> bool:
-        return not self.node.is_loaded or self.node.replication.state != NO_PRIMARY
+        return not self.node.is_loaded or self.node.replication.has_primary()
 
     def offset(self) -> i64:
         replication = self.node.replication
-        if replication.state != NO_PRIMARY and not replication.has_data:
+        if replication.has_primary() and not replication.has_data and not replication.is_electable():
             return 0
         return self.node.engine.backends.replication.offset()
 

@@ -100,11 +100,18 @@ class ConnectionTransport(ClientTransport):
     def flush(self) -> None:
         self.connection.flush()
 
+    def send_released(self, pieces: list[bytes]) -> None:
+        self.connection.send_released(pieces)
+
+    def gathered_bytes(self) -> i64:
+        return self.connection.gathered_bytes + self.connection.client.reply.attached_bytes
+
     def resume(self) -> None:
         self.connection.resume()
 
     def unsent_bytes(self) -> i64:
-        return self.connection.unsent.size + self.connection.gathered_bytes
+        connection = self.connection
+        return connection.unsent.size + connection.gathered_bytes + connection.client.uncommitted_bytes
 
     def input_bytes(self) -> i64:
         connection = self.connection
@@ -177,7 +184,9 @@ class Connection(ClientEndpoint):
             self.close()
             return False
         if not data:
-            if is_first:
+            if is_first and self.client.uncommitted_bytes != 0:
+                self.client.close_soon()  # it may have closed only its sending side
+            elif is_first:
                 self.close()
             return False
         self.read_was_full = len(data) == READ_BYTES
@@ -312,6 +321,9 @@ class Connection(ClientEndpoint):
             self.engine.statistics.output_bytes += size
             if client.is_replica:
                 self.engine.statistics.replication_output_bytes += size
+            if self.engine.reply_hold.is_on and self.engine.reply_hold.must_hold(client):
+                self.hold_output(size)
+                return
             rest = b""
             sent: i64 = 0
             if self.gathered_bytes != 0:
@@ -328,8 +340,31 @@ class Connection(ClientEndpoint):
             if size > 4 * EARLY_FLUSH_BYTES:
                 client.reply.renew()
             self.keep_rest(rest, sent)
-        if client.close_after_reply and self.unsent.size == 0:
+        if client.close_after_reply and self.unsent.size == 0 and client.uncommitted_bytes == 0:
             self.close()
+
+    def hold_output(self, size: i64) -> None:
+        """Give the `size` bytes of output to the engine, until what they reveal is committed."""
+        client = self.client
+        pieces = [*self.gathered, client.reply.out.getvalue()]
+        if self.gathered_bytes != 0:
+            self.gathered = []
+            self.gathered_bytes = 0
+        client.reply.out.truncate(0)
+        client.reply.unchecked_bytes = LIMIT_STEP_BYTES
+        if size > 4 * EARLY_FLUSH_BYTES:
+            client.reply.renew()
+        self.engine.reply_hold.add(client, pieces, size)
+        if client.uncommitted_bytes > self.loop.reply_watch_bytes:
+            self.check_output_limit()
+
+    def send_released(self, pieces: list[bytes]) -> None:
+        client = self.client
+        for piece in pieces:
+            if piece and not is_closed(self):
+                self.send(piece if self.tls is None else self.tls.send(piece))
+        if client.close_after_reply or self.engine.client_memory.is_counting:
+            client.mark_pending()  # the next flush closes it, or counts its memory again
 
     def may_buffer(self, length: int) -> bool:
         """The writer's limit: whether its buffer may grow to this length. If not, the client is dropped."""
@@ -352,11 +387,13 @@ class Connection(ClientEndpoint):
         pending: i64 = writer_bytes + self.gathered_bytes
         if pending <= FREE_REPLY_BYTES or self.client.flags & CLIENT_NEEDS_AUTH:
             return False
-        return self.loop.hooks.output_limit_reached(self.client, pending + self.unsent.size)
+        return self.loop.hooks.output_limit_reached(
+            self.client, pending + self.unsent.size + self.client.uncommitted_bytes
+        )
 
     def check_output_limit(self) -> None:
         """Close a connection whose replies exceed client-output-buffer-limit."""
-        pending: i64 = self.unsent.size + i64(len(self.client.reply.out))
+        pending: i64 = self.unsent.size + i64(len(self.client.reply.out)) + self.client.uncommitted_bytes
         if not self.closed and self.loop.hooks.output_limit_reached(self.client, pending):
             self.close_over_limit()
         elif self.engine.client_memory.is_counting:
@@ -442,7 +479,7 @@ class Connection(ClientEndpoint):
         if self.unsent.size > 0:
             return
         self.loop.poller.set(self.descriptor, READ, True)
-        if self.client.close_after_reply:
+        if self.client.close_after_reply and self.client.uncommitted_bytes == 0:
             self.close()
 
     def receive_tls(self, tls: Transport, data: bytes) -> bytes:

@@ -1,0 +1,145 @@
+"""`durability quorum`, as clients see it: replies wait for their commit, and requests wait for a majority.
+
+A command runs at once. Its reply, like anything else that a client is sent, is stamped with the replication offset and
+the time. It leaves when that offset is committed and the primary's lease covers that time.
+
+Must not know how offsets are committed: replication/quorum/ calls `release`, `start_serving` and `stop_serving`.
+
+Invariant: a client that has only sent administrative commands (GATE_NO_DATA) never waits, so monitors, Sentinels and
+replicas reach a primary that has no majority.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.commands.table import BLOCKING, READONLY, WRITE, Command
+from gossamer.engine.client import GATE_NO_DATA, Client, LoopState
+from gossamer.engine.dispatch.effects import Effects
+from gossamer.engine.interfaces import Backends
+from gossamer.engine.scripts.run import RUNNING_SCRIPTS
+
+# They have neither flag, but resharding relies on their answers.
+SLOT_COMMANDS: Final = frozenset(
+    (
+        b"cluster|setslot",
+        b"cluster|countkeysinslot",
+        b"cluster|getkeysinslot",
+        b"cluster|flushslot",
+        b"cluster|migrateslots",
+        b"cluster|migration",
+    )
+)
+# What their clients receive later reveals writes.
+LISTENING_COMMANDS: Final = frozenset(
+    (b"subscribe", b"psubscribe", b"ssubscribe", b"monitor", b"client|tracking", b"cluster|syncslots")
+)
+
+
+def accesses_data(command: Command) -> bool:
+    if command.flags & (READONLY | WRITE | BLOCKING):
+        return True
+    return command.name in RUNNING_SCRIPTS or command.full_name in SLOT_COMMANDS
+
+
+@final
+class HeldOutput:
+    """Bytes for one client, and what they depend on."""
+
+    def __init__(self, client: Client, pieces: list[bytes], offset: i64, time_us: i64) -> None:
+        self.client: Client = client
+        self.pieces: list[bytes] = pieces
+        self.offset: i64 = offset
+        self.time_us: i64 = time_us
+
+
+@final
+class ReplyHold:
+    """The held output of one server, oldest first."""
+
+    def __init__(self, loop_state: LoopState, backends: Backends, effects: Effects) -> None:
+        self.loop_state: LoopState = loop_state
+        self.backends: Backends = backends
+        self.effects: Effects = effects
+        self.is_on: bool = False  # the directive is set
+        self.is_serving: bool = False
+        self.suspends_expiry: bool = False
+        self.refusal: bytes | None = (
+            None  # under GATE_NO_QUORUM: the error for data commands; None: they wait
+        )
+        self.fails_ping: bool = False
+        self.committed: i64 = 0
+        self.lease_until_us: i64 = 0
+        self.queue: deque[HeldOutput] = deque()
+
+    def classify(self, client: Client, command: Command) -> None:
+        if accesses_data(command) or command.full_name in LISTENING_COMMANDS:
+            client.set_flag(GATE_NO_DATA, False)
+
+    def needed_offset(self) -> i64:
+        """A slow script has notified subscribers of writes that are not in the stream yet."""
+        offset: i64 = self.backends.replication.offset()
+        return offset + 1 if self.effects.waiting else offset
+
+    def must_hold(self, client: Client) -> bool:
+        """Whether the output that the client has now must not leave yet."""
+        if client.uncommitted_bytes != 0:
+            return True
+        if not self.is_serving or client.flags & GATE_NO_DATA or client.is_replica or client.debug_mode:
+            return False
+        return (
+            self.needed_offset() > self.committed
+            or self.loop_state.clock.monotonic_us() >= self.lease_until_us
+        )
+
+    def add(self, client: Client, pieces: list[bytes], size: i64) -> None:
+        client.uncommitted_bytes += size
+        self.queue.append(
+            HeldOutput(client, pieces, self.needed_offset(), self.loop_state.clock.monotonic_us())
+        )
+
+    def release(self, committed: i64, lease_until_us: i64) -> None:
+        self.committed = committed
+        self.lease_until_us = lease_until_us
+        queue = self.queue
+        while queue:
+            held: HeldOutput = queue[0]
+            if held.offset > committed or held.time_us >= lease_until_us:
+                return
+            self.send_first()
+
+    def send_first(self) -> None:
+        held: HeldOutput = self.queue.popleft()
+        client = held.client
+        for piece in held.pieces:
+            client.uncommitted_bytes -= len(piece)
+        client.transport.send_released(held.pieces)
+
+    def start_serving(self) -> None:
+        self.is_serving = True
+
+    def stop_serving(self, clients: list[Client]) -> i64:
+        """Close the clients whose replies are not confirmed, and return their number.
+
+        Their writes may or may not survive. An error would claim that they did not happen.
+        """
+        unconfirmed = [client for client in clients if self.has_output(client) and self.must_hold(client)]
+        self.is_serving = False
+        self.queue = deque()
+        for client in unconfirmed:
+            client.transport.close()
+        return len(unconfirmed)
+
+    def has_output(self, client: Client) -> bool:
+        if client.uncommitted_bytes != 0 or len(client.reply.out) > 0:
+            return True
+        return client.transport.gathered_bytes() > 0
+
+    def release_all(self) -> None:
+        """The directive was switched off."""
+        self.is_serving = False
+        while self.queue:
+            self.send_first()

@@ -1,0 +1,70 @@
+"""The annotations by which an AOF is the log of a quorum member.
+
+    #QUORUM:61 5347 0 8c1f...e2 m\\r\\n     the next 61 bytes are one batch; after it the replication offset is 5347 in
+                                         that history, with database 0 selected; "m": the membership follows
+    #MEMBERS:3fa9... 7 - 0 0 3 ...\\r\\n    the membership, in as many lines as it takes
+    *3\\r\\n$3\\r\\nSET\\r\\n...
+
+A batch is loaded whole or cut off (aof_format.py), so the data set is exactly that of its position. Every file begins
+with a batch that has the membership. A command outside any batch makes the position void. Redis skips these lines.
+"""
+
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.persistence.aof_format import BATCH_MARK, batch_bytes
+
+MEMBERS_MARK: Final = b"#MEMBERS:"
+MEMBERSHIP_FIELD: Final = b"quorum-membership"
+LINE_TEXT_BYTES: Final = 900  # Redis reads annotations of up to 1,023 bytes
+
+
+def batch_header(
+    size: i64, offset: i64, database: i64, replication_id: bytes, membership: bytes | None
+) -> bytes:
+    """What precedes `size` bytes of commands. `membership`: None if it is unchanged, empty if there is none."""
+    lines = b""
+    if membership is not None:
+        for start in range(0, len(membership), LINE_TEXT_BYTES):
+            lines += MEMBERS_MARK + membership[start : start + LINE_TEXT_BYTES] + b"\r\n"
+    flag = b"" if membership is None else b" m"
+    head = b"%d %d %d %b%b\r\n" % (size + len(lines), offset, database, replication_id, flag)
+    return BATCH_MARK + head + lines
+
+
+@final
+class LoadedBatches:
+    """Follows the annotations and commands of an AOF that is being loaded."""
+
+    def __init__(self) -> None:
+        self.header: list[bytes] = []
+        self.membership: bytes = b""
+        self.batch_end: i64 = 0  # in the present file
+
+    def begin_file(self) -> None:
+        self.batch_end = 0
+
+    def read_annotation(self, line: bytes, end_offset: i64) -> None:
+        if line.startswith(MEMBERS_MARK):
+            self.membership += line[len(MEMBERS_MARK) : -2]
+        elif line.startswith(BATCH_MARK):
+            self.header = line[len(BATCH_MARK) :].split()
+            self.batch_end = end_offset + batch_bytes(line)
+            if len(self.header) > 4:
+                self.membership = b""
+
+    def void(self) -> None:
+        """A command stands outside any batch: a server without the directive has written it."""
+        self.membership = b""
+
+    def fields(self) -> dict[bytes, bytes]:
+        """The position at the end, under the names that snapshots use; empty if there is none."""
+        if not self.membership or len(self.header) < 4:
+            return {}
+        return {
+            b"repl-offset": self.header[1],
+            b"repl-stream-db": self.header[2],
+            b"repl-id": self.header[3],
+            MEMBERSHIP_FIELD: self.membership,
+        }

@@ -1,0 +1,1 @@
+"""`durability quorum`: writes are acknowledged by a majority of a shard, and a new primary has all of them."""

@@ -1,0 +1,74 @@
+"""The `quorum_*` fields of INFO replication."""
+
+from mypy_extensions import i64
+
+from gossamer.engine.interfaces import InfoFields
+from gossamer.replication.quorum.machine import Quorum
+from gossamer.replication.quorum.messages import FOLLOWER, PENDING, Member
+from gossamer.replication.quorum.service import QuorumService
+
+
+def state_name(machine: Quorum) -> bytes:
+    if machine.state == FOLLOWER:
+        return b"follower"
+    if machine.state == PENDING:
+        return b"pending"
+    if machine.is_serving:
+        return b"serving"
+    if machine.is_stalled:
+        return b"stalled"
+    return b"conflict" if machine.has_conflict() else b"electing"
+
+
+def member_state(machine: Quorum, member: Member) -> bytes:
+    """A member that is `syncing` is attached, but confirms no writes yet."""
+    if member.member_id == machine.vote.member_id:
+        return b"self"
+    if machine.state == FOLLOWER:
+        return b"unknown"
+    peer = machine.peers.get(member.member_id)
+    if peer is None:
+        return b"absent"
+    report = peer.report
+    is_counted: bool = report.is_linked and report.term == machine.vote.term and report.acknowledged > 0
+    return b"online" if is_counted else b"syncing"
+
+
+def add_quorum_facts(info_fields: InfoFields, service: QuorumService) -> None:
+    machine = service.machine
+    membership = machine.membership
+    members = [] if membership is None else membership.members
+    info_fields[b"quorum_state"] = state_name(machine)
+    problem = service.channel_error.encode("ascii", "replace") if machine.state == FOLLOWER else b""
+    if machine.state != FOLLOWER and not machine.is_serving:
+        problem = service.problem()
+    if problem:
+        info_fields[b"quorum_problem"] = problem.replace(b",", b";").replace(b"=", b" ")
+    info_fields[b"quorum_id"] = machine.vote.member_id
+    info_fields[b"quorum_is_member"] = int(machine.is_member(machine.vote.member_id))
+    info_fields[b"quorum_term"] = machine.vote.term
+    info_fields[b"quorum_members"] = len(members)
+    if membership is None:
+        return
+    position = machine.position()
+    info_fields[b"quorum_group"] = membership.group
+    info_fields[b"quorum_log_term"] = position.term
+    info_fields[b"quorum_log_offset"] = position.offset
+    info_fields[b"quorum_commit_offset"] = machine.committed
+    online: i64 = 0
+    for number, member in enumerate(members):
+        state = member_state(machine, member)
+        line = b"id=%b,address=%b,state=%b" % (member.member_id, member.address, state)
+        peer = machine.peers.get(member.member_id)
+        if peer is not None and machine.state != FOLLOWER:
+            line += b",offset=%d" % peer.report.acknowledged
+        info_fields[b"quorum_member%d" % number] = line
+        if state == b"self" or state == b"online":
+            online += 1
+    if machine.state != FOLLOWER:
+        hold = service.engine.reply_hold
+        waited_us: i64 = service.engine.clock.monotonic_us() - hold.queue[0].time_us if hold.queue else i64(0)
+        info_fields[b"quorum_members_online"] = online
+        info_fields[b"quorum_failures_tolerated"] = max(online - membership.majority(), 0)
+        info_fields[b"quorum_commit_lag_bytes"] = max(position.offset - machine.committed, 0)
+        info_fields[b"quorum_commit_lag_ms"] = waited_us // 1000

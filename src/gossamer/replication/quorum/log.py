@@ -1,0 +1,82 @@
+"""The log of a quorum member: the replication stream in memory, and the AOF on the disk.
+
+Owns where the log ends in both places, and how a membership entry looks in the stream: `PING "QUORUM <membership>"`,
+which Redis and Valkey replicas run without any effect.
+"""
+
+from __future__ import annotations
+
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.engine.engine import Engine
+from gossamer.persistence.aof_batches import batch_header
+from gossamer.persistence.aof_rewrite import ON
+from gossamer.persistence.persistence import Persistence
+from gossamer.replication.primary_link import PrimaryLink
+from gossamer.replication.quorum.messages import LogPosition, Membership
+
+ENTRY_PREFIX: Final = b"QUORUM "
+
+
+@final
+class Log:
+    def __init__(self, engine: Engine, persistence: Persistence, link: PrimaryLink) -> None:
+        self.engine: Engine = engine
+        self.persistence: Persistence = persistence
+        self.link: PrimaryLink = link
+        # The last position at which the data set was intact
+        self.last_offset: i64 = 0
+        self.last_id: bytes = b""
+        self.last_database: i64 = 0
+        # Of the last batch in the AOF
+        self.written_membership: Membership | None = None
+        self.written_offset: i64 = 0
+        self.written_id: bytes = b""
+
+    def is_intact(self) -> bool:
+        return not self.engine.is_replica or self.link.knows_history
+
+    def offset(self) -> i64:
+        if self.is_intact():
+            stream = self.link.replicas.stream
+            self.last_offset = self.link.incoming.offset()
+            self.last_id = stream.replication_id
+            self.last_database = self.link.selected() if self.engine.is_replica else max(stream.database, 0)
+        return self.last_offset
+
+    def append(self, membership: Membership | None) -> None:
+        self.link.replicas.stream.feed_marker(
+            ENTRY_PREFIX + (b"" if membership is None else membership.encode())
+        )
+
+    def header(self, membership: Membership | None, size: i64, is_new_file: bool) -> bytes:
+        """The annotation for the `size` bytes that the AOF is about to write; empty if none is needed."""
+        is_changed: bool = membership is not self.written_membership
+        if membership is None and not is_changed:
+            return b""
+        offset: i64 = self.offset()
+        is_moved: bool = offset != self.written_offset or self.last_id != self.written_id
+        if not (is_changed or is_new_file or is_moved or size > 0):
+            return b""
+        text: bytes | None = None
+        if is_changed or is_new_file:
+            text = b"" if membership is None else membership.encode()
+        self.written_membership = membership
+        self.written_offset = offset
+        self.written_id = self.last_id
+        return batch_header(size, offset, self.last_database, self.last_id or b"-", text)
+
+    def durable_position(self) -> LogPosition | None:
+        """Where the log on the disk ends; None if that is not known now.
+
+        After a full sync the old files count until the first rewrite is complete.
+        """
+        aof = self.persistence.aof
+        membership = self.written_membership
+        if membership is None or self.persistence.rewrites.state != ON or not aof.has_batch_header:
+            return None
+        if aof.synced_bytes < aof.written_bytes:
+            return None
+        return LogPosition(membership.group, membership.term, self.written_offset)

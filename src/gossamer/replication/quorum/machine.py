@@ -1,0 +1,742 @@
+"""The quorum protocol of one node: elections, commits, the read lease and membership changes.
+
+docs/design/quorum.md has the safety argument, whose rules R1 to R11 are marked here. Sentinel, Cluster or an operator
+chooses the primary by pointing replicas at it. This machine decides whether that primary may serve.
+
+    FOLLOWER --become_primary()--> CANDIDATE --votes of a majority--> LEADER --a higher term--> CANDIDATE
+
+Must not know sockets, files, clocks or the keyspace: events come in as calls, and effects leave through QuorumBackend.
+Timeouts are counted in ticks, so a process that was suspended does not blame its peers. Only the lease uses the clock.
+"""
+
+from __future__ import annotations
+
+from typing import Final, final
+
+from mypy_extensions import i64, mypyc_attr
+
+from gossamer.base.errors import CommandError
+from gossamer.replication.quorum.messages import (
+    CANDIDATE,
+    FOLLOWER,
+    LEADER,
+    OFF,
+    PENDING,
+    UNKNOWN_NODE,
+    LogPosition,
+    Member,
+    Membership,
+    Report,
+    Status,
+    Vote,
+    no_position,
+)
+
+TICK_MS: Final = 100
+MEMBERS_MIN: Final = 3
+MEMBERS_MAX: Final = 9
+PROMISE_US: Final = 500_000  # after a leader's Status, a member's vote for another node does not count
+LEASE_US: Final = 400_000  # what the leader relies on: less, because clocks differ in rate
+TIMEOUT_TICKS: Final = 30  # without a report, or without progress of the commit offset
+GRACE_TICKS: Final = 10  # a candidate with enough votes waits so long for a member that may have more
+REPEAT_TICKS: Final = 5
+FOREVER_US: Final = i64(0x3FFFFFFFFFFFFFFF)
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class QuorumBackend:
+    """What the machine needs from the server around it."""
+
+    def now_us(self) -> i64:
+        """A monotonic clock, read at the time of the call."""
+        raise NotImplementedError
+
+    def new_id(self) -> bytes:
+        raise NotImplementedError
+
+    def save(self, vote: Vote) -> bool:
+        """Return when it is on the disk; False if that failed."""
+        raise NotImplementedError
+
+    def log_offset(self) -> i64:
+        """The end of the log in memory; while the data set is not intact, the last end that it had."""
+        raise NotImplementedError
+
+    def is_intact(self) -> bool:
+        """Whether the data set is exactly the log: it is not being replaced, and no write failed on it."""
+        raise NotImplementedError
+
+    def is_linked(self) -> bool:
+        """Whether this replica receives the stream of its primary."""
+        raise NotImplementedError
+
+    def has_keys(self) -> bool:
+        raise NotImplementedError
+
+    def has_left(self, member: Member) -> bool:
+        """Whether the cluster has forgotten that member, or has it in another shard."""
+        return False
+
+    def append(self, membership: Membership | None) -> None:
+        """Add an entry to the log; None ends the group."""
+        raise NotImplementedError
+
+    def start_writing(self) -> None:
+        """This node appends to the log from now on, under a new replication ID."""
+        raise NotImplementedError
+
+    def stop_writing(self) -> None:
+        """It appends nothing more."""
+        raise NotImplementedError
+
+    def fetch(self, source: Member | None) -> None:
+        """Replicate from that member, or stop doing so. It agrees or refuses by its `refusal_to_supply`."""
+        raise NotImplementedError
+
+    def send_status(self, member_id: bytes, status: Status) -> None:
+        raise NotImplementedError
+
+    def send_report(self, report: Report) -> None:
+        raise NotImplementedError
+
+    def send_acknowledgement(self, term: i64, offset: i64) -> None:
+        raise NotImplementedError
+
+    def service_changed(self) -> None:
+        """`Quorum.state` or `Quorum.is_serving` has changed."""
+
+    def notice(self, text: str) -> None:
+        """A line for the log."""
+
+
+@final
+class Peer:
+    """A replica with `durability quorum` that is attached to this node."""
+
+    def __init__(self, report: Report) -> None:
+        self.report: Report = report
+        self.silent_ticks: i64 = 0
+
+
+@mypyc_attr(allow_interpreted_subclasses=True)
+class Quorum:
+    """The machine. A reply that depends on offset `o` at time `t` may leave once `committed >= o` and
+    `lease_until_us > t`, provided that `is_serving` has been true ever since."""
+
+    def __init__(self, backend: QuorumBackend) -> None:
+        self.backend: QuorumBackend = backend
+        self.state: i64 = OFF
+        self.vote: Vote = Vote(b"", 0, b"", 0)
+        self.address: bytes = b""  # of this node; the server keeps both up to date
+        self.cluster_node: bytes = b""
+        self.membership: Membership | None = None  # the last entry of the log in memory
+        self.durable: LogPosition = no_position()  # the end of the log on the disk
+        self.committed: i64 = 0
+        self.peers: dict[bytes, Peer] = {}
+        self.ticks: i64 = 0
+        # As a follower
+        self.upstream: Status | None = None
+        self.stamp_us: i64 = 0
+        self.lease_holder: bytes = b""
+        self.promised_until_us: i64 = 0
+        # As a candidate
+        self.is_asking: bool = False
+        self.was_promoted: bool = False  # it was a replica, so its data set is only a copy
+        self.grace_ticks: i64 = 0
+        self.source: Member | None = None  # from which it fetches
+        self.source_ticks: i64 = 0
+        self.passed_over: bytes = b""  # a source that did not deliver
+        # As a leader
+        self.is_serving: bool = False
+        self.is_stalled: bool = False  # it has served in this term, and then lost its majority
+        self.membership_offset: i64 = 0
+        self.serves_from: i64 = 0  # the offset that must be committed before it serves
+        self.committed_at_tick: i64 = 0
+        self.stalled_ticks: i64 = 0
+        self.lease_until_us: i64 = 0
+
+    # -- this node ----------------------------------------------------------------------------------------
+
+    def myself(self) -> Member:
+        return Member(self.vote.member_id, self.address, self.cluster_node)
+
+    def position(self) -> LogPosition:
+        membership = self.membership
+        if membership is None:
+            return no_position()
+        return LogPosition(membership.group, membership.term, self.backend.log_offset())
+
+    def is_member(self, member_id: bytes) -> bool:
+        membership = self.membership
+        return membership is not None and membership.find(member_id) is not None
+
+    def store(self, term: i64, voted_for: bytes, log_term: i64) -> bool:
+        """R1: a vote is on the disk before anything depends on it. Else a restart would allow a second one."""
+        vote = Vote(self.vote.member_id, term, voted_for, log_term)
+        if not self.backend.save(vote):
+            return False
+        if term != self.vote.term:
+            self.stamp_us = 0  # it came from another node's clock
+        self.vote = vote
+        return True
+
+    def renew_identity(self) -> None:
+        """R2: a node without its log is a new node. Under its old ID it would vote as if it had acknowledged nothing.
+
+        If saving fails, the next `store` saves it, and nothing counts before that.
+        """
+        self.vote = Vote(self.backend.new_id(), 0, b"", 0)
+        self.stamp_us = 0
+        self.backend.save(self.vote)
+
+    def enter(self, state: i64) -> None:
+        self.state = state
+        self.is_asking = False
+        self.is_serving = False
+        self.is_stalled = False
+        self.lease_until_us = 0
+        self.grace_ticks = 0
+        self.upstream = None
+        self.backend.service_changed()
+
+    # -- events from the server ---------------------------------------------------------------------------
+
+    def enable(self, vote: Vote | None, membership: Membership | None, state: i64) -> None:
+        """Begin with the state file and the last entry of the log, as FOLLOWER, CANDIDATE or PENDING.
+
+        R3: no node resumes as a leader. It may have lost the end of its log, and would fill those offsets differently.
+        """
+        self.membership = membership
+        if vote is None:
+            self.renew_identity()
+        elif vote.log_term > self.position().term:
+            self.backend.notice(
+                "The AOF lacks writes that this node acknowledged: it continues as a new node"
+            )
+            self.renew_identity()
+        else:
+            self.vote = vote
+        # The previous process may have extended a lease just before it ended.
+        self.lease_holder = UNKNOWN_NODE
+        self.promised_until_us = self.backend.now_us() + PROMISE_US
+        self.was_promoted = False
+        self.enter(state)
+        self.advance()
+
+    def disable(self) -> None:
+        """`durability` was switched off. A primary ends the group for all who follow it."""
+        self.stop_fetching()
+        if self.state == CANDIDATE:
+            self.backend.start_writing()
+        if self.state != FOLLOWER and self.membership is not None:
+            self.backend.append(None)
+        self.forget_group()
+        self.enter(OFF)
+        self.broadcast()
+
+    def become_follower(self) -> None:
+        """This server is about to be made a replica, or the replica of another server."""
+        self.stop_fetching()
+        self.enter(FOLLOWER)
+        self.broadcast()
+
+    def become_primary(self, had_no_group: bool) -> None:
+        """It was promoted. `had_no_group`: a moment ago its primary was still serving without a group."""
+        self.was_promoted = not had_no_group or self.membership is not None
+        if self.was_promoted:
+            self.enter(CANDIDATE)
+        else:
+            self.backend.start_writing()
+            self.enter(PENDING)
+        self.broadcast()
+        self.advance()
+
+    def leave(self) -> None:
+        """The cluster has reset this node, or moved it to another shard."""
+        self.stop_fetching()
+        if self.state == LEADER:
+            self.step_down()
+        self.forget_group()
+        self.was_promoted = False
+
+    def forget_group(self) -> None:
+        if self.membership is not None:
+            self.renew_identity()
+        self.membership = None
+        self.durable = no_position()
+        self.committed = 0
+
+    def apply(self, membership: Membership | None) -> None:
+        """An entry has arrived in the stream, or a snapshot with this one as its last has replaced the data set."""
+        if membership is None:
+            self.forget_group()
+            return
+        if membership.group != self.position().group:
+            self.committed = 0
+        self.membership = membership
+
+    def synced(self, position: LogPosition) -> None:
+        """The log is on the disk up to here. R4: nothing else is ever acknowledged."""
+        vote = self.vote
+        if position.term > vote.log_term:
+            voted_for = vote.voted_for if vote.term >= position.term else b""
+            if not self.store(max(vote.term, position.term), voted_for, position.term):
+                return
+        is_new_term: bool = position.term != self.durable.term
+        self.durable = position
+        if self.state == LEADER:
+            self.count()
+        elif self.state == FOLLOWER and self.upstream is not None:
+            if is_new_term:
+                self.backend.send_report(self.report())
+            elif self.acknowledged() > 0:
+                self.backend.send_acknowledgement(position.term, position.offset)
+
+    def acknowledged(self) -> i64:
+        """R5: only a log of the promised term counts.
+
+        A leader of an older term could commit a write that its successor has already been elected without. And an
+        older term's entries alone could still be overwritten, by a node that led a term in between.
+        """
+        return self.durable.offset if self.durable.term == self.vote.term else i64(0)
+
+    def tick(self) -> None:
+        self.ticks += 1
+        for member_id, peer in list(self.peers.items()):
+            peer.silent_ticks += 1
+            if peer.silent_ticks > TIMEOUT_TICKS:
+                del self.peers[member_id]
+        self.source_ticks += 1
+        if self.is_asking:
+            self.grace_ticks += 1
+        if self.state == LEADER:
+            self.watch_progress()
+            if self.is_serving and self.ticks % REPEAT_TICKS == 0:
+                self.repeat_entry()
+        self.advance()
+        self.committed_at_tick = self.committed
+        self.broadcast()
+
+    # -- as a follower ------------------------------------------------------------------------------------
+
+    def on_status(self, status: Status) -> None:
+        """From the server that this one is configured to follow."""
+        if self.state != FOLLOWER:
+            return
+        self.upstream = status
+        position = self.position()
+        vote = self.vote
+        # A node without a log of the group has acknowledged nothing of it. Its vote counts if it is a founder.
+        if status.term > 0 and (not position.group or position.group == status.position.group):
+            if status.term > vote.term:
+                self.store(status.term, status.sender if status.state == CANDIDATE else b"", vote.log_term)
+            if status.state == LEADER and status.term == self.vote.term:
+                self.lease_holder = status.sender
+                self.promised_until_us = self.backend.now_us() + PROMISE_US
+                self.stamp_us = status.stamp_us
+        if position.group == status.position.group and position.term == status.position.term:
+            self.committed = max(self.committed, status.committed)
+        self.backend.send_report(self.report())
+
+    def on_upstream_lost(self) -> None:
+        self.upstream = None
+
+    def report(self) -> Report:
+        report = Report(self.myself(), self.position())
+        report.term = self.vote.term
+        report.voted_for = self.vote.voted_for
+        report.acknowledged = self.acknowledged()
+        report.stamp_us = self.stamp_us
+        if self.backend.now_us() < self.promised_until_us:
+            report.lease_holder = self.lease_holder
+        report.is_intact = self.backend.is_intact()
+        report.is_linked = self.backend.is_linked()
+        upstream = self.upstream
+        report.names_primary = upstream is not None and self.is_member(upstream.sender)
+        return report
+
+    # -- as the source of a log ---------------------------------------------------------------------------
+
+    def refusal_to_supply(self, theirs: LogPosition, has_keys: bool) -> str:
+        """Why the node at that position must not replicate from this one; empty if it may."""
+        membership = self.membership
+        if not self.backend.is_intact():
+            return "this server's data set is not complete"
+        if membership is None and not theirs.group and self.state == CANDIDATE:
+            if has_keys and not self.backend.has_keys():
+                return "this server is empty and has no quorum group, and the replica has data"
+        return refusal_to_replace(theirs, self.position(), self.origin())
+
+    def origin(self) -> LogPosition:
+        membership = self.membership
+        return no_position() if membership is None else membership.origin
+
+    def status(self) -> Status:
+        status = Status(self.vote.member_id, self.state, self.position())
+        if self.state == LEADER or self.is_asking:
+            status.term = self.vote.term
+        status.committed = self.committed
+        status.stamp_us = self.backend.now_us()
+        status.origin = self.origin()
+        return status
+
+    def broadcast(self) -> None:
+        if self.peers:
+            status = self.status()
+            for member_id in list(self.peers):
+                self.backend.send_status(member_id, status)
+
+    def on_report(self, report: Report) -> None:
+        member_id = report.sender.member_id
+        if member_id == self.vote.member_id:
+            return  # a copy of this node's disk, which would count twice
+        is_new: bool = member_id not in self.peers
+        self.peers[member_id] = Peer(report)
+        if self.state == LEADER and report.term > self.vote.term and self.is_of_group(report):
+            self.backend.notice(f"A replica has seen term {int(report.term)}: a new election is needed")
+            self.step_down()
+        self.advance()
+        if is_new:
+            self.backend.send_status(member_id, self.status())
+
+    def on_acknowledgement(self, member_id: bytes, term: i64, offset: i64) -> None:
+        """The short form of a report in which only `acknowledged` has changed."""
+        peer = self.peers.get(member_id)
+        if peer is not None and term == peer.report.term:
+            peer.report.acknowledged = offset
+            peer.silent_ticks = 0
+            if self.state == LEADER:
+                self.count()
+
+    def on_peer_lost(self, member_id: bytes) -> None:
+        self.peers.pop(member_id, None)
+
+    def is_of_group(self, report: Report) -> bool:
+        """Whether a peer has this group's log, or is a founder that has not received it yet."""
+        group = report.position.group
+        return group == self.position().group if group else self.is_member(report.sender.member_id)
+
+    def attached_members(self) -> list[Report]:
+        reports = [peer.report for peer in self.peers.values()]
+        return [each for each in reports if self.is_member(each.sender.member_id) and self.is_of_group(each)]
+
+    def advance(self) -> None:
+        if self.state == LEADER:
+            self.count()
+            self.change_members()
+        elif self.state == CANDIDATE or self.state == PENDING:
+            if self.membership is None:
+                self.find_group()
+            else:
+                self.campaign()
+
+    # -- as a primary without a group ---------------------------------------------------------------------
+
+    def find_group(self) -> None:
+        """Fetch the log of the group that the replicas belong to, or found one if none of them has any."""
+        reports = [peer.report for peer in self.peers.values()]
+        grouped = [each for each in reports if each.position.group]
+        if grouped:
+            if self.state == PENDING:
+                self.step_down()
+            if self.may_adopt(grouped):
+                self.fetch_from([each for each in grouped if each.is_intact])
+            return
+        self.stop_fetching()
+        founders = [each for each in reports if each.is_linked][: MEMBERS_MAX - 1]
+        if len(founders) >= MEMBERS_MIN - 1 and self.backend.is_intact():
+            term: i64 = self.next_term(reports)
+            if self.store(term, self.vote.member_id, self.vote.log_term):
+                members = [self.myself(), *[each.sender for each in founders]]
+                self.lead(Membership(self.backend.new_id(), term, members, no_position()))
+
+    def may_adopt(self, grouped: list[Report]) -> bool:
+        """Whether the group's log may replace this data set: it must not be the only copy of something else."""
+        is_named: bool = any([each.names_primary for each in grouped])
+        return self.was_promoted or is_named or self.source is not None or not self.backend.has_keys()
+
+    def has_conflict(self) -> bool:
+        grouped = [peer.report for peer in self.peers.values() if peer.report.position.group]
+        if self.state != CANDIDATE or self.membership is not None or not grouped:
+            return False
+        return not self.may_adopt(grouped)
+
+    def next_term(self, reports: list[Report]) -> i64:
+        term: i64 = max(self.vote.term, self.position().term)
+        for report in reports:
+            term = max(term, report.term, report.position.term)
+        return term + 1
+
+    # -- as a candidate -----------------------------------------------------------------------------------
+
+    def campaign(self) -> None:
+        membership = self.membership
+        assert membership is not None
+        mine = self.position()
+        is_intact: bool = self.backend.is_intact()
+        reports = [peer.report for peer in self.peers.values() if self.is_of_group(peer.report)]
+        sources = [
+            each
+            for each in reports
+            if each.is_intact
+            and (each.position.exceeds(mine) if is_intact else not mine.exceeds(each.position))
+        ]
+        self.fetch_from(sources)
+        attached = self.attached_members()
+        own: i64 = 1 if self.is_member(self.vote.member_id) else 0
+        # Without a majority attached no term is raised, so a deposed primary does not disturb its successor.
+        if i64(len(attached)) + own < membership.majority():
+            return
+        if not self.is_asking or any(
+            [self.is_promised_elsewhere(each) for each in [*reports, self.report()]]
+        ):
+            if self.store(self.next_term(reports), self.vote.member_id, self.vote.log_term):
+                self.is_asking = True
+                self.grace_ticks = 0
+                self.broadcast()
+            return
+        if (
+            not is_intact
+            or self.count_votes([*attached, self.report()] if own else attached) < membership.majority()
+        ):
+            return
+        # Waiting is not needed for safety. It spares members that are ahead a full resync, and keeps the writes
+        # of a node whose AOF was cut by hand.
+        is_incomplete: bool = not self.was_promoted and i64(len(attached)) + own < i64(
+            len(membership.members)
+        )
+        if (sources or is_incomplete) and self.grace_ticks < GRACE_TICKS:
+            return
+        self.stop_fetching()
+        self.lead(Membership(membership.group, self.vote.term, membership.members, membership.origin))
+
+    def is_promised_elsewhere(self, report: Report) -> bool:
+        """Whether this node can get no vote from that one in the present term, or it has a later term's log."""
+        term: i64 = self.vote.term
+        if report.position.term >= term:
+            return True
+        return report.term > term or (report.term == term and report.voted_for != self.vote.member_id)
+
+    def count_votes(self, reports: list[Report]) -> i64:
+        me = self.vote.member_id
+        mine = self.position()
+        voters = [each for each in reports if each.term == self.vote.term and each.voted_for == me]
+        resigned = [b"", me, *[each.sender.member_id for each in voters]]
+        votes: i64 = 0
+        for voter in voters:
+            # R6: the candidate has all that the voter has. One of any majority has every acknowledged write.
+            if voter.position.exceeds(mine):
+                continue
+            # R7: the former leader answers reads until its lease ends, unless it has voted in this election too.
+            if voter.lease_holder not in resigned:
+                continue
+            votes += 1
+        return votes
+
+    def fetch_from(self, sources: list[Report]) -> None:
+        """Replicate from the most advanced of them. One that is not linked in time makes way for the next."""
+        current = self.source
+        if current is not None and any([each.sender.member_id == current.member_id for each in sources]):
+            if self.backend.is_linked() or self.source_ticks < TIMEOUT_TICKS or len(sources) == 1:
+                return
+            self.passed_over = current.member_id
+        best: Report | None = None
+        for report in sources:
+            if report.sender.member_id != self.passed_over or len(sources) == 1:
+                if best is None or report.position.exceeds(best.position):
+                    best = report
+        self.stop_fetching()
+        if best is not None:
+            self.backend.notice(f"Fetching writes from {best.sender.address.decode()} before serving")
+            self.source = best.sender
+            self.source_ticks = 0
+            self.backend.fetch(best.sender)
+
+    def stop_fetching(self) -> None:
+        if self.source is not None:
+            self.source = None
+            self.backend.fetch(None)
+
+    def force(self) -> None:
+        """Found a new group from this node's data, without a majority of the old one. Raises CommandError."""
+        membership = self.membership
+        if membership is None:
+            raise CommandError(b"ERR This server belongs to no quorum group")
+        if self.state == FOLLOWER:
+            raise CommandError(b"ERR This server is a replica: promote it first")
+        own: i64 = 1 if self.is_member(self.vote.member_id) else 0
+        if i64(len(self.attached_members())) + own >= membership.majority() and self.state == LEADER:
+            raise CommandError(b"ERR A majority of the members is attached: nothing needs to be forced")
+        if self.source is not None or not self.backend.is_intact():
+            raise CommandError(b"ERR This server is still fetching writes from a replica: try again later")
+        origin = self.position()
+        if self.state == LEADER:
+            self.step_down()
+        term: i64 = self.next_term([peer.report for peer in self.peers.values()])
+        if not self.store(term, self.vote.member_id, self.vote.log_term):
+            raise CommandError(b"ERR The quorum state file cannot be written: see the log")
+        self.committed = 0
+        self.lead(Membership(self.backend.new_id(), term, [self.myself()], origin))
+
+    # -- as a leader --------------------------------------------------------------------------------------
+
+    def lead(self, membership: Membership) -> None:
+        """R8: a term begins with an entry of its own, and nothing is served before that is committed."""
+        if self.state != PENDING:
+            self.backend.start_writing()
+        self.enter(LEADER)
+        self.stalled_ticks = 0
+        self.backend.notice(f"Leading term {int(membership.term)} of {len(membership.members)} members")
+        self.append(membership)
+        self.broadcast()
+
+    def step_down(self) -> None:
+        self.enter(CANDIDATE)
+        self.backend.stop_writing()
+
+    def append(self, membership: Membership) -> None:
+        self.membership = membership
+        self.backend.append(membership)
+        self.membership_offset = self.backend.log_offset()
+        self.lease_until_us = 0  # it was given by a majority of other members
+        if not self.is_serving:
+            self.serves_from = self.membership_offset
+
+    def count(self) -> None:
+        """R9: an offset is committed, and a lease is held, when a majority of the present members has confirmed it."""
+        membership = self.membership
+        assert membership is not None
+        offsets: list[int] = []
+        stamps: list[int] = []
+        for member in membership.members:
+            if member.member_id == self.vote.member_id:
+                offsets.append(self.acknowledged())
+                stamps.append(FOREVER_US)
+                continue
+            peer = self.peers.get(member.member_id)
+            if peer is not None and peer.report.term == self.vote.term:
+                if peer.report.position.group == membership.group:
+                    offsets.append(peer.report.acknowledged)
+                    stamps.append(peer.report.stamp_us)
+        majority: i64 = membership.majority()
+        if len(offsets) < majority:
+            return
+        offsets.sort()
+        stamps.sort()
+        self.committed = max(self.committed, i64(offsets[-majority]))
+        if stamps[-majority] > 0:
+            self.lease_until_us = max(self.lease_until_us, i64(stamps[-majority]) + LEASE_US)
+        if (
+            not self.is_serving
+            and self.committed >= self.serves_from
+            and len(membership.members) >= MEMBERS_MIN
+        ):
+            if self.lease_until_us > self.backend.now_us():
+                self.is_serving = True
+                self.is_stalled = False
+                self.stalled_ticks = 0
+                self.backend.service_changed()
+
+    def watch_progress(self) -> None:
+        """Stop serving when the majority is gone, so that clients wait for a bounded time."""
+        is_stuck: bool = (
+            self.committed == self.committed_at_tick and self.committed < self.backend.log_offset()
+        )
+        if not is_stuck and self.lease_until_us > self.backend.now_us():
+            self.stalled_ticks = 0
+            return
+        self.stalled_ticks += 1
+        if self.is_serving and self.stalled_ticks >= TIMEOUT_TICKS:
+            self.backend.notice("No majority of the members confirms writes: refusing commands")
+            self.is_serving = False
+            self.is_stalled = True
+            self.serves_from = self.backend.log_offset()
+            self.backend.service_changed()
+
+    def may_change_members(self) -> bool:
+        """R10: one member at a time, after the last change is committed. Then any two majorities in use overlap."""
+        return self.state == LEADER and self.committed >= self.membership_offset
+
+    def change_members(self) -> None:
+        """Add a replica that has caught up, remove a member that was replaced, or record a new address."""
+        membership = self.membership
+        if membership is None or not self.may_change_members():
+            return
+        members = membership.members
+        present = [self.myself(), *[each.sender for each in self.attached_members()]]
+        for member in members:
+            if len(members) > MEMBERS_MIN and self.is_replaced(member, present):
+                self.backend.notice(f"Removing the former member at {member.address.decode()}")
+                self.set_members([each for each in members if each is not member])
+                return
+        joining = self.next_to_join()
+        if joining is not None and len(members) < MEMBERS_MAX:
+            self.backend.notice(f"Adding the member at {joining.address.decode()}")
+            self.set_members([*members, joining])
+            return
+        current = {each.member_id: each for each in present if each.address}
+        updated = [current.get(each.member_id, each) for each in members]
+        if [each.encode() for each in updated] != [each.encode() for each in members]:
+            self.set_members(updated)
+
+    def is_replaced(self, member: Member, present: list[Member]) -> bool:
+        if any([each.member_id == member.member_id for each in present]):
+            return False
+        for each in present:
+            if each.address == member.address and self.is_member(each.member_id):
+                return True
+        return self.backend.has_left(member)
+
+    def next_to_join(self) -> Member | None:
+        if not self.is_member(self.vote.member_id):
+            return self.myself()
+        for peer in self.peers.values():
+            report = peer.report
+            if report.is_linked and self.is_of_group(report) and not self.is_member(report.sender.member_id):
+                # A member that is far behind would hold up commits as soon as another one fails.
+                if report.acknowledged >= max(self.membership_offset, self.committed_at_tick):
+                    return report.sender
+        return None
+
+    def repeat_entry(self) -> None:
+        """A replica that was switched on in the middle of the stream learns of the group from the next entry."""
+        if any([peer.report.is_linked and not peer.report.position.group for peer in self.peers.values()]):
+            self.backend.append(self.membership)
+
+    def set_members(self, members: list[Member]) -> None:
+        membership = self.membership
+        assert membership is not None
+        self.append(Membership(membership.group, membership.term, members, membership.origin))
+
+    def remove(self, name: bytes) -> None:
+        """Remove the member with this ID or address. Raises CommandError."""
+        membership = self.membership
+        if membership is None or self.state != LEADER:
+            raise CommandError(b"ERR Only an elected primary can remove a member")
+        named = [each for each in membership.members if name == each.member_id or name == each.address]
+        if len(named) != 1:
+            raise CommandError(b"ERR No single member has this ID or address: see INFO replication")
+        if named[0].member_id == self.vote.member_id or named[0].member_id in self.peers:
+            raise CommandError(b"ERR This member is attached, and would join again: stop it first")
+        if len(membership.members) <= MEMBERS_MIN:
+            raise CommandError(b"ERR A group needs three members: add another replica first")
+        if not self.may_change_members():
+            raise CommandError(b"TRYAGAIN The last change of members is not committed yet")
+        self.backend.notice(f"Removing the member at {named[0].address.decode()} (user request)")
+        self.set_members([each for each in membership.members if each is not named[0]])
+
+
+def refusal_to_replace(old: LogPosition, new: LogPosition, origin: LogPosition) -> str:
+    """Why the log at `old` must not be continued or replaced by that at `new`; empty if it may.
+
+    R11: a member's position never falls. Else it would give up writes that it has acknowledged.
+    """
+    if not old.group:
+        return ""
+    if old.group == new.group:
+        return "the replica has writes that this server lacks" if old.exceeds(new) else ""
+    if old.group == origin.group:
+        return "the replica has writes that this forced group lacks" if old.exceeds(origin) else ""
+    if not new.group:
+        return "the replica belongs to a quorum group, and this server does not"
+    return "the replica belongs to another quorum group"

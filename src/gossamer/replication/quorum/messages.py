@@ -1,0 +1,249 @@
+"""What the members of a quorum group store and send to each other, and its text form.
+
+Every message is a line of words; "-" stands for an empty one. Later releases may append words, which are ignored.
+
+    Membership   an entry of the replication stream, also kept in the AOF and in snapshots for replicas
+    Vote         the state file of one node
+    Report       replica -> primary, in reply to each Status
+    Status       primary -> replica, at every tick and every change of state
+"""
+
+from __future__ import annotations
+
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.errors import GossamerError
+from gossamer.replication.position import NO_OFFSET, offset_of
+
+# The states of a node.
+OFF: Final = 0  # `durability` is not `quorum`
+PENDING: Final = 1  # a running primary was switched on, and serves as before until its replicas are too
+FOLLOWER: Final = 2
+CANDIDATE: Final = 3  # a primary that has not been elected
+LEADER: Final = 4
+
+UNKNOWN_NODE: Final = b"?"
+
+
+class MalformedMessage(GossamerError):
+    """A text is not the message that it should be."""
+
+
+@final
+class Words:
+    """Reads the words of one message in order. Raises MalformedMessage."""
+
+    def __init__(self, text: bytes) -> None:
+        self.words: list[bytes] = text.split()
+        self.index: i64 = 0
+
+    def text(self) -> bytes:
+        if self.index >= len(self.words):
+            raise MalformedMessage("too few words")
+        word = self.words[self.index]
+        self.index += 1
+        return b"" if word == b"-" else word
+
+    def number(self) -> i64:
+        value: i64 = offset_of(self.text())
+        if value == NO_OFFSET:
+            raise MalformedMessage("a number was expected")
+        return value
+
+
+def as_word(text: bytes) -> bytes:
+    """An address or a name, without the bytes that would divide a message or a field of INFO."""
+    return bytes([code if 32 < code < 127 and code not in (44, 61) else 63 for code in text[:300]])
+
+
+@final
+class LogPosition:
+    """The end of a node's log: the term of its last membership entry, and its replication offset."""
+
+    def __init__(self, group: bytes, term: i64, offset: i64) -> None:
+        self.group: bytes = group  # empty: the node belongs to none, and both numbers are 0
+        self.term: i64 = term
+        self.offset: i64 = offset
+
+    def exceeds(self, other: LogPosition) -> bool:
+        return self.term > other.term or (self.term == other.term and self.offset > other.offset)
+
+    def encode(self) -> bytes:
+        return b"%b %d %d" % (self.group or b"-", self.term, self.offset)
+
+
+def no_position() -> LogPosition:
+    return LogPosition(b"", 0, 0)
+
+
+def read_position(words: Words) -> LogPosition:
+    group = words.text()
+    term: i64 = words.number()
+    return LogPosition(group, term, words.number())
+
+
+@final
+class Member:
+    """`member_id` names one disk's log and votes. The other two fields only say which member replaces which."""
+
+    def __init__(self, member_id: bytes, address: bytes, cluster_node: bytes) -> None:
+        self.member_id: bytes = member_id
+        self.address: bytes = address  # host:port
+        self.cluster_node: bytes = cluster_node
+
+    def encode(self) -> bytes:
+        return b" ".join([self.member_id, self.address or b"-", self.cluster_node or b"-"])
+
+
+def read_member(words: Words) -> Member:
+    member_id = words.text()
+    if not member_id.isalnum() or len(member_id) > 40:
+        raise MalformedMessage("a member ID was expected")
+    address = as_word(words.text())
+    return Member(member_id, address, as_word(words.text()))
+
+
+@final
+class Membership:
+    """Who belongs to a group, from this entry of the log on. Every term begins with one."""
+
+    def __init__(self, group: bytes, term: i64, members: list[Member], origin: LogPosition) -> None:
+        self.group: bytes = group
+        self.term: i64 = term
+        self.members: list[Member] = members
+        self.origin: LogPosition = origin  # of a forced group: the survivor's position in the former one
+
+    def find(self, member_id: bytes) -> Member | None:
+        for member in self.members:
+            if member.member_id == member_id:
+                return member
+        return None
+
+    def majority(self) -> i64:
+        return i64(len(self.members)) // 2 + 1
+
+    def encode(self) -> bytes:
+        head = b"%b %d %b %d" % (self.group, self.term, self.origin.encode(), len(self.members))
+        return b" ".join([head, *[member.encode() for member in self.members]])
+
+
+def decode_membership(text: bytes) -> Membership:
+    words = Words(text)
+    group = words.text()
+    term: i64 = words.number()
+    origin = read_position(words)
+    members = [read_member(words) for _ in range(words.number())]
+    if not group.isalnum() or not members:
+        raise MalformedMessage("a group without an ID or without members")
+    return Membership(group, term, members, origin)
+
+
+@final
+class Vote:
+    """What a node must remember beside its log."""
+
+    def __init__(self, member_id: bytes, term: i64, voted_for: bytes, log_term: i64) -> None:
+        self.member_id: bytes = member_id
+        self.term: i64 = term  # the node acknowledges nothing of an older one
+        self.voted_for: bytes = voted_for
+        self.log_term: i64 = log_term  # a log that ends before this term is not the one that was acknowledged
+
+    def encode(self) -> bytes:
+        return b"%b %d %b %d" % (self.member_id, self.term, self.voted_for or b"-", self.log_term)
+
+
+def decode_vote(text: bytes) -> Vote:
+    words = Words(text)
+    member_id = words.text()
+    if not member_id.isalnum():
+        raise MalformedMessage("a member ID was expected")
+    term: i64 = words.number()
+    voted_for = words.text()
+    return Vote(member_id, term, voted_for, words.number())
+
+
+@final
+class Report:
+    """A replica's state, as of the moment when it was sent."""
+
+    def __init__(self, sender: Member, position: LogPosition) -> None:
+        self.sender: Member = sender
+        self.position: LogPosition = position
+        self.term: i64 = 0
+        self.voted_for: bytes = b""
+        self.acknowledged: i64 = 0  # the offset on its disk, if its log there ends in `term`
+        self.stamp_us: i64 = 0  # of the last Status from the leader of `term`
+        self.lease_holder: bytes = b""  # who may still serve reads because of this node
+        self.is_intact: bool = False  # its data set is exactly its log, so others can copy it
+        self.is_linked: bool = False  # it receives the replication stream
+        self.names_primary: bool = False  # the primary is a member, as far as this node knows
+
+    def encode(self) -> bytes:
+        return b"%b %b %d %b %d %d %b %d" % (
+            self.sender.encode(),
+            self.position.encode(),
+            self.term,
+            self.voted_for or b"-",
+            self.acknowledged,
+            self.stamp_us,
+            self.lease_holder or b"-",
+            int(self.is_intact) | int(self.is_linked) << 1 | int(self.names_primary) << 2,
+        )
+
+
+def decode_report(text: bytes) -> Report:
+    words = Words(text)
+    sender = read_member(words)
+    report = Report(sender, read_position(words))
+    report.term = words.number()
+    report.voted_for = words.text()
+    report.acknowledged = words.number()
+    report.stamp_us = words.number()
+    report.lease_holder = words.text()
+    flags: i64 = words.number()
+    report.is_intact = flags & 1 != 0
+    report.is_linked = flags & 2 != 0
+    report.names_primary = flags & 4 != 0
+    return report
+
+
+@final
+class Status:
+    """The state of the server that a replica follows."""
+
+    def __init__(self, sender: bytes, state: i64, position: LogPosition) -> None:
+        self.sender: bytes = sender
+        self.state: i64 = state
+        self.position: LogPosition = position
+        self.term: i64 = 0  # that it leads, or in which it asks for votes; else 0
+        self.committed: i64 = 0
+        self.stamp_us: i64 = 0  # its own clock, which only it compares
+        self.origin: LogPosition = no_position()
+        self.primary: bytes = b""  # host:port that the receiver should follow instead
+
+    def encode(self) -> bytes:
+        return b"%b %d %b %d %d %d %b %b" % (
+            self.sender or b"-",
+            self.state,
+            self.position.encode(),
+            self.term,
+            self.committed,
+            self.stamp_us,
+            self.origin.encode(),
+            self.primary or b"-",
+        )
+
+
+def decode_status(text: bytes) -> Status:
+    words = Words(text)
+    sender = words.text()
+    state: i64 = words.number()
+    status = Status(sender, state, read_position(words))
+    status.term = words.number()
+    status.committed = words.number()
+    status.stamp_us = words.number()
+    status.origin = read_position(words)
+    status.primary = words.text()
+    return status

@@ -1,0 +1,668 @@
+"""`durability quorum` in a server: connects the state machine to the role, the log, connections and clients.
+
+Decides nothing that safety depends on. Messages are queued as they arrive and given to the machine at the end of a
+loop iteration, never inside a command.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.errors import CommandError, ConfigError
+from gossamer.base.event_log import EventLog
+from gossamer.engine.client import GATE_NO_DATA, Client
+from gossamer.engine.engine import Engine
+from gossamer.engine.server_flags import GATE_NO_QUORUM, SERVER_LOADING
+from gossamer.persistence.aof_batches import MEMBERSHIP_FIELD
+from gossamer.persistence.persistence import LoadingFailed, Persistence
+from gossamer.replication.incoming_snapshot import IncomingSnapshot
+from gossamer.replication.interfaces import ReplicationEnvironment
+from gossamer.replication.position import NO_OFFSET, offset_of, position_of
+from gossamer.replication.primary_link import CONNECT, CONNECTED, CONNECTING, HANDSHAKE, PrimaryLink
+from gossamer.replication.quorum import state_file
+from gossamer.replication.quorum.channel import STATUS_PREFIX, Channel
+from gossamer.replication.quorum.hooks import EVERYTHING, QuorumHooks
+from gossamer.replication.quorum.log import ENTRY_PREFIX, Log
+from gossamer.replication.quorum.machine import (
+    MEMBERS_MIN,
+    TICK_MS,
+    TIMEOUT_TICKS,
+    Quorum,
+    QuorumBackend,
+    refusal_to_replace,
+)
+from gossamer.replication.quorum.messages import (
+    CANDIDATE,
+    FOLLOWER,
+    LEADER,
+    OFF,
+    PENDING,
+    MalformedMessage,
+    Member,
+    Membership,
+    Report,
+    Status,
+    Vote,
+    Words,
+    as_word,
+    decode_membership,
+    decode_status,
+    no_position,
+    read_position,
+)
+from gossamer.replication.replica import Replica
+from gossamer.replication.replicas import Replicas
+from gossamer.replication.role import Role
+
+NEEDS_AOF: Final = "durability quorum requires appendonly yes"
+UNCOMMITTED_MAX_BYTES: Final = 32 << 20  # of the stream; beyond it, commands wait
+UNSUPPORTED_RETRY_TICKS: Final = 10
+RECENT_TICKS: Final = 20
+
+
+def never_left(member: Member) -> bool:
+    return False
+
+
+def same_shard() -> bool:
+    return False
+
+
+@final
+class QuorumService(QuorumHooks):
+    """The quorum of one server. With the directive off it has no timer, and is not called for requests."""
+
+    def __init__(
+        self,
+        persistence: Persistence,
+        role: Role,
+        sync: IncomingSnapshot,
+        environment: ReplicationEnvironment,
+    ) -> None:
+        engine = role.engine
+        self.engine: Engine = engine
+        self.persistence: Persistence = persistence
+        self.role: Role = role
+        self.link: PrimaryLink = role.link
+        self.replicas: Replicas = role.replicas
+        self.sync: IncomingSnapshot = sync
+        self.environment: ReplicationEnvironment = environment
+        self.events: EventLog = engine.backends.log
+        self.log: Log = Log(engine, persistence, role.link)
+        self.machine: Quorum = Quorum(ServerQuorumBackend(self))
+        self.is_started: bool = False  # the data set was loaded
+        self.has_timer: bool = False
+        self.waiting_ticks: i64 = 0  # since data commands began to wait for an election
+        self.is_congested: bool = False
+        self.when_serving: list[Callable[[], None]] = []
+        # A cluster node replaces these.
+        self.has_left: Callable[[Member], bool] = never_left
+        self.follows_other_shard: Callable[[], bool] = same_shard
+        # As a primary
+        self.controls: dict[bytes, Client] = {}  # the control connections, by member ID
+        self.inbox: list[tuple[Client, Report | None, i64, i64]] = []  # a report, or a term and an offset
+        # As a replica
+        self.channel: Channel | None = None
+        self.retry_at_tick: i64 = 0
+        self.groupless_at_tick: i64 = -RECENT_TICKS  # when the primary was last seen serving without a group
+        self.channel_error: str = ""
+        self.link_offset: i64 = 0
+        self.link_stuck_ticks: i64 = 0
+        role.replicas.quorum = self
+        engine.config.on_change("durability", self.apply_directive)
+        engine.config.listeners.setdefault("appendonly", []).insert(
+            0, self.check_aof
+        )  # before the AOF is closed
+
+    def is_wanted(self) -> bool:
+        return self.engine.config.settings.durability == b"quorum"
+
+    def is_on(self) -> bool:
+        return self.machine.state != OFF
+
+    # -- switching on and off -----------------------------------------------------------------------------
+
+    def check_aof(self) -> None:
+        if self.is_wanted() and not self.engine.config.settings.appendonly:
+            raise ConfigError(NEEDS_AOF)
+
+    def begin(self) -> None:
+        """The data set is loaded, and the server has its role. Raises LoadingFailed."""
+        self.is_started = True
+        fields = self.persistence.loaded_position
+        if not self.is_wanted():
+            if fields:
+                self.events.warning(
+                    "The AOF belongs to a quorum group, but durability is not quorum: this server is not a member, "
+                    "and the members will not replicate from it"
+                )
+            return
+        if not self.engine.config.settings.appendonly:
+            raise LoadingFailed(f"FATAL: {NEEDS_AOF}")
+        try:
+            vote = self.load_vote()
+        except OSError as error:
+            raise LoadingFailed(f"FATAL: cannot read {self.file_name()}: {error.strerror}") from error
+        if not self.engine.is_replica:
+            self.role.stop_writing()
+        membership = self.resume_log(fields)
+        self.switch_on(vote, membership, CANDIDATE if self.role.is_primary() else FOLLOWER)
+
+    def resume_log(self, fields: dict[bytes, bytes]) -> Membership | None:
+        """Continue at the position of the AOF that was just loaded."""
+        stood = position_of(fields, len(self.engine.keyspace.databases))
+        membership = self.membership_in(fields) if stood.replication_id else None
+        if membership is not None:
+            self.role.resume_history(stood)
+            self.log.last_offset = stood.offset
+            self.log.last_id = stood.replication_id
+        return membership
+
+    def membership_in(self, fields: dict[bytes, bytes]) -> Membership | None:
+        text = fields.get(MEMBERSHIP_FIELD, b"")
+        try:
+            return decode_membership(text) if text else None
+        except MalformedMessage as error:
+            self.events.warning(f"The quorum membership cannot be read ({error}): continuing as a new node")
+            return None
+
+    def file_name(self) -> str:
+        return state_file.file_name(self.engine.config)
+
+    def load_vote(self) -> Vote | None:
+        try:
+            return state_file.load_vote(self.persistence.disk, self.file_name())
+        except MalformedMessage as error:
+            self.events.warning(f"{self.file_name()} is damaged ({error}): continuing as a new node")
+            return None
+
+    def apply_directive(self) -> None:
+        """CONFIG SET durability. Raises ConfigError."""
+        if self.is_wanted() == self.is_on():
+            return
+        if not self.is_started or self.engine.server_flags.bits & SERVER_LOADING:
+            raise ConfigError("durability cannot be changed while the data set is loading")
+        if self.engine.loop_state.depth > 0:
+            raise ConfigError("durability cannot be changed inside a transaction")
+        if not self.is_wanted():
+            self.switch_off()
+            return
+        self.check_aof()
+        try:
+            vote = self.load_vote()
+        except OSError as error:
+            raise ConfigError(f"cannot read {self.file_name()}: {error.strerror}") from error
+        if self.engine.is_replica:
+            self.switch_on(vote, None, FOLLOWER)
+            self.link.abort_link("durability quorum was switched on")  # the handshake differs
+        elif len([each for each in self.replicas.attached() if each.stops_at_errors]) >= MEMBERS_MIN - 1:
+            self.events.notice("Writes are acknowledged as before until two replicas have durability quorum")
+            self.switch_on(vote, None, PENDING)
+        else:
+            self.role.stop_writing()
+            self.switch_on(vote, None, CANDIDATE)
+
+    def switch_on(self, vote: Vote | None, membership: Membership | None, state: i64) -> None:
+        self.engine.reply_hold.is_on = True
+        for client in self.engine.clients.values():
+            if client.last_command is None:
+                client.set_flag(GATE_NO_DATA, True)
+        aof = self.persistence.aof
+        aof.batch_header = self.batch_header
+        aof.follow()
+        self.link.set_server_flags()
+        self.machine.address = self.own_address(b"")
+        self.machine.enable(vote, membership, state)
+        self.start_timer()
+        self.connect()
+
+    def switch_off(self) -> None:
+        hold = self.engine.reply_hold
+        hold.release_all()
+        self.machine.disable()
+        aof = self.persistence.aof
+        aof.flush(True)  # records that the group has ended
+        aof.batch_header = None
+        aof.follow()
+        hold.is_on = False
+        self.close_channel()
+        self.link.set_server_flags()
+
+    def batch_header(self, size: i64, is_new_file: bool) -> bytes:
+        return self.log.header(self.machine.membership, size, is_new_file)
+
+    # -- what replication asks ----------------------------------------------------------------------------
+
+    def has_group(self) -> bool:
+        return self.machine.membership is not None
+
+    def before_follow(self) -> None:
+        self.machine.become_follower()
+        self.close_channel()
+        self.groupless_at_tick = -RECENT_TICKS
+
+    def after_follow(self) -> None:
+        self.connect()
+
+    def on_promoted(self) -> None:
+        self.close_channel()
+        self.machine.become_primary(self.machine.ticks - self.groupless_at_tick < RECENT_TICKS)
+
+    def introduction(self) -> list[bytes]:
+        text = b"%b %d" % (self.machine.position().encode(), int(self.engine.keyspace.size() > 0))
+        return [b"REPLCONF", b"quorum-log", text]
+
+    def refusal_to_supply(self, replica: Replica) -> str:
+        machine = self.machine
+        if replica.quorum_log:
+            try:
+                words = Words(replica.quorum_log)
+                theirs = read_position(words)
+                has_keys: bool = words.number() != 0
+            except MalformedMessage as error:
+                return f"the replica's position cannot be read: {error}"
+            if machine.state == OFF:
+                return refusal_to_replace(theirs, no_position(), no_position())
+            return machine.refusal_to_supply(theirs, has_keys)
+        if machine.state == CANDIDATE or (machine.state == LEADER and not machine.is_serving):
+            return "this primary is not confirmed by a majority of its quorum group"
+        return ""
+
+    def visible_offset(self) -> i64:
+        return EVERYTHING if self.machine.membership is None else self.machine.committed
+
+    def on_marker(self, text: bytes) -> None:
+        if self.is_on() and text.startswith(ENTRY_PREFIX):
+            self.machine.apply(self.membership_in({MEMBERSHIP_FIELD: text[len(ENTRY_PREFIX) :]}))
+
+    def snapshot_fields(self) -> list[tuple[bytes, bytes]]:
+        membership = self.machine.membership
+        return [] if membership is None else [(MEMBERSHIP_FIELD, membership.encode())]
+
+    def on_snapshot_loaded(self, fields: dict[bytes, bytes]) -> None:
+        if self.is_on():
+            self.machine.apply(self.membership_in(fields))
+
+    def restore_data(self) -> bool:
+        if self.machine.membership is None:
+            return False
+        self.events.warning("The full sync failed after the data set was flushed: loading the AOF again")
+        if self.persistence.reload_aof() is not None:
+            raise LoadingFailed("FATAL: this quorum member cannot load its AOF again. Exiting.")
+        self.machine.apply(self.resume_log(self.persistence.loaded_position))
+        return True
+
+    # -- each loop iteration ------------------------------------------------------------------------------
+
+    def is_busy(self) -> bool:
+        return self.engine.loop_state.runs_command() or self.sync.stepping
+
+    def receive(self) -> None:
+        """Give the machine the messages that have arrived."""
+        if self.is_busy():
+            return
+        machine = self.machine
+        inbox = self.inbox
+        if inbox:
+            self.inbox = []
+            for client, report, term, offset in inbox:
+                if client.closed:
+                    continue
+                if report is None:
+                    machine.on_acknowledgement(client.quorum_member, term, offset)
+                else:
+                    self.controls[report.sender.member_id] = client
+                    machine.on_report(report)
+        channel = self.channel
+        if channel is not None and channel.lines:
+            lines = channel.lines
+            channel.lines = []
+            for line in lines:
+                if channel is self.channel:
+                    self.read_line(line)
+
+    def after_sync(self) -> None:
+        """The AOF was written: acknowledge it, and send the replies that are committed."""
+        machine = self.machine
+        if machine.state == OFF:
+            return
+        position = self.log.durable_position()
+        if position is not None and self.log.written_membership is machine.membership:
+            if position.offset != machine.durable.offset or position.term != machine.durable.term:
+                machine.synced(position)
+        self.release_replies()
+
+    def release_replies(self) -> None:
+        machine = self.machine
+        if machine.is_serving:
+            self.engine.reply_hold.release(machine.committed, machine.lease_until_us)
+            is_congested: bool = self.replicas.stream.offset() - machine.committed > UNCOMMITTED_MAX_BYTES
+            if is_congested != self.is_congested:
+                self.is_congested = is_congested
+                self.update_admission()
+
+    def start_timer(self) -> None:
+        if not self.has_timer:
+            self.has_timer = True
+            self.environment.add_timer(TICK_MS, self.tick)
+
+    def tick(self) -> int:
+        machine = self.machine
+        self.receive()
+        for member_id, client in list(self.controls.items()):
+            if client.closed or member_id not in machine.peers:
+                del self.controls[member_id]
+                machine.on_peer_lost(member_id)
+                client.transport.close()
+        if machine.state == OFF and not self.controls and not self.inbox:
+            self.has_timer = False
+            return -1
+        machine.tick()
+        self.waiting_ticks += 1
+        self.watch_channel()
+        self.watch_link()
+        self.update_admission()
+        return TICK_MS
+
+    # -- clients ------------------------------------------------------------------------------------------
+
+    def service_changed(self) -> None:
+        machine = self.machine
+        engine = self.engine
+        hold = engine.reply_hold
+        if hold.is_serving and not machine.is_serving:
+            if machine.state != LEADER:
+                hold.release(machine.committed, hold.lease_until_us)
+            closed: i64 = hold.stop_serving(list(engine.clients.values()))
+            if closed:
+                self.events.notice(f"Closed {int(closed)} clients whose replies no majority has confirmed")
+        if not engine.server_flags.bits & GATE_NO_QUORUM or self.is_congested:
+            self.waiting_ticks = 0
+        self.is_congested = False
+        if machine.membership is not None:
+            self.replicas.safe_start.decide()  # the group's own rules protect its data
+        hold.suspends_expiry = machine.state == LEADER and not machine.is_serving
+        engine.update_expiry()
+        if machine.is_serving:
+            self.events.notice(f"A majority has confirmed term {int(machine.vote.term)}: serving")
+            hold.start_serving()
+            for call in self.when_serving:
+                call()
+        self.update_admission()
+
+    def update_admission(self) -> None:
+        """Data commands run, wait for an election or for the replicas to catch up, or are refused."""
+        machine = self.machine
+        engine = self.engine
+        hold = engine.reply_hold
+        is_unavailable: bool = (
+            machine.state == CANDIDATE or machine.state == LEADER
+        ) and not machine.is_serving
+        is_refusing: bool = is_unavailable and (machine.is_stalled or self.waiting_ticks >= TIMEOUT_TICKS)
+        was_waiting: bool = engine.server_flags.bits & GATE_NO_QUORUM != 0 and hold.refusal is None
+        refusal: bytes | None = None
+        if is_refusing:
+            code = b"NOREPLICAS " if engine.backends.cluster is None else b"CLUSTERDOWN "
+            refusal = code + b"No quorum: " + self.problem()
+            for client in list(engine.blocking.blocked_keys.clients.values()):
+                if not client.flags & GATE_NO_DATA:
+                    engine.blocking.end(client, refusal)  # a timeout would claim that there was nothing
+        hold.refusal = refusal
+        # Then Sentinels replace a primary that they can reach and its replicas cannot.
+        hold.fails_ping = (
+            is_refusing and engine.backends.cluster is None and (machine.is_stalled or machine.has_conflict())
+        )
+        engine.server_flags.set(GATE_NO_QUORUM, is_unavailable or self.is_congested)
+        if was_waiting and (is_refusing or not engine.server_flags.bits & GATE_NO_QUORUM):
+            engine.pausing.retry_requests()
+
+    def problem(self) -> bytes:
+        """Why this primary does not serve."""
+        machine = self.machine
+        membership = machine.membership
+        if machine.source is not None:
+            return b"this primary is fetching writes from " + machine.source.address
+        if machine.has_conflict():
+            return b"the replicas belong to a quorum group, and this primary has other data"
+        if membership is None or len(membership.members) < MEMBERS_MIN:
+            linked = [peer for peer in machine.peers.values() if peer.report.is_linked]
+            return b"two replicas with durability quorum must synchronize first (%d so far)" % len(linked)
+        attached: i64 = len(machine.attached_members()) + int(machine.is_member(machine.vote.member_id))
+        if attached < membership.majority():
+            counts = (attached, len(membership.members), membership.majority())
+            return b"%d of %d members are attached and %d are needed" % counts
+        if not self.log.is_intact():
+            return b"this primary lacks writes that it could not apply"
+        return b"waiting for a majority of the members to confirm this primary's writes"
+
+    # -- control connections of replicas ------------------------------------------------------------------
+
+    def on_report(self, client: Client, report: Report) -> None:
+        """REPLCONF QUORUM REPORT"""
+        if not self.is_started:
+            raise CommandError(b"LOADING The data set is being loaded")
+        sender = report.sender
+        if sender.address.startswith(b":"):
+            sender.address = as_word(client.address.rpartition(b":")[0]) + sender.address
+        if not client.quorum_member:
+            client.no_evict = True
+            self.machine.address = self.own_address(client.local_address.rpartition(b":")[0])
+            self.start_timer()
+        client.quorum_member = sender.member_id
+        self.inbox.append((client, report, 0, 0))
+
+    def own_address(self, local_host: bytes) -> bytes:
+        """Without a host, the primary fills in the one that it sees."""
+        host = self.engine.config.settings.replica_announce_ip or local_host
+        return as_word(host) + b":%d" % self.link.announced_port()
+
+    def send_status(self, member_id: bytes, status: Status) -> None:
+        client = self.controls.get(member_id)
+        if client is None or client.closed:
+            return
+        upstream = self.machine.upstream
+        status.primary = b""
+        if upstream is not None and upstream.sender != member_id and upstream.state in (CANDIDATE, LEADER):
+            status.primary = as_word(self.link.host) + b":%d" % self.link.port
+        client.reply.raw(STATUS_PREFIX + status.encode() + b"\r\n")
+        client.mark_pending()
+
+    # -- the control connection to the primary ------------------------------------------------------------
+
+    def connect(self) -> None:
+        if self.machine.state == FOLLOWER and self.channel is None and not self.environment.is_ending():
+            self.machine.address = self.own_address(b"")
+            channel = Channel(self.greeting)
+            self.channel = channel
+            channel.open(self.environment, self.link.host, self.link.port)
+
+    def greeting(self) -> list[list[bytes]]:
+        login = self.link.login_request()
+        report = [b"REPLCONF", b"QUORUM", b"REPORT", self.machine.report().encode()]
+        return [login, report] if login else [report]
+
+    def close_channel(self) -> None:
+        channel = self.channel
+        self.channel = None
+        if channel is not None:
+            channel.close()
+        self.machine.on_upstream_lost()
+
+    def send(self, kind: bytes, text: bytes) -> None:
+        channel = self.channel
+        if channel is not None:
+            channel.send([b"REPLCONF", b"QUORUM", kind, text])
+
+    def watch_channel(self) -> None:
+        channel = self.channel
+        if channel is not None:
+            channel.silent_ticks += 1
+            if channel.is_closed or channel.silent_ticks > TIMEOUT_TICKS:
+                self.close_channel()
+        if self.machine.ticks >= self.retry_at_tick:
+            self.connect()
+
+    def read_line(self, line: bytes) -> None:
+        if line == b"+OK":
+            return
+        try:
+            if line.startswith(STATUS_PREFIX):
+                self.read_status(decode_status(line[len(STATUS_PREFIX) :]))
+                return
+        except MalformedMessage:
+            pass  # reported below, like any other line that is no status
+        self.close_channel()
+        if line.startswith(b"-LOADING"):
+            return
+        self.retry_at_tick = self.machine.ticks + UNSUPPORTED_RETRY_TICKS
+        if line.startswith(b"-ERR syntax error"):
+            self.on_groupless_primary()
+            self.record_channel_error("it is a server without durability quorum")
+        else:
+            self.record_channel_error(line[:200].decode("ascii", "replace"))
+
+    def record_channel_error(self, text: str) -> None:
+        if text and text != self.channel_error:
+            self.events.warning(f"This replica cannot take part in a quorum with its primary: {text}")
+        self.channel_error = text
+
+    def on_groupless_primary(self) -> None:
+        self.groupless_at_tick = self.machine.ticks
+        if self.has_group() and self.follows_other_shard():
+            self.leave()
+
+    def leave(self) -> None:
+        if self.has_group():
+            self.events.notice("Leaving the quorum group")
+            self.machine.leave()
+
+    def read_status(self, status: Status) -> None:
+        machine = self.machine
+        mine = machine.position()
+        if status.state == OFF or status.state == PENDING:
+            self.on_groupless_primary()
+        else:
+            self.groupless_at_tick = -RECENT_TICKS
+        refusal = refusal_to_replace(mine, status.position, status.origin)
+        is_foreign: bool = refusal != "" and mine.group != status.position.group
+        if is_foreign and self.follows_other_shard():
+            self.leave()
+        # A candidate that is behind fetches from this node: that is no error.
+        self.record_channel_error(refusal if is_foreign and status.state != CANDIDATE else "")
+        machine.on_status(status)
+        host, _, port = status.primary.rpartition(b":")
+        if (
+            host
+            and mine.group
+            and mine.group == status.position.group
+            and self.engine.backends.cluster is None
+        ):
+            if offset_of(port) != NO_OFFSET and not self.engine.server_flags.bits & SERVER_LOADING:
+                self.events.notice(
+                    "The primary has become a replica: following its primary, where votes count"
+                )
+                self.role.follow(host, offset_of(port))
+                return
+        link = self.link
+        if link.state == CONNECT and not refusal and self.engine.loop_state.now_us >= link.health.retry_at_us:
+            if status.position.group or status.state == CANDIDATE:
+                link.connect()  # commits may be waiting for this replica
+
+    def watch_link(self) -> None:
+        """After a partition TCP can take minutes to resume a connection, while a new one works at once."""
+        link = self.link
+        upstream = self.machine.upstream
+        offset: i64 = link.incoming.read_offset()
+        is_behind: bool = upstream is not None and upstream.position.exceeds(self.machine.position())
+        is_waiting: bool = link.state in (CONNECTING, HANDSHAKE, CONNECTED)
+        is_silent: bool = self.engine.loop_state.now_us - link.last_received_us > TICK_MS * 1000
+        if is_behind and is_waiting and is_silent and offset == self.link_offset:
+            self.link_stuck_ticks += 1
+        else:
+            self.link_stuck_ticks = 0
+        self.link_offset = offset
+        if self.link_stuck_ticks >= TIMEOUT_TICKS:
+            self.link_stuck_ticks = 0
+            link.abort_link("the primary has newer writes, and none arrive")
+
+    def close(self) -> None:
+        """The server ends."""
+        self.close_channel()
+
+
+@final
+class ServerQuorumBackend(QuorumBackend):
+    def __init__(self, service: QuorumService) -> None:
+        self.service: QuorumService = service
+        self.save_error: str = ""
+
+    def now_us(self) -> i64:
+        return self.service.engine.clock.monotonic_us()
+
+    def new_id(self) -> bytes:
+        return self.service.engine.backends.hooks.random_bytes(8).hex().encode()
+
+    def save(self, vote: Vote) -> bool:
+        service = self.service
+        try:
+            state_file.save_vote(service.persistence.disk, service.file_name(), vote)
+        except OSError as error:
+            if str(error) != self.save_error:
+                service.events.warning(
+                    f"Cannot write {service.file_name()}, so this node does not vote: {error}"
+                )
+            self.save_error = str(error)
+            return False
+        self.save_error = ""
+        return True
+
+    def log_offset(self) -> i64:
+        return self.service.log.offset()
+
+    def is_intact(self) -> bool:
+        return self.service.log.is_intact()
+
+    def is_linked(self) -> bool:
+        link = self.service.link
+        return link.state > HANDSHAKE if link.is_fetching else link.state == CONNECTED
+
+    def has_keys(self) -> bool:
+        return self.service.engine.keyspace.size() > 0
+
+    def has_left(self, member: Member) -> bool:
+        return self.service.has_left(member)
+
+    def append(self, membership: Membership | None) -> None:
+        self.service.log.append(membership)
+
+    def start_writing(self) -> None:
+        self.service.role.start_writing()
+
+    def stop_writing(self) -> None:
+        self.service.role.stop_writing()
+
+    def fetch(self, source: Member | None) -> None:
+        role = self.service.role
+        if source is None:
+            role.stop_fetching()
+            return
+        host, _, port = source.address.rpartition(b":")
+        role.fetch(host.strip(b"[]"), offset_of(port))
+
+    def send_status(self, member_id: bytes, status: Status) -> None:
+        self.service.send_status(member_id, status)
+
+    def send_report(self, report: Report) -> None:
+        self.service.send(b"REPORT", report.encode())
+
+    def send_acknowledgement(self, term: i64, offset: i64) -> None:
+        self.service.send(b"ACK", b"%d %d" % (term, offset))
+
+    def service_changed(self) -> None:
+        self.service.service_changed()
+
+    def notice(self, text: str) -> None:
+        self.service.events.notice(text)

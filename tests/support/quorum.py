@@ -1,0 +1,71 @@
+"""A primary and its replicas with `durability quorum`, as real processes."""
+
+import shutil
+from contextlib import ExitStack
+
+from support.servers import ServerProcess, wait_until
+
+AOF = ("--appendonly", "yes")
+QUORUM = (*AOF, "--durability", "quorum")
+
+
+def call(server, *words):
+    """The value of the reply; an error as its raw bytes."""
+    with server.client() as client:
+        reply = client.call(*words)
+    return reply.raw if reply.is_error else reply.plain()
+
+
+def info(server):
+    text = call(server, "INFO", "replication", "stats", "persistence").decode()
+    return dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
+
+
+def await_fields(server, **wanted):
+    def has_them():
+        fields = info(server)
+        return all(fields.get(name) == str(value) for name, value in wanted.items())
+
+    try:
+        wait_until(has_them, 60, str(wanted))
+    except Exception as error:
+        found = {
+            name: value for name, value in info(server).items() if name.startswith(("quorum", "master_link"))
+        }
+        raise AssertionError(f"{wanted} did not come: {found}\n{server.log_tail()}") from error
+
+
+def await_group(primary, members=3):
+    await_fields(primary, quorum_state="serving", quorum_members=members, quorum_members_online=members)
+
+
+def lose_disk(server):
+    server.crash()
+    shutil.rmtree(server.directory)
+    server.directory.mkdir()
+
+
+def restart(server, primary=None):
+    """Start a stopped server as the replica of `primary`, or as a primary."""
+    if "--replicaof" in server.arguments:
+        del server.arguments[server.arguments.index("--replicaof") :]
+    server.arguments += ["--replicaof", "127.0.0.1", str(primary.port)] if primary else []
+    server.start()
+
+
+def promote(server, *replicas):
+    assert call(server, "REPLICAOF", "NO", "ONE") == b"OK"
+    for replica in replicas:
+        assert call(replica, "REPLICAOF", "127.0.0.1", server.port).startswith(b"OK")
+
+
+class Servers(ExitStack):
+    def start(self, options=QUORUM, primary=None, kind="gossamer"):
+        link = ["--replicaof", "127.0.0.1", str(primary.port)] if primary else []
+        return self.enter_context(ServerProcess(kind, ["--repl-diskless-sync-delay", "0", *options, *link]))
+
+    def group(self, options=QUORUM, members=3):
+        primary = self.start(options)
+        replicas = [self.start(options, primary) for _ in range(members - 1)]
+        await_group(primary, members)
+        return [primary, *replicas]
