@@ -177,3 +177,26 @@ assert os.wait()[1] == 0
 def test_a_host_keeps_its_thread_settings_and_may_fork():
     environment = {**os.environ, "OMP_NUM_THREADS": "3", "OMP_WAIT_POLICY": "passive"}
     subprocess.run([sys.executable, "-c", HOST, __file__], env=environment, check=True, timeout=240)
+
+
+def test_copies_of_a_vector_neither_lower_the_recall_nor_get_lost():
+    pytest.importorskip("faiss")
+    checked = Checked("HNSW")
+    shared = checked.draw(5)
+    for doc in range(3000):
+        checked.put(doc, checked.draw() if doc % 10 >= 3 else shared[doc // 10 % 5][None])
+    checked.settle()
+    index, good = checked.index, 0
+    for query in checked.draw(100):
+        tenth = list(checked.truth(query).values())[9]
+        good += sum(each <= tenth + 1e-4 for each in index.knn(query.tobytes(), 10, None, {})[1])
+    assert good > 900
+    for removed in (range(0), range(0, 3000, 2), range(3000)):
+        for doc in removed:
+            if doc % 10 < 3:
+                checked.remove(doc)
+        same = {doc for doc, each in checked.vectors.items() if (each == shared[0]).all()}
+        assert set(index.within(shared[0].tobytes(), 1e-6, {})[0]) == same
+        allowed = np.array(sorted(checked.vectors)[:200])
+        found = index.knn(shared[0].tobytes(), 200, allowed, {})[0]
+        assert sorted(found) == allowed.tolist()

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 
 from gossamer.base.errors import CommandError
+from gossamer.modules.search.vectors.copies import Copies
 from gossamer.modules.search.vectors.options import Effort, VectorOptions
 from gossamer.modules.search.vectors.space import Array, Space
 from gossamer.modules.search.vectors.table import Hits, Table, ranked
@@ -31,6 +32,7 @@ class VectorIndex:
         self.space = Space(options)
         self.flat = Table(self.space)
         self.oversized = Table(self.space)
+        self.copies = Copies(self.space)
         self.graph: Graph | None = None
         self.retired: Graph | None = None
         self.builds_graph = options.algorithm == b"HNSW"
@@ -40,11 +42,13 @@ class VectorIndex:
     def tables(self) -> list[Table]:
         """Those that hold vectors."""
         return [
-            table for table in (self.flat, self.oversized, self.graph, self.retired) if table and table.live
+            table
+            for table in (self.flat, self.oversized, self.copies, self.graph, self.retired)
+            if table and table.live
         ]
 
     def memory_bytes(self) -> int:
-        tables = (self.flat, self.oversized, self.graph, self.retired)
+        tables = (self.flat, self.oversized, self.copies, self.graph, self.retired)
         return sum(table.memory_bytes() for table in tables if table) - self.pending_bytes()
 
     def pending_bytes(self) -> int:
@@ -105,8 +109,11 @@ class VectorIndex:
         tuning = self.options.tuning
         work = (self.space.dimensions + 128) * tuning[b"EF_CONSTRUCTION"] * tuning[b"M"]
         docs, vectors = source.pop(min(32, SLICE_WORK // work + 1))
-        if docs:
-            with np.errstate(all="ignore"):
+        with np.errstate(all="ignore"):
+            if self.graph:
+                kept = [at for at, doc in enumerate(docs) if not self.copies.accept(doc, vectors[at])]
+                docs, vectors = [docs[at] for at in kept], vectors[kept]
+            if docs:
                 (self.graph or self.flat).append(docs, vectors)
         return True
 
