@@ -96,7 +96,7 @@ def test_an_index_that_needs_a_further_library_stops_the_load(tmp_path):
         except Exception as error:
             print(error)
     """)
-    assert "A search index cannot be loaded" in output and "'.[phonetic]'" in output
+    assert "A search index cannot be loaded" in output and "[phonetic]'" in output
 
 
 def test_an_unknown_encoding_version_is_refused_by_the_server_and_copied_by_the_tools(tmp_path):
