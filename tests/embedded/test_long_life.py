@@ -234,3 +234,32 @@ def test_a_tilde_is_the_home_directory_and_passwords_are_explained(tmp_path, mon
                 return await client.get("a")
 
         assert asyncio.run(read()) == b"1"
+
+
+def test_a_rewrite_at_the_start_keeps_the_replication_history(tmp_path):
+    options = {"appendonly": True, "safe_start_guard": True, "safe_start_delay": 0}
+    with gossamer.Server(dir=tmp_path, **options) as server:
+        for _ in range(5):
+            server.execute("SET", "large", KB * 60)
+
+    def annotations():
+        (file,) = sorted(tmp_path.glob("appendonlydir/*.incr.aof"))[-1:]
+        return file.name, [line for line in file.read_bytes().split(b"\r\n") if line.startswith(b"#")]
+
+    old_name, before = annotations()
+    words = [
+        "--port",
+        "0",
+        "--unixsocket",
+        "s",
+        "--appendonly",
+        "yes",
+        "--auto-aof-rewrite-min-size",
+        "100kb",
+    ]
+    command = [sys.executable, "-m", "gossamer", "serve", *words]
+    with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as process:
+        assert any("Ready to accept" in line for line in process.stdout)
+        process.kill()
+    new_name, after = annotations()
+    assert new_name != old_name and after[-1] == before[-1] and set(after) <= set(before)

@@ -455,6 +455,13 @@ class AofLoading:
             self.history_offset = line.removeprefix(OFFSET_MARK).strip()
             self.commands_after_history = 0
 
+    def repeat_history(self, is_first: bool) -> bytes:
+        """The annotations that carry the loaded history into a new file, before replication has taken it over."""
+        if not is_first or not self.history_aux():
+            return b""
+        offset = OFFSET_MARK + self.history_offset + b"\r\n" if self.history_offset else b""
+        return HISTORY_MARK + self.history + b"\r\n" + offset
+
     def history_aux(self) -> dict[bytes, bytes]:
         """The replication history in the files. It is void if a server that records none has written much since."""
         if not self.history or self.commands_after_history > UNRECORDED_COMMANDS_MAX:

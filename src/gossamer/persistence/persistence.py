@@ -224,6 +224,7 @@ class Persistence:
         if self.rewrites_at_start and self.rewrites.is_due() and self.rewrites.start():
             now_us: i64 = self.engine.clock.now_us()
             self.start_deadline_us = now_us + max(now_us - self.loading_since_us, START_REWRITE_MIN_US)
+            self.aof.annotate_history = loading.repeat_history
         return self.await_rewrite()
 
     def await_rewrite(self) -> int:
@@ -232,9 +233,13 @@ class Persistence:
         The start therefore waits for a rewrite that is due, for as long as the loading took.
         """
         if self.rewrites.in_progress() and self.engine.clock.now_us() < self.start_deadline_us:
+            self.aof.flush()
             self.rewrites.cron()
             return LOOK_AGAIN_MS
-        self.start_deadline_us = 0
+        if self.start_deadline_us:
+            self.start_deadline_us = 0
+            self.aof.annotate_history = None
+            self.aof.lacks_history = True
         self.end_loading()
         return -1
 
