@@ -1,6 +1,7 @@
 """Writes the kustomize directories of deploy/kubernetes from the Helm chart. Run it after every change of the chart.
+It also copies the alert rules into the chart, which cannot read files outside itself.
 
-    python tools/render_manifests.py [DIRECTORY]
+    python tools/render_manifests.py
 
 It needs Helm, on PATH or from `make peers`.
 """
@@ -10,7 +11,6 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
@@ -142,9 +142,9 @@ def main() -> None:
     helm = find_helm()
     if helm is None:
         raise SystemExit("helm is not installed: run `make peers`")
-    root = Path(sys.argv[1]) if sys.argv[1:] else DEPLOY / "kubernetes"
+    shutil.copyfile(DEPLOY / "monitoring" / "alerts.yml", CHART / "files" / "alerts.yml")
+    root = DEPLOY / "kubernetes"
     for topology in FILES:
-        (root / topology).mkdir(parents=True, exist_ok=True)
         for name, text in render(helm, topology).items():
             (root / topology / name).write_text(text)
 

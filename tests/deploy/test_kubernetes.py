@@ -119,7 +119,7 @@ def test_the_chart_lints_and_renders_valid_objects(helm, values):
         if not document["apiVersion"].startswith("monitoring.coreos.com/"):
             kubernetes_validate.validate(document, releases()[0], strict=True)
         elif document["kind"] == "PrometheusRule":
-            assert document["spec"] == yaml.safe_load((PROJECT / "deploy/monitoring/alerts.yml").read_text())
+            assert document["spec"] == yaml.safe_load((CHART / "files/alerts.yml").read_text())
 
 
 @pytest.mark.peers
@@ -180,7 +180,9 @@ def test_the_kustomize_directories_are_rendered_from_the_chart(helm, name):
     assert files == RENDERER["render"](RENDERER["find_helm"](), name), "run tools/render_manifests.py"
 
 
-def test_the_chart_names_this_version():
+def test_the_chart_has_this_version_and_the_current_alert_rules():
+    rules = (PROJECT / "deploy/monitoring/alerts.yml").read_text()
+    assert (CHART / "files/alerts.yml").read_text() == rules, "run tools/render_manifests.py"
     assert yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"] == gossamer.__version__
 
 

@@ -1,1 +1,60 @@
-../../../monitoring/alerts.yml
+# Alert rules for Prometheus over what `gossamer stat --server` exports. The monitor judges itself as well: every alert
+# that its page shows is the metric redis_alert, with its kind, its severity and the place.
+groups:
+  - name: gossamer-stat
+    rules:
+      - alert: RedisMonitorDown # without the monitor no other rule can fire
+        expr: absent(redis_monitor_up) or (up == 0 and on (job, instance) count_over_time(redis_monitor_up[1d]))
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "gossamer stat {{ $labels.instance }} delivers no metrics"
+      - alert: RedisDown
+        expr: redis_up == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node }} ({{ $labels.role }}) does not answer"
+      - alert: RedisSlotsUncovered
+        expr: redis_cluster_slots_uncovered > 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} slots of {{ $labels.system }} are served by nobody"
+      - alert: RedisReplicaCutOff
+        expr: redis_master_link_up == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} has no link to its primary {{ $labels.master_host }}:{{ $labels.master_port }}"
+      - alert: RedisReplicaFallsBehind
+        expr: redis_replica_lag_bytes > 10e6 and deriv(redis_replica_lag_bytes[2m]) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} lacks {{ $value | humanize1024 }}B and falls further behind"
+      - alert: RedisMemoryNearLimit # a cache that can evict is meant to be full
+        expr: >-
+          redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9
+          unless on (system, node) redis_instance_info{maxmemory_policy=~"allkeys-.*"}
+          unless on (system, node) increase(redis_evicted_keys_total[15m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} uses {{ $value | humanizePercentage }} of maxmemory"
+      - alert: RedisWriteToDiskFailed
+        expr: redis_rdb_last_bgsave_status == 0 or redis_aof_last_write_status == 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node }} could not write its data set: a crash now loses data"
+      - alert: RedisClientsTurnedAway
+        expr: rate(redis_rejected_connections_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} refuses connections: maxclients is reached"
+      - alert: RedisMonitorCritical
+        expr: redis_alert{severity="critical"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.where }}: {{ $labels.kind }} (see the monitor's page)"

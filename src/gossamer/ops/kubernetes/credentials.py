@@ -67,7 +67,10 @@ class Credentials:
         for name, rules in self.release.setting("users").items():
             if name in users:
                 raise ReleaseError(f"the user name {name} is reserved")
-            users[name] = [*login_rules(self.passwords(f"USER_{name}")), *words_of(DISCOVERY if is_sentinel else rules)]
+            users[name] = [
+                *login_rules(self.passwords(f"USER_{name}")),
+                *words_of(DISCOVERY if is_sentinel else rules),
+            ]
         return users
 
     def access(self) -> Access:

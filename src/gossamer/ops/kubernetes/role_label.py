@@ -56,8 +56,8 @@ class RoleLabel:
             try:
                 self.update()
                 self.error = ""
-            except (ApiError, ReleaseError, OSError) as error:
-                self.error = str(error)
+            except Exception as error:  # without this thread, the Services would not follow a failover
+                self.error = str(error) if isinstance(error, ApiError | ReleaseError) else repr(error)
                 time.sleep(RETRY_S)
             self.log_error(self.error)
             time.sleep(POLL_S)

@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 import time
+import traceback
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -99,6 +100,8 @@ class Supervisor:
             except (Unreachable, Refused, ReleaseError) as error:
                 if not (isinstance(error, Refused) and error.code() == "BUSY"):
                     self.status.unready = str(error)
+            except Exception:  # the end of this process would kill the server
+                self.log_problem(traceback.format_exc())
             log_readiness(f"not ready: {self.status.unready}" if self.status.unready else "ready")
         if self.child.poll() is None:
             self.status.phase = STOPPING
@@ -106,8 +109,9 @@ class Supervisor:
                 self.drain(time.monotonic() + self.pod.stop_within_s)
             except (Unreachable, Refused, ReleaseError) as error:
                 log(f"stopping without a handover: {error}")
-            finally:
-                self.child.terminate()
+            except Exception:
+                log(f"stopping without a handover: {traceback.format_exc()}")
+            self.child.terminate()
         status = self.child.wait()
         return 128 - status if status < 0 else status
 
