@@ -371,7 +371,7 @@ class Quicklist:
                 offset -= fronts
             while sealed > 0:
                 node = self.nodes[at]
-                if not reply.accepts(len(lent(node.data)) if node.raw else 0):
+                if not reply.accepts(i64(len(lent(node.data))) if node.raw else i64(0)):
                     return
                 if node.raw:
                     write_bulk(out, lent(node.data))
