@@ -49,7 +49,7 @@ $(WANTED): | $(STAMPS)/venv
 
 $(STAMPS)/build-tools: pyproject.toml | $(STAMPS)/venv
 	@echo "gossamer: installing the build tools and the run-time libraries into $(VENV)"
-	@$(BIN)/python tools/requirements.py build runtime ops regex testing search hnsw > $(STAMPS)/requirements.txt
+	@$(BIN)/python tools/requirements.py --wheels build runtime ops regex testing search hnsw > $(STAMPS)/requirements.txt
 	@$(BIN)/python -m pip install --quiet --requirement $(STAMPS)/requirements.txt
 	@touch $@
 
@@ -106,7 +106,7 @@ format: $(STAMPS)/test-tools ## let ruff format everything and fix what it can
 docs: $(STAMPS)/test-tools ## build the manual as a searchable site in build/site
 	$(BIN)/mkdocs build --strict
 
-peers: $(STAMPS)/venv ## install the Redis and Valkey releases, the S3 server and Helm for the tests; needs micromamba
+peers: $(STAMPS)/venv ## install the Redis and Valkey releases, two S3 servers and Helm for the tests; needs micromamba
 	@tools/install-peers
 	@$(BIN)/python tools/requirements.py peers > $(STAMPS)/requirements-peers.txt
 	@$(BIN)/python -m pip install --quiet --requirement $(STAMPS)/requirements-peers.txt
@@ -244,7 +244,7 @@ slopes: setup $(STAMPS)/test-tools ## memory over a thousand rounds of whatever 
 	@PYTHONPATH=tests $(BIN)/python -m scaling.slopes $(ARGS)
 
 ##@ Before a release
-.PHONY: installs versions asan screenshots proof
+.PHONY: installs versions lower-bounds asan screenshots proof
 
 installs: setup ## install the wheel and the last commit outside the checkout; run a server, a backup and a fixture from each
 	@tools/try-install $(BIN)/python "$$(echo $(CURDIR)/build/wheel/*.whl)[ops,testing]"
@@ -252,6 +252,9 @@ installs: setup ## install the wheel and the last commit outside the checkout; r
 
 versions: $(STAMPS)/venv ## test the kit with old and new Python, redis-py, valkey-py and pytest, and scripts on Lua 5.1; ARGS="oldest"
 	@$(BIN)/python tools/try_versions.py $(ARGS)
+
+lower-bounds: $(STAMPS)/venv ## install the oldest allowed version of every dependency, and use each once
+	@$(BIN)/python tools/try_lower_bounds.py
 
 asan: $(STAMPS)/build-tools $(STAMPS)/test-tools ## run the suite under AddressSanitizer (Linux, GCC); TESTS=... ARGS=... narrow it
 	@PYTHON=$(BIN)/python tools/asan -n $(JOBS) --dist loadfile $(TESTS) $(ARGS)

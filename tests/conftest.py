@@ -15,7 +15,7 @@ from hypothesis.internal.conjecture import providers
 
 from gossamer.base import build
 from gossamer.base.compat import Compat
-from support.servers import ServerAbsent
+from support.programs import absent_program
 
 pytest_plugins = ["support.fixtures"]
 
@@ -76,9 +76,9 @@ def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     report = yield
-    if call.excinfo is not None and call.excinfo.errisinstance(ServerAbsent) and not peers_required():
+    if call.excinfo is not None and not peers_required() and (program := absent_program(call.excinfo.value)):
         report.outcome = "skipped"
-        report.longrepr = (str(item.path), item.location[1] or 0, f"{call.excinfo.value} is not installed")
+        report.longrepr = (str(item.path), item.location[1] or 0, f"{program} is not installed")
     skipped = report.skipped and not hasattr(report, "wasxfail")
     if skipped and peers_required() and item.get_closest_marker("peers"):
         report.outcome = "failed"

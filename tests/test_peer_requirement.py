@@ -57,3 +57,43 @@ def test_a_skipped_file_fails_where_peers_are_required(tmp_path: Path) -> None:
     output = outcome(tmp_path, SKIPPED_FILE, "1")
     assert "1 error" in output
     assert "no_such_module" in output
+
+
+ABSENT_PROGRAMS = """
+import subprocess, sys
+
+def test_started_directly():
+    subprocess.run(["redis-no-such-tool"])
+
+def test_started_by_a_child():
+    code = "from support.servers import program_of; program_of('no-such-server')"
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+
+def test_another_missing_file():
+    open("no-such-file")
+"""
+
+
+@pytest.mark.parametrize(("required", "summary"), [("0", "1 failed, 2 skipped"), ("1", "3 failed")])
+def test_an_absent_program_skips_wherever_it_is_started(tmp_path, required, summary):
+    assert summary in outcome(tmp_path, ABSENT_PROGRAMS, required)
+
+
+def test_with_namespaces_but_no_redis_the_mixed_systems_are_skipped():
+    files = ["tests/sentinel/test_partitions.py", "tests/ops/cluster/test_agent.py"]
+    command = [
+        sys.executable,
+        "-m",
+        "pytest",
+        "-q",
+        "-p",
+        "no:cacheprovider",
+        *files,
+        "-k",
+        "mixed or pods_come_back",
+    ]
+    done = subprocess.run(
+        ["tools/without-peers", "--only", "redis-.*", *command], cwd=PROJECT, capture_output=True, text=True
+    )
+    assert done.returncode == 0 and "2 skipped" in done.stdout and "passed" not in done.stdout, done.stdout

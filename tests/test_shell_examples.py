@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from support import namespaces
+from support.programs import OPTIONAL, require
 from support.servers import PACKAGE_ROOT
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -51,6 +52,7 @@ def run_examples(script, directory):
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_every_command_of_a_page_succeeds(page, tmp_path):
     script = "".join(BLOCK.findall(page.read_text(encoding="utf-8")))
+    require(*re.findall(rf"^ *({OPTIONAL.replace('.*', '[a-z-]*')}) ", script, re.MULTILINE))
     done = run_examples(script if page.stem == "tutorial" else SERVER + script, tmp_path)
     assert done.returncode == 0, done.stdout[-5000:]
 

@@ -134,3 +134,44 @@ def test_prometheus_finds_what_the_dashboard_and_the_rules_ask_for(tmp_path: Pat
         rules = [rule for group in server.ask("rules")["groups"] for rule in group["rules"]]
         assert {rule["health"] for rule in rules} == {"ok"}, rules
         wait_until(lambda: server.finds('ALERTS{alertname="RedisDown"}'), 60, "the rule")
+
+
+@pytest.mark.peers
+def test_one_dead_monitor_of_two_raises_the_alert_with_honor_labels(tmp_path):
+    sample = Sample(1.0, [SystemSample("s", "single")], [NodeSample("server:1", "s", 1, fields={"hz": "1"})])
+    series = []
+    for monitor, values in (("alive:1", "1x20"), ("dead:1", "1x5 stale")):
+        series.append(
+            {"series": f'up{{job="redis",instance="{monitor}"}}', "values": values.replace("stale", "0x14")}
+        )
+        for name, labels in re.findall(
+            r"^(\w+_up)\{(.*)\}", exposition(Readings().take(sample)), re.MULTILINE
+        ):
+            labels = (
+                labels.replace("server:1", f"server-{monitor}")
+                if "instance=" in labels
+                else f'instance="{monitor}"'
+            )
+            series.append({"series": f'{name}{{job="redis",{labels}}}', "values": values})
+    alert = {
+        "exp_labels": {"severity": "critical", "job": "redis", "instance": "dead:1"},
+        "exp_annotations": {"summary": "gossamer stat dead:1 delivers no metrics"},
+    }
+    expected = [
+        {"eval_time": at, "alertname": "RedisMonitorDown", "exp_alerts": alerts}
+        for at, alerts in (("4m", []), ("14m", [alert]))
+    ]
+    test = {"interval": "1m", "input_series": series, "alert_rule_test": expected}
+    (tmp_path / "test.yml").write_text(
+        json.dumps({"rule_files": [str(MONITORING / "alerts.yml")], "tests": [test]})
+    )
+    done = subprocess.run(
+        ["promtool", "test", "rules", tmp_path / "test.yml"], capture_output=True, text=True
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_the_fork_time_has_the_name_and_unit_of_redis_exporter():
+    node = NodeSample("a:1", "s", 1, fields={"latest_fork_usec": "250000"})
+    text = exposition(Readings().take(Sample(1.0, [SystemSample("s", "single")], [node])))
+    assert re.search(r"^redis_latest_fork_seconds\{.*\} 0.25$", text, re.MULTILINE)

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from support.programs import require
 from support.servers import ServerProcess, wait_until
 from support.wire import WireClient
 
@@ -173,8 +174,7 @@ def test_a_server_told_to_end_twice_ends(tmp_path: Path) -> None:
 
 def test_no_reply_leaves_before_the_sync_of_its_batch(tmp_path: Path) -> None:
     """Under strace, if there is one: each reply follows the write to the file and its sync."""
-    if subprocess.run(["which", "strace"], capture_output=True, check=False).returncode != 0:
-        pytest.skip("strace is not installed")
+    require("strace")
     server = start(tmp_path, *ALWAYS)
     trace = tmp_path / "trace"
     tracer = subprocess.Popen(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -25,7 +26,7 @@ def run(module: str, *arguments: str) -> str:
     paths = f"{Path(gossamer.__file__).resolve().parents[1]}:{TESTS}"
     done = subprocess.run(
         [sys.executable, "-m", module, *arguments],
-        capture_output=True, text=True, timeout=240, env={"PYTHONPATH": paths, "PATH": "/usr/sbin:/sbin:/usr/bin:/bin"},
+        capture_output=True, text=True, timeout=240, env={"PYTHONPATH": paths, "PATH": os.environ["PATH"]},
     )  # fmt: skip
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout

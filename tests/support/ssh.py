@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import getpass
+import os
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -12,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from support.object_store import answers
+from support.programs import require
 from support.servers import free_port, wait_until
 
 SFTP_SERVERS = ("/usr/lib/openssh/sftp-server", "/usr/libexec/sftp-server")
@@ -20,10 +22,13 @@ SFTP_SERVERS = ("/usr/lib/openssh/sftp-server", "/usr/libexec/sftp-server")
 @contextmanager
 def ssh_server(folder: Path) -> Iterator[tuple[int, str]]:
     """Its port, and the program that gets in. Skips the test where there is none."""
-    program = shutil.which("sshd") or shutil.which("/usr/sbin/sshd")
+    program = shutil.which("sshd") or (
+        shutil.which("/usr/sbin/sshd") if os.geteuid() else None
+    )  # not on a user's PATH
     sftp = next((path for path in SFTP_SERVERS if Path(path).exists()), None)
     if program is None or sftp is None:
         pytest.skip("sshd is not installed")
+    require("ssh", "ssh-keygen")
     for name in ("host", "user"):
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(folder / name)], check=True)
     port = free_port()

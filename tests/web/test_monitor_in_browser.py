@@ -114,3 +114,14 @@ def test_the_page_has_command_costs_findings_backups_and_slow_log_times(browser,
         browser.click("document.querySelector('[data-ask=slowlog]')")
         browser.wait_for("Date.parse(document.querySelector('#answer td')?.textContent) > 0")
         assert browser.messages == []
+
+
+@pytest.mark.parametrize("width", [390, 320])
+def test_server_cards_fit_a_phone(browser, width):
+    with ServerProcess("gossamer", ["--maxmemory", "1000mb"]) as server, served(server) as page:
+        browser.look_like(width, 900, "light")
+        open_page(browser, page)
+        browser.read("document.body.style.fontFamily = 'DejaVu Sans'")
+        cells = "[...document.querySelectorAll('#rows td')]"
+        assert browser.read(f"Math.max(...{cells}.map(cell => cell.getBoundingClientRect().right))") <= width
+        assert browser.read(f"{cells}.every(cell => cell.scrollWidth <= cell.clientWidth)")

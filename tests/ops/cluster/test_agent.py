@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import os
 import shutil
 import socket
 import subprocess
@@ -17,6 +18,7 @@ from gossamer.ops.cluster.dns_lookup import Lookup
 from support import namespaces
 from support.clusters import ClusterOfProcesses
 from support.manager import run
+from support.programs import require
 from support.servers import free_port, wait_until
 
 TESTS = Path(__file__).resolve().parents[2]
@@ -99,11 +101,12 @@ def test_two_agents_make_one_cluster_that_grows_with_what_dns_says(records: Reco
 def test_pods_come_back_with_other_addresses_and_are_one_cluster_again() -> None:
     if namespaces.unshare_command() is None or shutil.which("dnsmasq") is None:
         pytest.skip("network namespaces are not allowed here, or dnsmasq is absent")
+    require("redis-server")
     paths = f"{Path(gossamer.__file__).resolve().parents[1]}:{TESTS}"
     done = subprocess.run(
         [sys.executable, "-m", "campaigns.pods", "--runs", "1", "--short", "--stale", "1", "--kind", "redis-server"],
         capture_output=True, text=True, timeout=200,
-        env={"PYTHONPATH": paths, "PATH": "/usr/sbin:/sbin:/usr/bin:/bin"},
+        env={"PYTHONPATH": paths, "PATH": os.environ["PATH"]},
     )  # fmt: skip
     assert done.returncode == 0, done.stdout + done.stderr
 

@@ -225,3 +225,17 @@ def test_a_targets_file_of_the_first_release_keeps_its_meaning():
     )
     assert (sessions.seeds, sessions.sentinel_name) == ((Address("10.0.0.5", 26379),), "mymaster")
     assert sessions.access == Access("", "other", Tls())
+
+
+def test_the_name_of_a_sentinel_system_is_not_masked_in_a_choice_of_systems(tmp_path):
+    from support.manager import run_tool
+    from support.servers import ServerProcess
+
+    with ServerProcess("gossamer") as server:
+        for name in ("10.0.0.5:26379/mymaster", "other"):
+            assert (
+                run_tool(["backup", f"127.0.0.1:{server.port}", str(tmp_path), "--scan", "--system", name])[0]
+                == 0
+            )
+    status, _, errors = run_tool(["backup", "verify", str(tmp_path)])
+    assert status == 1 and "10.0.0.5:26379/mymaster" in errors

@@ -136,3 +136,21 @@ def test_the_top_commands_and_the_findings_open_as_tables():
 
     with ServerProcess("gossamer") as server:
         use(options_for(server), story)
+
+
+def test_the_keys_stay_within_80_columns_when_a_primary_is_down():
+    with ServerProcess("gossamer", ["--repl-diskless-sync-delay", "0"]) as primary:
+        with ServerProcess(
+            "gossamer", ["--replicaof", "127.0.0.1", str(primary.port), "--maxmemory", "999mb"]
+        ):
+            wait_until(lambda: b"state=online" in primary.client().call("INFO").raw)
+
+            async def story(app, pilot):
+                primary.crash()
+                await until(pilot, lambda: {line[3] for line in app.shown} == {"down", "cut off"})
+                await pilot.resize_terminal(80, 24)
+                await pilot.pause()
+                table = app.query_one("#servers", DataTable)
+                assert "keys" in table.render_line(0).text[: table.scrollable_content_region.width]
+
+            use(options_for(primary), story)
