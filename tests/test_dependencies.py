@@ -1,4 +1,7 @@
-"""One use of every library that an install can have. `make lower-bounds` runs this on their oldest versions."""
+"""One use of every library that an install can have, except Textual, which test_stat_screen.py covers.
+
+`make lower-bounds` runs both files on the oldest allowed versions.
+"""
 
 import socket
 import struct
@@ -94,17 +97,6 @@ def test_extra_ops_makes_an_encrypted_backup_in_s3(server, call, tmp_path, monke
 
 def server_address(server):
     return f"127.0.0.1:{server.port}"
-
-
-def test_extra_ops_shows_the_monitor(server):
-    from ops.monitor.test_stat_screen import options_for, until, use
-
-    async def story(app, pilot):
-        await pilot.press("l")
-        await until(pilot, lambda: len(app.screen_stack) == 2)
-        assert app.shown[0][1] == server_address(server)
-
-    use(options_for(server), story)
 
 
 def test_extra_ops_edits_a_line(server, tmp_path):

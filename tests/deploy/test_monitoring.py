@@ -145,7 +145,7 @@ def test_one_dead_monitor_of_two_raises_the_alert_with_honor_labels(tmp_path):
             {"series": f'up{{job="redis",instance="{monitor}"}}', "values": values.replace("stale", "0x14")}
         )
         for name, labels in re.findall(
-            r"^(\w+_up)\{(.*)\}", exposition(Readings().take(sample)), re.MULTILINE
+            r"^(\w+_up)\{(.*)\}", exposition(Readings().add_sample(sample)), re.MULTILINE
         ):
             labels = (
                 labels.replace("server:1", f"server-{monitor}")
@@ -173,5 +173,5 @@ def test_one_dead_monitor_of_two_raises_the_alert_with_honor_labels(tmp_path):
 
 def test_the_fork_time_has_the_name_and_unit_of_redis_exporter():
     node = NodeSample("a:1", "s", 1, fields={"latest_fork_usec": "250000"})
-    text = exposition(Readings().take(Sample(1.0, [SystemSample("s", "single")], [node])))
+    text = exposition(Readings().add_sample(Sample(1.0, [SystemSample("s", "single")], [node])))
     assert re.search(r"^redis_latest_fork_seconds\{.*\} 0.25$", text, re.MULTILINE)

@@ -13,7 +13,7 @@ import sys
 import tempfile
 import urllib.request
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -84,10 +84,15 @@ def seaweedfs_server() -> Iterator[str]:
 
         def is_ready() -> bool:
             assert process.poll() is None, log.read_text(errors="replace")[-4000:]
-            return answers(ports["s3"])
+            with suppress(OSError):  # writes fail until the volume server has joined the master
+                with urllib.request.urlopen(
+                    f"http://127.0.0.1:{ports['master']}/dir/status", timeout=5
+                ) as reply:
+                    return answers(ports["s3"]) and f":{ports['volume']}".encode() in reply.read()
+            return False
 
         try:
-            wait_until(is_ready, START_TIMEOUT_S, "SeaweedFS")
+            wait_until(is_ready, START_TIMEOUT_S, "SeaweedFS", 0.1)
             bucket = f"http://127.0.0.1:{ports['filer']}/buckets/backups/"  # a directory of the filer
             urllib.request.urlopen(urllib.request.Request(bucket, method="POST")).close()
             yield f"http://127.0.0.1:{ports['s3']}"
