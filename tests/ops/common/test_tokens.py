@@ -79,7 +79,7 @@ def test_the_monitor_names_a_refused_login_and_recovers(tokens):
     monitor, readings = Monitor([parse_target("@service")]), Readings()
 
     def alerts():
-        return {alert.kind for alert in readings.take(monitor.poll()).alerts}
+        return {alert.kind for alert in readings.add_sample(monitor.poll()).alerts}
 
     try:
         wait_until(lambda: alerts() == set())
