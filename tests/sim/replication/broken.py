@@ -182,10 +182,10 @@ def asks_for_the_last_byte_again(original: Any) -> Any:
 def keeps_the_old_id(original: Any) -> Any:
     """A new id in +CONTINUE is not taken."""
 
-    def try_partial_resync(self: PrimaryLink, replication_id: bytes) -> None:
+    def continue_stream(self: PrimaryLink, replication_id: bytes) -> None:
         original(self, b"")
 
-    return try_partial_resync
+    return continue_stream
 
 
 def keeps_its_replicas(self: Replicas) -> None:
@@ -229,7 +229,7 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "the offset moves within a transaction": [(IncomingStream, "end", counts_within_transactions)],
     "forgets the selected database over a cut": [(IncomingStream, "begin", forgets_the_database)],
     "asks for bytes that it has": [(PrimaryLink, "send_request", asks_for_the_last_byte_again)],
-    "does not take a new id": [(PrimaryLink, "try_partial_resync", keeps_the_old_id)],
+    "does not take a new id": [(PrimaryLink, "continue_stream", keeps_the_old_id)],
     "keeps its replicas over a change of history": [(Replicas, "disconnect_replicas", instead(keeps_its_replicas))],
     "leaves old keys beside a new data set": [(IncomingSnapshot, "empty", instead(keeps_the_rest_of_the_old_data))],
     "serves its replicas without a link of its own": [(Replicas, "synchronize", gives_a_stream_without_one)],
