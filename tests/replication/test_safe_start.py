@@ -2,7 +2,7 @@
 
 import shutil
 import threading
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
@@ -88,11 +88,28 @@ def test_an_empty_primary_gives_way_to_a_restarted_replica(start, storage):
     await_refusal(replica)
     for words in (["PING"], ["SET", "k", "v"], ["EVAL", "return redis.call('SET', 'k', 'v')", "0"]):
         assert call(primary, *words).startswith(b"-GUARDED")
+    wait_until(lambda: replica.log_tail().count("refuses the primary's") >= 2, 60, "a second refusal")
     fields = info(replica)
     assert fields["slave_priority"] == "100" and int(fields["slave_repl_offset"]) > 0
     call(replica, "REPLICAOF", "NO", "ONE")
     call(primary, "REPLICAOF", "127.0.0.1", str(replica.port))
     await_copy(primary, 500)
+
+
+@pytest.mark.parametrize("kind", ["gossamer", *PEERS])
+def test_an_empty_primary_gives_way_to_an_unguarded_replica_that_restarted_from_its_aof(start, kind):
+    primary = start(*GUARD)
+    replica = start(*AOF, kind=kind, primary=primary)
+    fill(primary, "old", 500)
+    await_copy(replica, 500)
+    replica.terminate()
+    lose_disk(primary)
+    primary.start()
+    replica.start()
+    await_state(primary, "outdated")
+    assert call(replica, "DBSIZE") == 500
+    call(primary, "REPLICAOF", "NO", "ONE")
+    await_copy(replica, 0)
 
 
 def test_a_primary_with_a_truncated_aof_gives_way(start):
@@ -378,8 +395,17 @@ def test_sentinels_recover_a_group_whose_primary_and_one_replica_lost_their_disk
         wait_until(lambda: {read_from(each, "DBSIZE").value for each in servers} == {500}, 90, "three copies")
 
 
+@contextmanager
+def guarded_cluster(shards):
+    arguments = [*GUARD, *AOF, "--repl-diskless-sync-delay", "0"]
+    with ClusterOfProcesses(["gossamer"], shards=shards, replicas=1, arguments=arguments) as cluster:
+        yield cluster
+        for node in cluster.nodes:
+            node.crash()  # a shutdown would wait for a handover
+
+
 def test_a_cluster_replica_that_restarted_from_its_aof_takes_over_from_an_empty_primary():
-    with ClusterOfProcesses(["gossamer"], shards=1, replicas=1, arguments=[*GUARD, *AOF]) as cluster:
+    with guarded_cluster(1) as cluster:
         primary, replica = cluster.nodes
         fill(primary, "{a}", 500)
         await_copy(replica, 500)
@@ -393,7 +419,7 @@ def test_a_cluster_replica_that_restarted_from_its_aof_takes_over_from_an_empty_
 
 
 def test_a_cluster_replica_may_move_to_a_smaller_shard():
-    with ClusterOfProcesses(["gossamer"], shards=2, replicas=1, arguments=GUARD) as cluster:
+    with guarded_cluster(2) as cluster:
         fill(cluster.nodes[0], "{b}", 500)
         await_copy(cluster.nodes[2], 500)
         assert cluster.call(2, "CLUSTER", "REPLICATE", cluster.node_id(1)) == b"+OK\r\n"

@@ -14,6 +14,7 @@ QUICK_TO_DETECT = (
     "keeps its primary's id when promoted",
     "no SELECT at all",
     "a replica expires keys by itself",
+    "a starting primary does not wait",
 )
 
 

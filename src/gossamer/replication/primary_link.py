@@ -281,7 +281,9 @@ class PrimaryLink:
         what: i64 = self.asked.pop(0)
         text = line.decode("utf-8", "replace")
         if what == ASKED_PING:
-            if not line.startswith((b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted")):
+            if not line.startswith(
+                (b"+", b"-NOAUTH", b"-NOPERM", b"-GUARDED", b"-ERR operation not permitted")
+            ):
                 self.log.notice(f"Error reply to PING from master: '{text}'")
                 self.abort_link("PING was refused")
                 return

@@ -23,6 +23,7 @@ from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import InfoFields, ReplicationBackend
 from gossamer.engine.server_flags import SERVER_TOO_FEW_REPLICAS
 from gossamer.replication.capabilities import Capabilities, explanation
+from gossamer.replication.key_count import KeyCountRequest
 from gossamer.replication.quorum.hooks import QuorumHooks
 from gossamer.replication.replica import (
     BULK,
@@ -168,13 +169,17 @@ class Replicas(ReplicationBackend):
         if not self.serves and not (replica.quorum_log and self.quorum.has_group()):  # a candidate fetches
             client.reply.error(b"NOMASTERLINK Can't SYNC while not connected with my master")
             return
+        replica.acknowledges = by_psync
+        replica.wanted_id = replication_id
+        replica.wanted_offset = offset
+        environment = self.capabilities.environment
+        if environment is not None and self.safe_start.needs_key_count(replica, offset):
+            KeyCountRequest(self.engine, replica, self.on_probed).start(environment)
+            return
         refusal = self.safe_start.refusal(replica, replication_id, offset)
         if refusal:
             client.reply.error(refusal)
             return
-        replica.acknowledges = by_psync
-        replica.wanted_id = replication_id
-        replica.wanted_offset = offset
         if self.capabilities.probe(replica, self.on_probed):
             return
         lacking = self.capabilities.first_lacking(

@@ -156,11 +156,19 @@ class SafeStart:
         self.history.is_shared = True
         return b""
 
+    def needs_key_count(self, replica: Replica, offset: i64) -> bool:
+        """Whether to ask an unguarded replica that offers no history."""
+        if not self.engine.config.settings.safe_start_guard or self.engine.is_replica or self.decided:
+            return False
+        if self.has_resumed and self.history.unchanged is None and replica.endpoint() not in self.refused:
+            return False
+        return replica.copy is None and replica.is_server and offset <= 1 and replica.keys < 0
+
     def assess_unguarded(self, replica: Replica, replication_id: bytes, offset: i64) -> None:
-        """All that is known of such a replica are the arguments of its PSYNC."""
+        """All that is known of such a replica are the arguments of its PSYNC, or else its number of keys."""
         has_followed: bool = is_replication_id(replication_id) and 1 < offset <= OFFSET_MAX
-        copy = Copy(0, replication_id.decode(), offset - 1) if has_followed else Copy(0)
-        reason = ""
+        copy = Copy(0, replication_id.decode(), offset - 1) if has_followed else Copy(max(replica.keys, 0))
+        reason = "" if has_followed else sync_objection(self.history.offered(), copy, False)
         if has_followed and not self.decided:
             offered = self.history.offered()
             reason = objection(offered, copy)
@@ -243,7 +251,8 @@ class SafeStart:
             past = self.stream.past.at(0, "", 0)
             past.rivals = []
             for replication_id in self.refused.values():
-                past.add_ancestor(replication_id, OFFSET_MAX, False)
+                if replication_id:
+                    past.add_ancestor(replication_id, OFFSET_MAX, False)
             self.stream.past = past
             self.history.unchanged = None
         self.decide()

@@ -14,6 +14,7 @@ from gossamer.base.copies import BEHIND, Copy, relation
 from gossamer.engine.engine import Engine
 from gossamer.engine.interfaces import InfoFields
 from gossamer.replication.history import COPY_OPTION, REASSIGNED, History, decode, encode, sync_objection
+from gossamer.replication.key_count import add_keys
 from gossamer.replication.position import NO_OFFSET, is_replication_id, offset_of
 from gossamer.replication.safe_start import LATER, OUTDATED
 
@@ -85,11 +86,8 @@ class SyncGuard:
 
     def read_info_line(self, line: bytes) -> None:
         name, _, value = line.partition(b":")
-        if name.startswith(b"db") and value.startswith(b"keys="):
-            keys: i64 = offset_of(value[5:].partition(b",")[0])
-            if 0 < keys < 1 << 40 and self.info_keys < 1 << 40:
-                self.info_keys += keys
-        elif len(self.info) < INFO_FIELDS_MAX:
+        self.info_keys = add_keys(self.info_keys, line)
+        if len(self.info) < INFO_FIELDS_MAX:
             self.info[name] = value
 
     def refuses_primary(self) -> bool:

@@ -9,16 +9,20 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from gossamer.base.copies import Copy
 from gossamer.engine.client import ClientTransport
 from gossamer.engine.engine import Engine
 from gossamer.replication.backlog import Backlog
+from gossamer.replication.history import History
 from gossamer.replication.incoming_snapshot import IncomingSnapshot
 from gossamer.replication.incoming_stream import IncomingStream
 from gossamer.replication.primary_link import PrimaryLink
 from gossamer.replication.replicas import Replicas
+from gossamer.replication.safe_start import SafeStart
 from gossamer.replication.stream import ReplicationStream
+from gossamer.replication.sync_guard import SyncGuard
 from sim import simulation
-from sim.replication.run import Run
+from sim.replication.guarded import run_of
 from sim.simulation import Detection, Make, Patch, patched
 
 
@@ -204,6 +208,14 @@ def gives_a_stream_without_one(original: Any) -> Any:
     return synchronize
 
 
+def does_not_wait(self: SafeStart, fields: dict[bytes, bytes]) -> None:
+    self.history.restore(fields)
+
+
+def takes_a_restart_for_a_failover(original: Any) -> Any:
+    return lambda self, replication_id, end, by_restart: original(self, replication_id, end, False)
+
+
 VARIANTS: Final[dict[str, list[Patch]]] = {
     "the backlog loses a byte where it begins": [(Backlog, "read", skips_a_byte)],
     "+CONTINUE for bytes that are gone": [(Backlog, "holds", instead(holds_too_much))],
@@ -233,12 +245,20 @@ VARIANTS: Final[dict[str, list[Patch]]] = {
     "keeps its replicas over a change of history": [(Replicas, "disconnect_replicas", instead(keeps_its_replicas))],
     "leaves old keys beside a new data set": [(IncomingSnapshot, "empty", instead(keeps_the_rest_of_the_old_data))],
     "serves its replicas without a link of its own": [(Replicas, "synchronize", gives_a_stream_without_one)],
+    "the AOF records no history": [(History, "annotation", instead(lambda self, is_first: b""))],
+    "a starting primary does not wait": [(SafeStart, "begin", instead(does_not_wait))],
+    "an empty primary does not count its replicas": [(SafeStart, "expects_replicas", instead(lambda *_: False))],
+    "an outdated primary answers PING": [(SafeStart, "give_way", instead(lambda *_: None))],
+    "a primary gives way after it was written to": [(History, "feed", instead(lambda *_: None))],
+    "a restart is taken for a failover": [(Copy, "add_ancestor", takes_a_restart_for_a_failover)],
+    "a replica that refuses seems long disconnected": [(SyncGuard, "add_info_fields", instead(lambda *_: None))],
+    "the operator's decision does not reach replicas": [(SafeStart, "confirm", instead(SafeStart.decide))],
 }  # fmt: skip
 
 
 def violations_of(seed: int) -> list[str]:
     try:
-        return Run(seed).violations
+        return run_of(seed).violations
     except IndexError as gone:  # asked for bytes that the backlog does not have
         return [f"backlog: {gone}"]
 

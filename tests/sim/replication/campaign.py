@@ -19,7 +19,7 @@ from concurrent.futures import ProcessPoolExecutor
 
 from gossamer.base import build
 from sim.replication.broken import VARIANTS, detect
-from sim.replication.run import Run
+from sim.replication.guarded import run_of
 from sim.simulation import patched, print_detections
 
 # The commands of a seed differ between the build modes, so a replay needs the same mode.
@@ -34,7 +34,7 @@ def batch(first: int, count: int) -> tuple[Counter[str], list[str]]:
     seen: Counter[str] = Counter()
     problems: list[str] = []
     for seed in range(first, first + count):
-        run = Run(seed)
+        run = run_of(seed)
         seen.update(run.world.counts)
         seen["worlds"] += 1
         seen["writes"] += run.writes
@@ -78,7 +78,7 @@ def broken_variants(names: list[str], parallel: int) -> list[str]:
 def replay(seed: int, variant: str) -> int:
     """Tell one world; whether a rule was broken."""
     with patched(VARIANTS[variant]) if variant else contextlib.nullcontext():
-        run = Run(seed)
+        run = run_of(seed)
     for line in run.world.story:
         print(line)
     for violation in run.violations:

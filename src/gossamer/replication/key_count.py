@@ -1,0 +1,95 @@
+"""Asks a replica without `safe-start-guard` how many keys it has, because after a restart from its AOF, PSYNC is the
+same as that of an empty one. Like probe.py it sends no credentials; a replica that does not answer counts as empty.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, final
+
+from mypy_extensions import i64
+
+from gossamer.base.errors import ProtocolError
+from gossamer.base.outgoing import OutgoingHandler
+from gossamer.engine.engine import Engine
+from gossamer.replication.capabilities import PROBE_CONNECT_US, PROBE_POLL_MS
+from gossamer.replication.interfaces import ReplicationEnvironment
+from gossamer.replication.position import offset_of
+from gossamer.replication.probe import PROBE_REPLY_BYTES
+from gossamer.replication.replica import Replica
+from gossamer.resp.reply_reader import NOTHING, ReplyReader
+from gossamer.resp.requests import request_bytes
+
+KEYS_MAX: Final = 1 << 40
+
+
+def add_keys(keys: i64, line: bytes) -> i64:
+    """Add the keys of a database, if this line of INFO describes one."""
+    name, _, value = line.partition(b":")
+    if not name.startswith(b"db") or not value.startswith(b"keys="):
+        return keys
+    return min(keys + max(offset_of(value[5:].partition(b",")[0]), 0), KEYS_MAX)
+
+
+@final
+class KeyCountRequest(OutgoingHandler):
+    """Sets `replica.keys`, and then calls `then` between commands."""
+
+    def __init__(self, engine: Engine, replica: Replica, then: Callable[[Replica], None]) -> None:
+        self.engine: Engine = engine
+        self.replica: Replica = replica
+        self.then: Callable[[Replica], None] = then
+        self.reader: ReplyReader = ReplyReader(PROBE_REPLY_BYTES)
+        self.send: Callable[[bytes], None] | None = None
+        self.close: Callable[[], None] | None = None
+        self.is_over: bool = False
+        self.deadline_us: i64 = engine.loop_state.now_us + PROBE_CONNECT_US
+
+    def start(self, environment: ReplicationEnvironment) -> None:
+        replica = self.replica
+        replica.is_being_probed = True
+        replica.keys = 0
+        # Not the address that it announces: a client must not be able to direct this server to another host.
+        host = replica.client.address.rpartition(b":")[0].strip(b"[]")
+        self.is_over = not 0 < replica.port <= 65535 or replica.client.address.endswith(b":0")
+        if not self.is_over:
+            try:
+                self.send, self.close = environment.connect_to_replica(host, replica.port, self)
+            except OSError as error:
+                self.on_lost(str(error))
+        environment.add_timer(PROBE_POLL_MS, self.poll)
+
+    def on_connected(self) -> None:
+        send = self.send
+        assert send is not None
+        send(request_bytes([b"INFO"]))
+
+    def on_data(self, data: bytes) -> None:
+        try:
+            self.reader.feed(data)
+            reply = self.reader.next()
+        except ProtocolError:
+            reply = None
+        if reply is NOTHING or self.is_over:
+            return
+        self.is_over = True
+        lines = reply.split(b"\r\n") if isinstance(reply, bytes) else []
+        if b"role:slave" in lines:  # else another server answers at its address
+            for line in lines:
+                self.replica.keys = add_keys(self.replica.keys, line)
+
+    def on_lost(self, reason: str) -> None:
+        self.is_over = True
+
+    def poll(self) -> int:
+        if not self.is_over and self.engine.loop_state.now_us < self.deadline_us:
+            return PROBE_POLL_MS
+        close = self.close
+        if close is not None:
+            close()
+        self.send = None
+        self.close = None
+        self.replica.is_being_probed = False
+        if not self.replica.client.closed:
+            self.then(self.replica)
+        return -1
