@@ -2,7 +2,16 @@
 
 import pytest
 
-from gossamer.base.copies import ANCESTORS_MAX, BEHIND, CONTINUES, DIVERGED, UNRELATED, Copy, objection, relation
+from gossamer.base.copies import (
+    ANCESTORS_MAX,
+    BEHIND,
+    CONTINUES,
+    DIVERGED,
+    UNRELATED,
+    Copy,
+    objection,
+    relation,
+)
 from gossamer.replication.history import decode, encode
 
 A, B, C = "a" * 40, "b" * 40, "c" * 40
@@ -53,6 +62,8 @@ def test_the_longest_history_fits_an_annotation_and_is_read_back():
     assert encode(decode(encode(copy))) == encode(copy)
 
 
-@pytest.mark.parametrize("text", ["", f"1 {A}", f"-1 {A} 1", f"1 {A} x", "1 short 1", f"1 {A} 1 restart:{B}:"])
+@pytest.mark.parametrize(
+    "text", ["", f"1 {A}", f"-1 {A} 1", f"1 {A} x", "1 short 1", f"1 {A} 1 restart:{B}:"]
+)
 def test_a_malformed_history_is_rejected(text):
     assert decode(text.encode()) is None

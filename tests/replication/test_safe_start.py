@@ -11,7 +11,7 @@ from support.sentinels import NAME, QUICK_TIMINGS, SentinelProcess, read_from
 from support.servers import ServerAbsent, ServerProcess, wait_until
 
 GUARD = ("--safe-start-guard", "yes", "--safe-start-delay", "0")
-AOF = ("--appendonly", "yes")
+AOF = ("--appendonly", "yes", "--appendfsync", "always")
 RDB = ("--save", "3600 1000000")
 PEERS = [pytest.param(kind, marks=pytest.mark.peers) for kind in ("redis-server", "valkey-server")]
 
@@ -191,6 +191,25 @@ def test_a_late_replica_and_acknowledged_writes_both_stay_until_an_operator_deci
     assert call(primary, "REPLICAOF", "NO", "ONE") == b"OK"
     await_copy(replica, 901)
     await_copy(below, 901)
+
+
+def test_a_late_replica_keeps_what_the_promoted_one_lacks(start):
+    primary, stale = pair(start, *AOF)
+    stale.terminate()
+    fill(primary, "last", 5)
+    best = start(*GUARD, *AOF, primary=primary)
+    await_copy(best, 505)
+    best.terminate()
+    lose_disk(primary)
+    primary.start()
+    stale.start()
+    await_refusal(stale)
+    call(stale, "REPLICAOF", "NO", "ONE")
+    best.start()
+    call(best, "REPLICAOF", "127.0.0.1", str(stale.port))
+    await_state(stale, "conflict")
+    await_refusal(best)
+    assert call(best, "DBSIZE") == 505
 
 
 def test_a_failover_does_not_discard_the_writes_of_a_primary_in_conflict(start):

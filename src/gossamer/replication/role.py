@@ -78,7 +78,9 @@ class Role(RoleBackend):
         goes_on: bool = link.knows_history
         link.clear_primary()
         self.engine.become_primary()
+        former_id = self.replicas.stream.replication_id
         self.replicas.become_primary(goes_on)
+        link.guard.record_promotion(former_id)
         link.set_server_flags()
         link.backend.role_changed()
 

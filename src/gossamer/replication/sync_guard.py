@@ -132,6 +132,14 @@ class SyncGuard:
         self.refusal = reason
         self.refused_us = self.engine.loop_state.now_us
 
+    def record_promotion(self, former_id: bytes) -> None:
+        """After a primary has lost data, the best replica may come late. Its extra writes must not be dropped."""
+        if self.refusal:
+            stream = self.history.stream
+            stream.past = stream.past.at(0, "", 0)
+            stream.past.add_ancestor(former_id.decode(), stream.offset(), True)
+        self.reset()
+
     def inherit_past(self) -> None:
         """After a full sync, the primary's ancestors are this server's."""
         primary = self.primary
