@@ -54,7 +54,8 @@ def test_a_command_line_that_cannot_be_understood_ends_with_2(
 def test_no_backup_is_too_old_and_none_to_restore(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     pytest.importorskip("zstandard", reason="zstandard is not installed")
     place = str(tmp_path)
-    assert main(["backup", "list", place]) == 0
+    assert main(["backup", "list", place]) == 3
+    assert main(["backup", "list", place, "--json"]) == 0
     assert main(["backup", "list", place, "--max-age", "1h"]) == 3
     assert main(["backup", "verify", place]) == 1
     assert main(["restore", place, "127.0.0.1:1"]) == 1

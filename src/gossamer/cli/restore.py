@@ -82,6 +82,7 @@ def restore(arguments: Arguments) -> int:
     options.dry_run, options.scans = arguments.dry_run, arguments.scan
     if options.scans and not is_server(arguments.backup):
         raise UsageError("--scan needs a live system as the source")
+    options.allows_shrink = arguments.allow_shrink
     progress = Progress(sys.stderr, arguments.progress)
     target = arguments.target
     if not target.endswith(".rdb"):
@@ -129,6 +130,9 @@ OPTIONS: Final = (
     flag("--replace", help="overwrite existing keys; with --follow, restart an interrupted copy"),
     flag("--allow-loss", help="succeed even if the target evicts keys or cannot hold everything"),
     flag("--scan", help="read a live source by SCAN and DUMP; not a point-in-time snapshot"),
+    flag(
+        "--allow-shrink", help="accept a backup, or a restarted source, that has lost over half of its keys"
+    ),
     flag("--if-empty", help="do nothing if the target holds data"),
     flag("--if-backup-exists", help="do nothing if there is no backup"),
     flag(

@@ -13,6 +13,8 @@ moments can be restored:
     checkpoint-<ms>-<offset>     every write up to that time is stored, and ends at that offset
     late-<from ms>-<to ms>       the times of the writes in between are unknown, so those moments are excluded
     keys-<offset>-<count>        the source had so many keys at that offset; a replay must have them too
+
+`stream/closed` records that the archiver has stopped.
 """
 
 from __future__ import annotations
@@ -157,6 +159,10 @@ def stream_folder(name: str, shard: int) -> str:
     return f"{name}/stream/{shard}"
 
 
+def closed_marker(name: str) -> str:
+    return f"{name}/stream/closed"
+
+
 def chain(files: list[str], offset: int) -> list[Segment]:
     """The segments that continue from an offset without a gap."""
     segments = sorted(filter(None, map(Segment.of_file, files)), key=lambda each: (each.start, -each.end))
@@ -180,6 +186,8 @@ class Window:
     late: list[tuple[int, int]]
     damage: list[str] = field(default_factory=list)  # why it ends earlier than it once did
     counts: list[list[KeyCount]] = field(default_factory=list)  # of each shard, by offset
+    checkpoints: list[tuple[int, int]] = field(default_factory=list)  # the last of each shard: time, offset
+    is_closed: bool = False
 
     def periods(self) -> list[tuple[int, int]]:
         """The periods of time to which the backup can be restored."""
@@ -228,7 +236,9 @@ def late_in(files: list[str]) -> list[tuple[int, int]]:
 def listed_window(store: Store, manifest: Manifest) -> Window:
     files = list(store.files(f"{manifest.name}/stream"))
     first_ms = max((shard.taken_ms for shard in manifest.shards), default=0)
-    window = Window(first_ms, UNENDING_MS, [], late_in(files))
+    window = Window(
+        first_ms, UNENDING_MS, [], late_in(files), is_closed=closed_marker(manifest.name) in files
+    )
     for index, shard in enumerate(manifest.shards):
         own = [file for file in files if file.startswith(stream_folder(manifest.name, index) + "/")]
         segments = chain(own, shard.offset)
@@ -240,6 +250,7 @@ def listed_window(store: Store, manifest: Manifest) -> Window:
         if manifest.has_checkpoints:
             last_ms = checkpoint_ms if promised <= end else min(last_ms, checkpoint_ms)
         window.segments.append(segments)
+        window.checkpoints.append((checkpoint_ms, promised))
         window.counts.append([KeyCount(*note) for note in notes_in(own, "keys")])
         window.last_ms = min(window.last_ms, last_ms)
     return window

@@ -16,10 +16,18 @@ import time
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from gossamer.ops.backup.archive import SEGMENT_BYTES, KeyCount, SegmentWriter, moment_text, stream_folder
+from gossamer.ops.backup.archive import (
+    SEGMENT_BYTES,
+    KeyCount,
+    SegmentWriter,
+    closed_marker,
+    moment_text,
+    stream_folder,
+)
 from gossamer.ops.backup.create import (
     Backup,
     BackupError,
@@ -30,10 +38,11 @@ from gossamer.ops.backup.create import (
 )
 from gossamer.ops.backup.key_moves import KeyMoves
 from gossamer.ops.backup.primaries import Positions, Primaries, ShardNodes
+from gossamer.ops.backup.records import MANIFEST, snapshot_damage
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.data.replica_feed import ReplicaFeed
 from gossamer.ops.data.shards import SlotsMoved
-from gossamer.ops.stores.stores import Store, StoreError
+from gossamer.ops.stores.stores import Absent, Store, StoreError
 
 ITERATION_S: Final = 0.1
 CONFIRM_S: Final = 1.0
@@ -42,6 +51,7 @@ WAIT_LIMIT_S: Final = 10.0  # for a stream to catch up, or to continue after a f
 MIGRATION_TIMEOUT_MS: Final = 3_600_000  # for an atomic migration whose end never shows in the stream
 STALLED_S: Final = 3.0  # without storing anything, the archiver stops passing for a healthy replica
 HELD_BYTES: Final = 4 * SEGMENT_BYTES  # kept here while the store fails; the server keeps the rest
+INSPECT_S: Final = 60.0  # between two listings of the backup's own snapshots
 RECENT_COUNTS: Final = 16
 PING: Final = b"*1\r\n$4\r\nping\r\n"
 
@@ -126,13 +136,20 @@ class Timeline:
         self.arrived = threading.Condition()  # guards the following, and the receivers' frames
         self.moves = KeyMoves(shards)
         self.clock_ms = 0
+        self.epoch_s = time.time() - time.monotonic()
+        self.is_clock_set_back = False
         self.write_ms = 0  # the arrival of the last write
         self.late_write_ms = 0
 
     def now_ms(self) -> int:
-        """The time, which keeps the order of arrivals even if the clock is set back."""
+        """The time. If the clock is set back, it goes on from where it was."""
         with self.arrived:
-            self.clock_ms = max(self.clock_ms, int(time.time() * 1000))
+            epoch_s = time.time() - time.monotonic()
+            self.is_clock_set_back = epoch_s < self.epoch_s - LATE_MS / 1000
+            if not self.is_clock_set_back:
+                self.epoch_s = epoch_s
+            now_s = time.monotonic() + self.epoch_s if self.is_clock_set_back else time.time()
+            self.clock_ms = max(self.clock_ms, int(now_s * 1000))
             return self.clock_ms
 
     def receive(self, receiver: Receiver, data: bytes, is_punctual: bool) -> None:
@@ -193,6 +210,8 @@ class Archiver:
         self.store_error = ""
         self.begun_s = self.stored_s = self.matched_s = time.monotonic()
         self.checkpoint_ms = 0
+        self.inspected_s = self.begun_s
+        self.damage = ""  # why nothing of this backup can be restored any more
         self.timeline = Timeline(len(backup.shards), self.receivers)
 
     def start(self, work: Callable[[], None]) -> None:
@@ -233,6 +252,8 @@ class Archiver:
         self.stopping.set()
         for thread in self.threads:
             thread.join()
+        if self.damage:
+            return f"no archived write can be restored: {self.damage}"
         if self.is_live.is_set() and self.checkpoint_ms >= max(asked_ms, self.timeline.late_until_ms):
             return ""
         is_stored = self.is_live.is_set() and self.checkpoint_ms >= self.timeline.write_ms
@@ -258,6 +279,9 @@ class Archiver:
             if self.timeline.confirmed_ms:
                 self.confirm_the_end()
                 self.store()
+                if not self.store_error and not self.damage:
+                    with suppress(StoreError):  # retention then keeps the archive a day longer
+                        self.receivers[0].writer.store.put(closed_marker(self.backup.manifest.name), b"")
         finally:
             self.stopped.set()
             self.primaries.close()
@@ -287,6 +311,8 @@ class Archiver:
         if not timeline.confirmed_ms or not all(receiver.feed.is_begun for receiver in self.receivers):
             timeline.hand_over(asked_ms)
             return
+        if timeline.is_clock_set_back and self.problem is None:
+            self.problem = BackupError("the clock was set back")
         was_delayed = bool(self.delay) or not (timeline.is_confirmed or timeline.late_until_ms)
         try:
             self.catch_up(asked_ms)
@@ -372,6 +398,8 @@ class Archiver:
         """Store what the writers hold, and then the checkpoint. What fails is kept for the next time."""
         timeline = self.timeline
         try:
+            if timeline.confirmed_ms and self.find_damage():
+                return
             self.in_parallel(lambda receiver: receiver.writer.flush())
             if timeline.is_confirmed and timeline.confirmed_ms > self.checkpoint_ms:
                 while timeline.late:
@@ -390,6 +418,23 @@ class Archiver:
         if self.store_error:
             self.print_line("the store works again")
         self.store_error, self.stored_s = "", time.monotonic()
+
+    def find_damage(self) -> bool:
+        """Whether the manifest or a snapshot is gone. The stream is then useless, and a new backup is needed."""
+        store, manifest = self.receivers[0].writer.store, self.backup.manifest
+        if not self.damage:
+            found = []
+            try:
+                store.get(f"{manifest.name}/{MANIFEST}")
+            except Absent:
+                found.append(f"{MANIFEST} is missing")
+            if self.stopping.is_set() or time.monotonic() - self.inspected_s > INSPECT_S:
+                found += snapshot_damage(store, manifest)
+                self.inspected_s = time.monotonic()
+            if found:
+                self.damage = f"{store.where(manifest.name)} was removed or damaged: {found[0]}"
+                self.problem = BackupError(self.damage)
+        return bool(self.damage)
 
     def in_parallel(self, step: Callable[[Receiver], None]) -> None:
         for future in wait([self.uploads.submit(step, receiver) for receiver in self.receivers]).done:

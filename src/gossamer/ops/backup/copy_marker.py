@@ -1,10 +1,13 @@
-"""The marker key of a live copy. It changes twice a second, which tells a running copy from an interrupted one."""
+"""The marker key of a live copy. It changes twice a second, which tells a running copy from an interrupted one.
+
+Its lines: the source, a time, and the replication histories that were followed (`source_guard.py`).
+"""
 
 from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final
 
@@ -25,9 +28,13 @@ class CopyMarker:
         self.router = router
         self.db_index = db_index
         self.text = f"copy of {source}".encode()
+        self.found_record = b""  # of an interrupted copy
 
     def call(self, command: str, *words: bytes) -> object:
         return self.router.call(self.db_index, MARKER, command, MARKER, *words)
+
+    def value(self) -> bytes:
+        return b"%b\n%d\n%b" % (self.text, time.time_ns(), self.record())
 
     def finds_interrupted_copy(self) -> bool:
         """Whether a copy of the same source was interrupted there. Raises DataError for any other job."""
@@ -42,13 +49,15 @@ class CopyMarker:
             raise DataError(
                 f"{self.router.target}: a restore, or a copy of another source, is unfinished there"
             )
+        self.found_record = b"".join(found.split(b"\n", 2)[2:])
         return True
 
     @contextmanager
-    def held(self, takes_over: bool) -> Iterator[None]:
+    def held(self, takes_over: bool, record: Callable[[], bytes]) -> Iterator[None]:
         """The marker is removed if the block succeeds, or fails without having written a key."""
+        self.record = record
         count = InfoSnapshot(self.router).key_count()
-        if self.call("SET", self.text, *[b"NX"] * (not takes_over)) is None:
+        if self.call("SET", self.value(), *[b"NX"] * (not takes_over)) is None:
             raise DataError(f"{self.router.target}: another copy into it is running")
         try:
             with self.beating():
@@ -58,6 +67,8 @@ class CopyMarker:
             with suppress(DataError, Refused, Unreachable):
                 if not takes_over and InfoSnapshot(self.router).key_count() == count + 1:
                     self.call("DEL")
+                else:
+                    self.call("SET", self.value())
             raise
         self.call("DEL")
 
@@ -75,4 +86,4 @@ class CopyMarker:
     def beat(self, stop: threading.Event) -> None:
         while not stop.wait(HEARTBEAT_S):
             with suppress(DataError, Refused):  # the copy itself meets the same failure, and reports it
-                self.call("SET", b"%b\n%d" % (self.text, time.time_ns()))
+                self.call("SET", self.value())

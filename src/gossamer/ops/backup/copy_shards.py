@@ -11,8 +11,10 @@ import time
 from contextlib import closing
 from typing import Final
 
+from gossamer.base.copies import Copy
 from gossamer.ops.backup.applier import Applier, Origin
 from gossamer.ops.backup.primaries import ShardNodes
+from gossamer.ops.backup.source_guard import Followed, SourceGuard, ranges_of, record_of
 from gossamer.ops.common.client import Unreachable
 from gossamer.ops.common.discovery import Shard
 from gossamer.ops.common.progress import Progress
@@ -30,13 +32,17 @@ from gossamer.ops.data.reader import DataReader
 from gossamer.ops.data.replica_feed import Gap, ReplicaFeed
 from gossamer.ops.data.replica_snapshot import ReplicaSnapshot, SnapshotRefused
 from gossamer.ops.data.router import WAIT_LIMIT_S, SystemRouter
-from gossamer.ops.data.server_info import info_of, number_in
+from gossamer.ops.data.server_info import copy_in, info_of
 from gossamer.ops.data.shards import data_shards
 from gossamer.ops.data.write_stream import WriteStream, first_database
 
 ITERATION_S: Final = 0.1
 SURVEY_S: Final = 1.0
 RESTARTS_MAX: Final = 10
+
+
+class SourceChanged(Exception):
+    """A history has broken since the last survey, so nothing that was read since may be written."""
 
 
 class Reporter:
@@ -78,6 +84,7 @@ class ShardCopy:
     def __init__(self, copy: SourceShards, shard: Shard) -> None:
         self.copy = copy
         self.name = str(shard.primary.address)
+        self.slots = ranges_of(shard)
         self.origin = Origin(self.name, slots_of(shard))
         self.epoch = shard.primary.config_epoch
         self.feed = ReplicaFeed(
@@ -134,7 +141,12 @@ class ShardCopy:
         """Take the shard's current slots. Returns whether any may have moved, if only there and back."""
         before = self.origin.slots, self.epoch
         self.origin.slots, self.epoch = slots_of(shard), shard.primary.config_epoch
+        self.slots = ranges_of(shard)
         return before != (self.origin.slots, self.epoch)
+
+    def followed(self) -> Followed:
+        offset = self.feed.offset  # first: the thread may meanwhile continue under a new ID
+        return Followed(self.name, self.slots, Copy(0, self.feed.replication_id, offset))
 
     def stop(self) -> None:
         self.stopping.set()
@@ -151,6 +163,7 @@ class SourceShards:
         applier: Applier,
         reporter: Reporter,
         stop: threading.Event,
+        guard: SourceGuard,
     ) -> None:
         self.reading = reading
         self.writing = writing
@@ -160,6 +173,12 @@ class SourceShards:
         self.shards: list[ShardCopy] = []
         self.restarts = 0  # of threads, since all last caught up
         self.is_following = False
+        self.guard = guard
+
+    def record(self) -> bytes:
+        """The histories that the target has data of. Any thread may call this."""
+        current = [copy.followed() for copy in list(self.shards) if copy.feed.replication_id]
+        return record_of([*current, *self.guard.dropped])
 
     def catch_up(self) -> None:
         """Wait until the streams have been applied up to the current offsets of the source's primaries."""
@@ -185,23 +204,39 @@ class SourceShards:
     def survey(self) -> dict[ShardCopy, tuple[Shard, int]]:
         """Give every shard a thread. Returns each thread with its shard and the offset of its primary."""
         while True:
-            for failed in [copy for copy in self.shards if copy.problem is not None]:
-                self.drop(failed)
-            self.reading.refresh()
-            infos = self.reading.on_primaries(lambda link: info_of(link, "replication"))
-            found: dict[ShardCopy, tuple[Shard, int]] = {}
-            for shard in data_shards(self.reading.system):
-                fields = infos[shard.primary.address]
-                histories = (fields.get("master_replid"), fields.get("master_replid2"))
-                copy = next((c for c in self.shards if c.feed.replication_id in histories), None)
-                if copy is None:
-                    self.start(shard)
-                    break
-                found.setdefault(copy, (shard, number_in(fields, "master_repl_offset")))
+            failed = [copy for copy in self.shards if copy.problem is not None]
+            primaries, continued = self.match()
+            for copy in [copy for copy in self.shards if copy in failed or copy not in continued]:
+                self.drop(copy)
+            self.guard.check()
+            found = {copy: goal for copy, goal in continued.items() if copy in self.shards}
+            followed = [shard for shard, _ in found.values()]
+            if new := [shard for shard in primaries if shard not in followed]:
+                self.start(new[0])
             else:
-                for gone in [copy for copy in self.shards if copy not in found]:
-                    self.drop(gone)
+                self.guard.clear()
                 return found
+
+    def match(self, refreshes: bool = True) -> tuple[list[Shard], dict[ShardCopy, tuple[Shard, int]]]:
+        """The shards, and for each thread the one whose primary has all its writes, with that primary's offset."""
+        positions = {copy: copy.followed() for copy in self.shards}  # before the primaries are asked
+        if refreshes:
+            self.reading.refresh()
+        infos = self.reading.on_primaries(lambda link: copy_in(info_of(link, "replication")))
+        primaries = data_shards(self.reading.system)
+        continued: dict[ShardCopy, tuple[Shard, int]] = {}
+        for shard in primaries:
+            state = infos[shard.primary.address]
+            for copy, followed in positions.items():
+                if copy not in continued and followed.is_continued_by(state):
+                    continued[copy] = shard, state.offset
+                    break
+        return primaries, continued
+
+    def confirm_source(self) -> None:
+        """Raise SourceChanged if what was just read from the source may come from one that has lost its data."""
+        if len(self.match(refreshes=False)[1]) < len(self.shards):
+            raise SourceChanged
 
     def start(self, shard: Shard) -> None:
         """Waits for the snapshot, so that servers do not all fork at once. The thread borrows `writing`."""
@@ -223,6 +258,8 @@ class SourceShards:
     def drop(self, copy: ShardCopy) -> None:
         """End a thread whose shard is gone, or whose stream cannot continue."""
         copy.stop()
+        if copy.feed.replication_id:
+            self.guard.dropped.append(copy.followed())
         self.shards.remove(copy)
         self.applier.needs_repair = True
         problem = copy.problem

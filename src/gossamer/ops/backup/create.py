@@ -17,8 +17,16 @@ from functools import partial
 from typing import Final, Protocol
 
 from gossamer.base.errors import CorruptError, NewerVersionError
-from gossamer.ops.backup.records import Manifest, ShardRecord, free_name, read_catalog, write_manifest
-from gossamer.ops.backup.retention import apply_retention, is_baseline, remove_backup
+from gossamer.ops.backup.records import (
+    Manifest,
+    ShardRecord,
+    free_name,
+    read_catalog,
+    snapshot_damage,
+    write_manifest,
+)
+from gossamer.ops.backup.retention import apply_retention, remove_backup
+from gossamer.ops.backup.states import collapse_at, in_order, snapshot_state, states_of
 from gossamer.ops.backup.systems import identify
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, text_of
 from gossamer.ops.common.discovery import Connect, DiscoveredNode, Shard, System
@@ -172,6 +180,8 @@ class Backup:
         except DataError as error:
             raise BackupError(f"no backup: {error}") from None
         self.system, self.shards = self.source.layout.system, self.source.layout.shards
+        self.predecessors = set(store.folders())
+        self.begun_s = time.monotonic()
         now = datetime.now(UTC)
         self.manifest = Manifest(
             free_name(store, now),
@@ -235,10 +245,33 @@ class Backup:
         for error in catalog.unreadable.values():
             self.print_line(f"warning: {error}")
         identify(manifest, catalog.backups, self.target, self.system, self.connect)
-        is_usual = not catalog.unreadable and is_baseline(manifest, catalog.backups)
-        manifest.is_baseline = is_usual or self.options.allows_shrink
+        self.place_after(catalog.of_system(manifest.system), is_certain=not catalog.unreadable)
+        for damage in snapshot_damage(self.store, manifest):
+            raise BackupError(f"no backup: {self.store.where(manifest.name)} was changed meanwhile: {damage}")
         write_manifest(self.store, manifest, self.options.key)
         return manifest
+
+    def place_after(self, backups: list[Manifest], is_certain: bool) -> None:
+        """Order the backup after all that the store held when it began, and compare its key count with that."""
+        manifest = self.manifest
+        states = states_of(self.store, backups)
+        elapsed_ms = int((time.monotonic() - self.begun_s) * 1000)  # an archive may have grown by so much
+        earlier = [state for state in states if state.backup.name in self.predecessors]
+        latest_ms = max((s.order_ms() - (elapsed_ms if s.window else 0) for s in earlier), default=0)
+        if latest_ms > manifest.begun_ms:
+            manifest.order_ms = latest_ms + 1
+        own = snapshot_state(manifest)
+        states = in_order([*states, own])
+        for later in [state for state in states if state.backup.name in self.predecessors]:
+            if later.window is None and own.is_behind(later):
+                self.print_line(
+                    f"warning: the source lacks writes that {later} has, so a restore prefers that one"
+                )
+                break
+        found = None if self.options.allows_shrink else collapse_at(states, own)
+        if found:
+            self.print_line(f"warning: {found}; restore refuses this backup unless --allow-shrink accepts it")
+        manifest.is_baseline = self.options.allows_shrink or (is_certain and not found)
 
 
 def take_backup(

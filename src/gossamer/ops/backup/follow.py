@@ -79,7 +79,7 @@ def follow(
             if previous is not None:
                 previous.stop()  # only now, so that no write falls between the two archives
             settings = replace(settings, system=backup.manifest.system, allows_shrink=False)
-            watch(archiver, options, stop, print_line)
+            watch(archiver, previous.checkpoint_ms if previous else 0, options, stop, print_line)
     finally:
         if archiver is not None:
             missing = archiver.stop()
@@ -104,17 +104,25 @@ def begin(archiver: Archiver, stop: threading.Event) -> Archiver:
     return archiver
 
 
-def watch(archiver: Archiver, options: FollowOptions, stop: threading.Event, print_line: Say) -> None:
-    """Apply retention, then wait until a new backup is due."""
+def watch(
+    archiver: Archiver, previous_ms: int, options: FollowOptions, stop: threading.Event, print_line: Say
+) -> None:
+    """Wait until a new backup is due. Retention is applied once the archive has passed the previous one's end."""
     backup = archiver.backup
-    if archiver.is_live.is_set():
-        try:
-            apply_retention(
-                backup.store, backup.manifest, options.backup.keep, options.backup.key, print_line
-            )
-        except StoreError as error:
-            print_line(f"warning: {error}")  # archiving matters more
-    while not stop.wait(ITERATION_S) and time.monotonic() - archiver.begun_s < options.base_s:
+    previous_ms = min(previous_ms, archiver.timeline.now_ms())  # the clock may have been set back
+    is_applied = False
+    while True:
+        if not is_applied and archiver.is_live.is_set() and archiver.checkpoint_ms > previous_ms:
+            is_applied = True
+            try:
+                apply_retention(
+                    backup.store, backup.manifest, options.backup.keep, options.backup.key, print_line
+                )
+            except StoreError as error:
+                print_line(f"warning: {error}")  # archiving matters more
+        is_due = time.monotonic() - archiver.begun_s >= options.base_s
+        if stop.wait(ITERATION_S) or (is_due and (is_applied or archiver.delay or archiver.store_error)):
+            return
         if archiver.problem is not None:
             print_line(f"{archiver.problem}; a new backup begins")
             return

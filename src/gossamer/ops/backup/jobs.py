@@ -24,6 +24,7 @@ from gossamer.ops.backup.follow import FollowOptions, follow
 from gossamer.ops.backup.listing import list_backups
 from gossamer.ops.backup.records import Manifest, ShardRecord, backups_in, read_catalog, write_manifest
 from gossamer.ops.backup.retention import Collapsed, apply_retention, read_back, removable
+from gossamer.ops.backup.states import newest_snapshot, states_of
 from gossamer.ops.backup.systems import identify
 from gossamer.ops.common.client import Connection, Refused, Unreachable, info_fields, key_count, text_of
 from gossamer.ops.common.console import print_error, print_line
@@ -69,7 +70,9 @@ def show_plan(source: Target, store: Store, options: BackupOptions, follows: boo
         slots = [list(each) for each in shard.primary.slots]
         manifest.shards.append(ShardRecord("", str(node.address), node.role, slots, 0, keys))
     manifest.system, manifest.is_baseline = options.system, options.allows_shrink
-    identify(manifest, read_catalog(store).backups, source, system, Connection)
+    backups = read_catalog(store).backups
+    identify(manifest, backups, source, system, Connection)
+    manifest.order_ms = max((backup.position_ms() + 1 for backup in backups), default=0)
     print_line(f"Dry run: would back up {manifest.key_count():,} keys of {manifest.system}")
     show_retention(store, manifest, options.keep)
     return 0
@@ -117,13 +120,14 @@ def prune(place: str, options: BackupOptions) -> int:
     backups = [each for each in backups_in(store, options.key, options.system) if each.begun() <= now]
     if not backups:
         raise StoreError(f"{place}: no backup")
-    newest = replace(backups[-1], is_baseline=backups[-1].is_baseline or options.allows_shrink)
+    stored = newest_snapshot(states_of(store, backups)).backup
+    newest = replace(stored, is_baseline=stored.is_baseline or options.allows_shrink)
     try:
         if is_dry_run():
             show_retention(store, newest, options.keep)
             return 0
         read_back(store, newest, options.key)
-        if newest != backups[-1]:
+        if newest != stored:
             write_manifest(store, newest, options.key)
         apply_retention(store, newest, options.keep, options.key, print_line, is_checked=True)
     except Collapsed as error:

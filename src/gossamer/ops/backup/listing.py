@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import json
 import time
+from collections.abc import Container
 from dataclasses import asdict, dataclass
 from typing import Final
 
 from gossamer.ops.backup.archive import Window, archive_of, backup_damage, window_text
 from gossamer.ops.backup.records import Manifest, authenticated, read_catalog
-from gossamer.ops.backup.retention import before_collapse, collapse
+from gossamer.ops.backup.states import collapse_at, states_of
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.progress import duration_text, size_text
 from gossamer.ops.common.targets import without_passwords
@@ -79,24 +80,28 @@ def list_backups(store: Store, key: bytes | None, system: str, max_age_s: float 
             print_error(
                 f"{each.backup.name} was begun in the future: a clock was wrong; its age does not count"
             )
+    collapses = {}
     for name in systems:
-        own = catalog.of_system(name)
-        if (reference := before_collapse(own)) is not None:
-            print_error(f"warning: {name}: {collapse(reference, own[-1])} since backup {reference.name}")
+        states = states_of(store, catalog.of_system(name))
+        if found := collapse_at(states, states[-1]):
+            collapses[name] = (
+                f"{place}: {name}: {found}; if that is intended, make a backup with --allow-shrink"
+            )
     if form == "json":
         print(json.dumps([each.document() for each in entries], indent=1))
     elif form == "metrics":
-        print_metrics(place, systems or {system: []}, len(catalog.unreadable))
+        print_metrics(place, systems or {system: []}, len(catalog.unreadable), collapses)
     else:
         for line in [each.line() for each in entries] or [f"{place}: no backup{system and ' of ' + system}"]:
             print_line(line)
     damage = [str(error) for error in catalog.unreadable.values()]
     damage += [f"{place}/{each.backup.name}: {text}" for each in entries for text in each.damage]
     stale = [] if max_age_s is None else too_old(place, systems or {system: []}, max_age_s)
-    for line in [*damage, *stale]:
+    for line in [*damage, *collapses.values(), *stale]:
         print_error(line)
     is_reported = form == "metrics" and max_age_s is None  # failing would keep a collector's file outdated
-    return not stale and (is_reported or not damage)
+    is_empty = not entries and form == "text"  # for a program, an empty list is an answer
+    return not stale and (is_reported or not (is_empty or damage or collapses))
 
 
 def too_old(place: str, systems: dict[str, list[Listed]], max_age_s: float) -> list[str]:
@@ -110,7 +115,9 @@ def too_old(place: str, systems: dict[str, list[Listed]], max_age_s: float) -> l
     return lines
 
 
-def print_metrics(place: str, systems: dict[str, list[Listed]], unreadable: int) -> None:
+def print_metrics(
+    place: str, systems: dict[str, list[Listed]], unreadable: int, collapsed: Container[str]
+) -> None:
     """One series for each system. The label `system` appears only if there are several."""
     metrics = {
         "last_timestamp_seconds": "Start time of the newest intact backup.",
@@ -118,6 +125,7 @@ def print_metrics(place: str, systems: dict[str, list[Listed]], unreadable: int)
         "count": "Intact backups.",
         "last_size_bytes": "Stored size of the newest intact backup.",
         "damaged": "Backups with missing or truncated files, or with an unreadable manifest.",
+        "collapsed": "1 if over half of the keys are gone in the latest state.",
     }
     rows = {}
     for system, entries in systems.items():
@@ -129,6 +137,7 @@ def print_metrics(place: str, systems: dict[str, list[Listed]], unreadable: int)
             len(intact),
             size_bytes,
             len(entries) - len(intact) + unreadable,
+            system in collapsed,
         )
     for index, (name, text) in enumerate(metrics.items()):
         print_line(f"# HELP gossamer_backup_{name} {text}")

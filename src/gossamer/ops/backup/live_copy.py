@@ -18,6 +18,7 @@ from gossamer.ops.backup.copy_marker import CopyMarker
 from gossamer.ops.backup.copy_shards import ITERATION_S, SURVEY_S, Reporter, SourceShards
 from gossamer.ops.backup.mirror import Mirror
 from gossamer.ops.backup.restore import BackupRestoreOptions
+from gossamer.ops.backup.source_guard import SourceGuard, recorded
 from gossamer.ops.common.client import Connection, Refused, Unreachable
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.progress import Progress
@@ -72,20 +73,20 @@ class LiveCopy:
             self.info_snapshot = InfoSnapshot(self.writing)
             marker = CopyMarker(router(self.target), max(self.scope.in_target().db, 0), self.source)
             is_restart = marker.finds_interrupted_copy()
-            if not self.admit(is_restart):
+            if not self.admit(is_restart, marker.found_record):
                 return
             self.applier = Applier(router(self.source), router(self.target), self.scope)
             self.applier.needs_repair = is_restart
             reporter = Reporter(self.print_line, self.progress, self.options.allows_loss)
-            shards = SourceShards(self.reading, self.writing, self.applier, reporter, stop)
+            shards = SourceShards(self.reading, self.writing, self.applier, reporter, stop, self.guard)
             self.mirror = Mirror(shards)
-            with marker.held(is_restart), closing(shards):
+            with marker.held(is_restart, shards.record), closing(shards):
                 conclusion = self.follow(switch)
             self.print_line(conclusion)
 
     # -- before the first write -----------------------------------------------------------------------------
 
-    def admit(self, is_restart: bool) -> bool:
+    def admit(self, is_restart: bool, record: bytes) -> bool:
         """Whether there is anything to do. Raises DataError and Refused for what would fail later."""
         source = InfoSnapshot(self.reading)
         if source.processes() & self.info_snapshot.processes():
@@ -105,6 +106,10 @@ class LiveCopy:
             check_databases(self.writing, self.scope, source.databases())
         for router in (self.reading, self.writing):
             router.call(0, MARKER, "DUMP", MARKER)
+        self.guard = SourceGuard(self.reading, self.writing, self.scope)
+        if is_restart and not self.options.allows_shrink:
+            self.guard.dropped = recorded(record, self.reading.system)
+            self.guard.check()
         if self.source.read_only:
             self.print_line(
                 f"warning: {self.source} is read-only, so its writes cannot be paused for a switch"
@@ -159,15 +164,15 @@ class LiveCopy:
             on_failure.callback(self.unpause)
             repaired: set[Name] = set()
             for attempt in range(SWITCH_ROUNDS):
+                paused = InfoSnapshot(self.reading).processes()  # a restart ends a pause
                 self.reading.on_primaries(lambda link: link.call("CLIENT", "PAUSE", PAUSE_MS, "WRITE"))
-                paused = set(self.reading.addresses)
                 self.mirror.synchronize()
                 touched = self.applier.pop_touched()
                 if (
                     attempt
                     and not touched
                     and not self.applier.needs_repair
-                    and paused >= {*self.reading.addresses}
+                    and paused >= InfoSnapshot(self.reading).processes()
                 ):
                     break
                 comparison.suspect((self.scope.target_db(db_index), key) for db_index, key in touched)

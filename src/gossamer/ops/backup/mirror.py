@@ -10,7 +10,7 @@ import time
 from contextlib import ExitStack, closing
 from typing import Final
 
-from gossamer.ops.backup.copy_shards import SURVEY_S, SourceShards
+from gossamer.ops.backup.copy_shards import SURVEY_S, SourceChanged, SourceShards
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.data.compare import Comparison
 from gossamer.ops.data.dataset import (
@@ -45,6 +45,13 @@ class Mirror:
 
     def synchronize(self) -> None:
         """Bring every write that the source has made so far into the target."""
+        while True:
+            try:
+                return self.synchronize_once()
+            except SourceChanged:  # the next survey decides whether the source may still be copied
+                self.applier.needs_repair = self.applier.has_new_libraries = True
+
+    def synchronize_once(self) -> None:
         self.shards.catch_up()
         self.check_target()
         while self.applier.needs_repair:
@@ -91,6 +98,7 @@ class Mirror:
         writer = KeyWriter(
             self.writing, Ledger(), True, lambda entry: unwritten.discard((entry.db_index, entry.key))
         )
+        self.shards.confirm_source()
         for (db_index, _), entry in KeyReader(self.reading).read(names):
             if entry is not None:
                 if not recover_rules(self.reading, entry):
@@ -98,6 +106,7 @@ class Mirror:
                 linked |= linked_keys(entry)
                 entry.db_index = self.scope.target_db(db_index)
                 writer.add(entry)
+        self.shards.confirm_source()
         writer.flush()
         self.report(writer.ledger)
         deletions = [Request(db_index, key, [("DEL", key)]) for db_index, key in sorted(unwritten)]
@@ -111,6 +120,7 @@ class Mirror:
         self.applier.has_new_libraries = False
         nodes = self.reading.on_primaries(libraries_of).values()
         libraries = {library_name(code): code for codes in nodes for code in codes}
+        self.shards.confirm_source()
         ledger = Ledger()
         carry_libraries(self.writing, libraries, self.scope, True, ledger)
         self.report(ledger)

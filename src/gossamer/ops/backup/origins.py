@@ -19,12 +19,13 @@ from gossamer.ops.backup.archive import (
     window_text,
     with_counts,
 )
-from gossamer.ops.backup.records import MANIFEST, Manifest, backups_at, open_shard
+from gossamer.ops.backup.records import MANIFEST, Manifest, backups_at, open_shard, read_catalog
 from gossamer.ops.backup.replay import Replayed
+from gossamer.ops.backup.states import State, collapse_at, end_of, loss, newest_snapshot, states_of
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.targets import Access, parse_target, without_passwords
-from gossamer.ops.data.dataset import DataError, Part, Readable, Say, Scope
+from gossamer.ops.data.dataset import DataError, Part, Readable, Say, Scope, now_ms
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.sources import NothingThere, is_server, sources_of
 from gossamer.ops.stores.object_store import is_object_url
@@ -32,6 +33,7 @@ from gossamer.ops.stores.stores import Absent, Store, open_place
 
 NEWEST_SNAPSHOT: Final = -1
 LATEST: Final = UNENDING_MS
+CLOCKS_DIFFER_MS: Final = 300_000
 
 
 @dataclass
@@ -43,10 +45,18 @@ class Choice:
     system: str = ""
     replay_server: str = ""  # the command that starts the server which replays an archive; empty: Gossamer
     scans: bool = False  # read a live system by SCAN and DUMP even if replication is allowed
+    allows_shrink: bool = False  # accept a source that has lost most of its keys
+
+    def is_unattended(self) -> bool:
+        return False
 
 
 class NoBackup(DataError):
     """The place could be examined, and holds no backup."""
+
+
+class CollapsedBackup(DataError):
+    """The chosen backup has lost most of the keys that another one has."""
 
 
 def may_be_store(word: str) -> bool:
@@ -72,6 +82,7 @@ def parts_of(
             store, backups = backups_at(word, choice.key, choice.system)
             if backups:
                 return parts_of_backups(store, backups, choice, print_line)
+            check_no_manifest_is_lost(store)
             if word.startswith("sftp://"):
                 raise NothingThere(without_passwords(word))
         if is_server(word):
@@ -92,6 +103,8 @@ def parts_of(
                 raise DataError(f"{word} is no object; if it is a store, add a / at the end") from None
         if os.path.isfile(os.path.join(word, MANIFEST)):
             raise DataError(f"{word} is a renamed backup: give it the name in its {MANIFEST} again") from None
+        if isinstance(error, NothingThere) and may_be_store(word) and "*" not in word:
+            raise NoBackup(f"no backup: {without_passwords(word)} holds no backup and no RDB file") from None
         raise NoBackup(f"no backup: {error}") from None
     if choice.to_ms != NEWEST_SNAPSHOT or choice.system:
         raise DataError(f"{without_passwords(word)} is not a backup store, which --to and --system need")
@@ -100,16 +113,49 @@ def parts_of(
     return parts
 
 
+def check_no_manifest_is_lost(store: Store) -> None:
+    """Checkpoints are written after the manifest, so a store that has some is not one that was never used."""
+    for name in read_catalog(store).unfinished:
+        if any("/checkpoint-" in file for file in store.files(name)):
+            raise DataError(f"{store.where(name)} holds an archive, but its {MANIFEST} is missing")
+
+
+def check_key_count(
+    store: Store, states: Sequence[State], chosen: State, choice: Choice, print_line: Say
+) -> None:
+    """Refuse a state that has collapsed. Deletions within an archive were commanded, and only get a warning."""
+    if found := collapse_at(states, chosen):
+        full, text = found.before, f"{chosen}: {found}"
+        is_refused = choice.is_unattended() or chosen.window is None or full.backup is not chosen.backup
+    elif choice.is_unattended() and chosen.window is None and loss(states[-1], chosen):
+        full, is_refused = states[-1], True
+        text = f"{chosen} has {chosen.key_count():,} keys, but {full} has {full.key_count():,}"
+    else:
+        return
+    text += f"; the last full one is {store.where(full.backup.name)}{' --to latest' if full.window else ''}"
+    if is_refused and not choice.allows_shrink:
+        raise CollapsedBackup(f"{text}. Name that as the source, or pass --allow-shrink")
+    print_line(f"warning: {text}")
+
+
 def parts_of_backups(
     store: Store, backups: Sequence[Manifest], choice: Choice, print_line: Say
 ) -> list[Part]:
-    manifest, window = backups[-1], None
-    if choice.to_ms == LATEST:
-        manifest, window = latest_archive(store, backups) or (manifest, None)
-        for damage in archive_damage(store, manifest):
-            raise DataError(f"backup {manifest.name} is damaged: {damage}; choose an earlier time with --to")
-    elif choice.to_ms != NEWEST_SNAPSHOT:
-        manifest, window = archive_with(store, backups, choice.to_ms)
+    states = states_of(store, backups)
+    if choice.to_ms in (LATEST, NEWEST_SNAPSHOT):
+        chosen = states[-1] if choice.to_ms == LATEST else newest_snapshot(states)
+        check_key_count(store, states, chosen, choice, print_line)
+        if len(backups) > 1 and chosen.at_ms > now_ms() + CLOCKS_DIFFER_MS:
+            print_line(
+                f"warning: {chosen} is dated in the future, so it may not be the latest: a clock is wrong"
+            )
+        for damage in archive_damage(store, chosen.backup) if choice.to_ms == LATEST else ():
+            raise DataError(
+                f"backup {chosen.backup.name} is damaged: {damage}; choose an earlier time with --to"
+            )
+    else:
+        chosen = archive_with(store, states, choice.to_ms, print_line)
+    manifest, window = chosen.backup, chosen.window
     for damage in backup_damage(store, manifest):
         raise DataError(f"backup {manifest.name} is damaged: {damage}")
     if window is None and manifest.needs_replay() and (window := window_of(store, manifest)):
@@ -125,38 +171,36 @@ def parts_of_backups(
         )
         return parts
     print_line(f"backup {manifest.name} of {manifest.source}: {manifest.key_count():,} keys")
-    if choice.to_ms == NEWEST_SNAPSHOT and (later := latest_archive(store, backups)):
+    if choice.to_ms == NEWEST_SNAPSHOT and states[-1].window is not None:
         print_line(
             f"note: this is the snapshot of {moment_text(manifest.begun_ms)}; the writes archived after it, up to "
-            f"{moment_text(end_of(*later))}, are left out. Use --to latest to include them"
+            f"{moment_text(states[-1].at_ms)}, are left out. Use --to latest to include them"
         )
     return snapshot_parts(store, manifest, choice.key)
 
 
-def end_of(manifest: Manifest, window: Window) -> int:
-    """The last moment of an archive. Without checkpoints, an idle shard must not cut off the others."""
-    if manifest.has_checkpoints:
-        return window.periods()[-1][1]
-    return max(segments[-1].last_ms for segments in window.segments if segments)
-
-
-def latest_archive(store: Store, backups: Sequence[Manifest]) -> tuple[Manifest, Window] | None:
-    """The newest archive, unless it ends before the newest snapshot."""
-    for manifest in reversed(backups):
-        if window := window_of(store, manifest):
-            return (manifest, window) if end_of(manifest, window) >= backups[-1].begun_ms else None
-    return None
-
-
-def archive_with(store: Store, backups: Sequence[Manifest], at_ms: int) -> tuple[Manifest, Window]:
-    windows: list[str] = []
-    for manifest in reversed(backups):
-        if window := window_of(store, manifest):
-            if window.holds(at_ms):
-                return manifest, window
-            windows.insert(0, window_text(window))
-    known = "; ".join(windows) or "none (`gossamer backup follow` makes them)"
-    raise DataError(f"{store.place}: no archive covers {moment_text(at_ms)}; recovery windows: {known}")
+def archive_with(store: Store, states: Sequence[State], at_ms: int, print_line: Say) -> State:
+    """The end of the archive that is replayed for a moment: an intact one, and of those the last begun."""
+    archives = [(state, state.window) for state in states if state.window and state.window.periods()]
+    covering = [state for state, window in archives if window.holds(at_ms)]
+    if covering:
+        intact = [state for state in covering if not backup_damage(store, state.backup)] or covering
+        chosen = max(intact, key=lambda state: state.backup.position_ms())
+        for other in intact:
+            if other is not chosen and not chosen.relations(other):
+                where = store.where(other.backup.name)
+                print_line(f"note: {where} also covers this time, under another replication ID")
+        return chosen
+    known = "; ".join(window_text(window) for _, window in archives)
+    text = f"no archive covers {moment_text(at_ms)}; recovery windows: "
+    text += known or "none (`gossamer backup follow` makes them)"
+    snapshots = [state for state in states if state.window is None]
+    before = [state for state in snapshots if state.at_ms <= at_ms]
+    after = [state for state in snapshots if state.at_ms > at_ms]
+    for word, nearest in (("before", before[-1:]), ("after", after[:1])):
+        for state in nearest:
+            text += f"; the nearest snapshot {word} it is {store.where(state.backup.name)} ({moment_text(state.at_ms)})"
+    raise DataError(f"{store.place}: {text}")
 
 
 def snapshot_parts(store: Store, manifest: Manifest, key: bytes | None) -> list[Part]:

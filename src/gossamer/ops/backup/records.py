@@ -70,9 +70,13 @@ class Manifest:
     primary: str = ""  # its address, unless the system is a cluster
     is_baseline: bool = False  # its key count is no collapse, or the collapse was accepted
     has_checkpoints: bool = False  # the archive ends at its last checkpoint, not at its last segment
+    order_ms: int = 0  # replaces `begun_ms` for ordering, if the store already had a later time
 
     def begun(self) -> datetime:
         return datetime.fromtimestamp(self.begun_ms / 1000, UTC)
+
+    def position_ms(self) -> int:
+        return max(self.begun_ms, self.order_ms)
 
     def key_count(self) -> int:
         return sum(shard.key_count() for shard in self.shards)
@@ -92,6 +96,8 @@ class Manifest:
 
     def text(self, key: bytes | None) -> bytes:
         body = asdict(self)
+        if not self.order_ms:
+            del body["order_ms"]  # earlier releases refuse fields that they do not know
         if key is not None:
             body["mac"] = mac_of(key, canonical(body))
         return json.dumps(body, indent=1).encode() + b"\n"
@@ -181,7 +187,7 @@ def read_catalog(store: Store) -> Catalog:
             if not manifest.system:
                 derive_system(manifest, catalog.backups)
             catalog.backups.append(manifest)
-    catalog.backups.sort(key=lambda backup: backup.begun_ms)
+    catalog.backups.sort(key=Manifest.position_ms)
     return catalog
 
 
@@ -208,7 +214,7 @@ def matching_backup(backups: Sequence[Manifest], identifiers: Iterable[str]) -> 
     wanted = set(identifiers)
     newest = {backup.system: backup for backup in backups}
     matches = [backup for backup in newest.values() if wanted.intersection(backup.identifiers)]
-    return max(matches, key=lambda backup: (not backup.is_named, backup.begun_ms), default=None)
+    return max(matches, key=lambda backup: (not backup.is_named, backup.position_ms()), default=None)
 
 
 def unused_name(name: str, backups: Sequence[Manifest]) -> str:

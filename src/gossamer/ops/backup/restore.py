@@ -15,7 +15,7 @@ from itertools import chain, islice
 from typing import Any, Final
 
 from gossamer.datatypes.back_lengths import LONG
-from gossamer.ops.backup.origins import Choice, NoBackup, parts_of
+from gossamer.ops.backup.origins import Choice, CollapsedBackup, NoBackup, parts_of
 from gossamer.ops.common.client import Connection, Refused, Reply, Unreachable, Word
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.progress import Progress
@@ -57,6 +57,9 @@ class BackupRestoreOptions(Choice):
     dry_run: bool = False
     allows_loss: bool = False
     merges: bool = True  # whether several databases may go into `into_db`
+
+    def is_unattended(self) -> bool:
+        return self.if_empty or self.if_backup_exists
 
     def is_selective(self) -> bool:
         return bool(self.keys) or self.db >= 0
@@ -309,6 +312,16 @@ def marked(marker: bytes) -> dict[str, Any]:
     return begun if isinstance(begun, dict) and isinstance(begun.get("done"), int) else {}
 
 
+def holds_data(destination: Target | str, options: BackupRestoreOptions, connect: Connect) -> bool:
+    """Whether --if-empty has nothing to do. Half a restore is not data."""
+    if isinstance(destination, str):
+        return os.path.isfile(destination)
+    with SystemRouter(destination, connect) as router:
+        databases = InfoSnapshot(router).databases()
+        count = databases.total() if options.into_db < 0 else databases[options.into_db]
+        return count > 0 and not router.call(max(options.scope().in_target().db, 0), MARKER, "EXISTS", MARKER)
+
+
 def restore(
     word: str,
     destination: Target | str,
@@ -325,6 +338,12 @@ def restore(
         if not options.if_backup_exists:
             raise
         print_line(f"{error}: nothing to do")
+        return None
+    except CollapsedBackup as error:
+        if not options.if_empty or not holds_data(destination, options, connect):
+            raise
+        print_line(f"warning: {error}")
+        print_line(f"{destination} holds data: nothing to do")
         return None
     if isinstance(destination, str):
         if options.if_empty and os.path.isfile(destination):

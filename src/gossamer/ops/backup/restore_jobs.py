@@ -10,8 +10,9 @@ from dataclasses import replace
 
 from gossamer.ops.backup.jobs import UNHEALTHY
 from gossamer.ops.backup.origins import NEWEST_SNAPSHOT, Choice, may_be_store, parts_of
-from gossamer.ops.backup.records import backups_at
+from gossamer.ops.backup.records import Manifest, backups_at
 from gossamer.ops.backup.restore import BackupRestoreOptions, restore
+from gossamer.ops.backup.states import collapse_at, newest_snapshot, states_of
 from gossamer.ops.backup.verify import verify
 from gossamer.ops.common.client import Connection
 from gossamer.ops.common.console import print_error, print_line
@@ -22,7 +23,7 @@ from gossamer.ops.data.dataset import DataError, Scope, key_text, loss_lines
 from gossamer.ops.data.destination import CLOCK_TOLERANCE_MS, InfoSnapshot
 from gossamer.ops.data.sides import Side, common_shard, live_side
 from gossamer.ops.data.sources import is_server
-from gossamer.ops.stores.stores import StoreError
+from gossamer.ops.stores.stores import Store, StoreError
 from gossamer.rdb.conversion import Losses
 
 
@@ -30,7 +31,16 @@ def run_verify(word: str, choice: Choice, show_progress: bool | None) -> int:
     store, backups = backups_at(word, choice.key, choice.system)
     if not backups:
         raise StoreError(f"{store.place}: no backup")
-    manifest = backups[-1]
+    states = states_of(store, backups)
+    manifests = dict.fromkeys([newest_snapshot(states).backup.name, states[-1].backup.name])
+    status = max(verify_one(store, b, choice, show_progress) for b in backups if b.name in manifests)
+    if found := collapse_at(states, states[-1]):
+        print_error(f"FAILED: {found}; if that is intended, make a backup with --allow-shrink")
+        return UNHEALTHY
+    return status
+
+
+def verify_one(store: Store, manifest: Manifest, choice: Choice, show_progress: bool | None) -> int:
     begun_s = time.monotonic()
     print_line(f"backup   {manifest.name}")
     try:
@@ -77,6 +87,7 @@ def run_compare(
     if not stores and (options.key or options.system or options.to_ms != NEWEST_SNAPSHOT):
         raise DataError("neither side is a backup store, which --to, --system and --key-file need")
     scope = options.scope()
+    options = replace(options, allows_shrink=True)  # a comparison replaces nothing
     shard = None
     if all(map(is_server, words)):
         shard = common_shard(parse_target(words[0], access), parse_target(words[1], access), Connection)

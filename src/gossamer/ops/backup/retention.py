@@ -1,17 +1,17 @@
 """Retention: which backups of a system are kept, and the checks that precede any removal.
 
 Invariants: only the backups of one system are considered. None is removed before the newest one has been read
-back from the store, or while the key count has collapsed. An archive is kept or removed as a whole.
+back from the store, or while the key count has collapsed. A backup goes only if both its history and its time
+precede the newest one. An archive is kept or removed as a whole.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
-from gossamer.ops.backup.archive import backup_damage, window_of
+from gossamer.ops.backup.archive import backup_damage
 from gossamer.ops.backup.records import (
     MANIFEST,
     NAME_FORM,
@@ -20,11 +20,11 @@ from gossamer.ops.backup.records import (
     open_shard,
     read_catalog,
 )
+from gossamer.ops.backup.states import State, collapse_at, loss, snapshot_state, states_of
 from gossamer.ops.stores.stores import CLAIMED, Store, StoreError
 
 ABANDONED_AFTER: Final = timedelta(days=1)  # without a manifest, or without a write to the archive
 READ_BYTES: Final = 1 << 20
-PART_MIN_KEYS: Final = 100  # smaller databases and shards vary too much to judge
 PERIODS: Final[dict[str, Callable[[datetime], tuple[int, ...]]]] = {
     "hourly": lambda at: (at.toordinal(), at.hour),
     "daily": lambda at: (at.toordinal(),),
@@ -53,44 +53,8 @@ def parse_keep(text: str) -> Rules:
     return rules
 
 
-# -- a collapse in key count --------------------------------------------------------------------------------
-
-
-def counts_by_part(backup: Manifest) -> Counter[str]:
-    counts: Counter[str] = Counter()
-    for shard in backup.shards:
-        counts.update({f"database {index}": count for index, count in shard.keys.items()})
-        if shard.slots:
-            counts["slots " + ",".join(f"{a}-{b}" for a, b in shard.slots)] = shard.key_count()
-    return counts
-
-
 def collapse(before: Manifest, after: Manifest) -> str:
-    """Describe the loss of over half the keys: of all, of a shard or of a major database. Empty if none."""
-    total = before.key_count()
-    if after.key_count() * 2 < total:
-        return f"the key count fell from {total:,} to {after.key_count():,}"
-    now = counts_by_part(after)
-    for part, count in counts_by_part(before).items():
-        is_comparable = count * 10 >= total if part.startswith("database") else part in now
-        if is_comparable and count >= PART_MIN_KEYS and now[part] * 2 < count:
-            return f"the key count of {part} fell from {count:,} to {now[part]:,}"
-    return ""
-
-
-def before_collapse(backups: Sequence[Manifest]) -> Manifest | None:
-    """The last backup before a collapse that has been neither recovered from nor accepted."""
-    reference = backups[0]
-    for backup in backups[1:]:
-        if backup.is_baseline or not collapse(reference, backup):
-            reference = backup
-    return None if reference is backups[-1] else reference
-
-
-def is_baseline(manifest: Manifest, earlier: Sequence[Manifest]) -> bool:
-    """Whether the key count of a new backup is one to compare later backups with."""
-    same = [each for each in earlier if each.system == manifest.system and each.begun_ms <= manifest.begun_ms]
-    return before_collapse([*same, manifest]) is None
+    return loss(snapshot_state(before), snapshot_state(after))
 
 
 # -- what is kept -------------------------------------------------------------------------------------------
@@ -104,38 +68,54 @@ def newest_by_period(backups: Iterable[Manifest], period: str, count: int) -> di
 
 
 def kept(backups: Sequence[Manifest], rules: Rules) -> set[str]:
-    """The names to keep: the newest of all, and of each of the last N hours, days ... that have a backup."""
-    newest_first = sorted(backups, key=lambda backup: backup.begun_ms, reverse=True)
-    names = {backup.name for backup in newest_first[: max(1, rules.get("last", 0))]}
+    """The names to keep: the last ones, and the newest of each of the last N hours, days ... that have a backup."""
+    names = {backup.name for backup in backups[-max(1, rules.get("last", 0)) :]}
     for period in PERIODS.keys() & rules.keys():
         names.update(newest_by_period(backups, period, rules[period]).values())
     return names
 
 
-def kept_archives(store: Store, backups: Sequence[Manifest], rules: Rules, now: datetime) -> set[str]:
-    """The archives that reach into a kept hour or day, and the one that may still be written to.
+def may_be_growing(end: State, snapshots: Sequence[State], now: datetime) -> bool:
+    """Whether an archiver may still be writing to an archive. If its history says so, the time does not matter."""
+    assert end.window is not None
+    if end.window.is_closed or not end.backup.has_checkpoints:
+        return False
+    is_current = any(end.continues(each) for each in snapshots[-2:])
+    return is_current or now - datetime.fromtimestamp(end.at_ms / 1000, UTC) < ABANDONED_AFTER
+
+
+def kept_archives(
+    states: Sequence[State], backups: Sequence[Manifest], rules: Rules, now: datetime
+) -> set[str]:
+    """The archives that reach into a kept hour or day, the one that ends last, and those that may be growing.
 
     Without an hourly or daily rule, the rule with the shortest period decides.
     """
     given = [period for period in PERIODS if rules.get(period)]
     periods = [period for period in given if period in ("hourly", "daily")] or given[:1]
     oldest = {period: min(newest_by_period(backups, period, rules[period])) for period in periods}
-    archives = [backup for backup in backups if backup.follows]
-    names = set()
-    for backup in archives:
-        window = None if backup is backups[-1] else window_of(store, backup)
-        end = datetime.fromtimestamp(window.last_ms / 1000, UTC) if window else backup.begun()
-        is_active = backup is archives[-1] and now - end < ABANDONED_AFTER
-        if is_active or any(PERIODS[period](end) >= first for period, first in oldest.items()):
+    snapshots = [state for state in states if state.window is None]
+    ends = {state.backup.name: state for state in states if state.window is not None}
+    last = next((state.backup for state in reversed(states) if state.backup.follows), None)
+    names = {states[-1].backup.name}
+    for backup in (each for each in backups if each.follows):
+        state = ends.get(backup.name)
+        end = datetime.fromtimestamp(state.at_ms / 1000, UTC) if state else backup.begun()
+        is_recent = (backup is last or state is None) and now - end < ABANDONED_AFTER
+        is_growing = state is not None and may_be_growing(state, snapshots, now)
+        if is_recent or is_growing or any(PERIODS[period](end) >= first for period, first in oldest.items()):
             names.add(backup.name)
     return names
 
 
-def expired(store: Store, backups: Sequence[Manifest], rules: Rules, now: datetime) -> list[str]:
-    """The backups of one system that the rules do not keep. A damaged backup displaces no intact one."""
-    intact = [backup for backup in backups if backup is backups[-1] or not backup_damage(store, backup)]
-    names = kept(backups, rules) | kept(intact, rules) | kept_archives(store, backups, rules, now)
-    return [backup.name for backup in backups if backup.name not in names]
+def expired(store: Store, states: Sequence[State], newest: State, rules: Rules, now: datetime) -> list[str]:
+    """The backups before `newest` that the rules do not keep. A damaged backup displaces no intact one."""
+    earlier = [state.backup for state in states[: states.index(newest)] if state.window is None]
+    earlier = [backup for backup in earlier if backup.begun_ms < newest.backup.begun_ms]
+    backups = [*earlier, newest.backup]
+    intact = [*(backup for backup in earlier if not backup_damage(store, backup)), newest.backup]
+    names = kept(backups, rules) | kept(intact, rules) | kept_archives(states, backups, rules, now)
+    return [backup.name for backup in earlier if backup.name not in names]
 
 
 def leftovers(store: Store, catalog: Catalog, now: datetime) -> list[str]:
@@ -178,15 +158,14 @@ def remove_backup(store: Store, name: str) -> None:
 def removable(store: Store, newest: Manifest, rules: Rules, now: datetime) -> tuple[list[str], list[str]]:
     """The expired backups that `newest` supersedes, and the leftovers. Raises Collapsed."""
     catalog = read_catalog(store)
-    backups = [each for each in catalog.of_system(newest.system) if each.begun_ms < newest.begun_ms]
-    backups.append(newest)
-    names = expired(store, backups, rules, now) if rules else []
-    if names and (reference := before_collapse(backups)) is not None:
-        raise Collapsed(
-            f"nothing was removed: {collapse(reference, newest)} since backup {reference.name}; "
-            "if that is intended, pass --allow-shrink once"
-        )
-    return names, leftovers(store, catalog, now)
+    if not rules:
+        return [], leftovers(store, catalog, now)
+    others = [each for each in catalog.of_system(newest.system) if each.name != newest.name]
+    states = states_of(store, [*others, newest])
+    snapshot = next(state for state in states if state.backup is newest and state.window is None)
+    if found := collapse_at(states, snapshot):
+        raise Collapsed(f"nothing was removed: {found}; if that is intended, pass --allow-shrink once")
+    return expired(store, states, snapshot, rules, now), leftovers(store, catalog, now)
 
 
 def apply_retention(

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from gossamer.base.copies import Copy
 from gossamer.ops.common.client import (
     Refused,
     Reply,
@@ -54,6 +55,18 @@ def subfields(text: str) -> dict[str, str]:
 def counts_by_database(fields: dict[str, str], what: str = "keys") -> dict[int, int]:
     """One count of INFO's keyspace section, for each database that has keys."""
     return {index: number_in(subfields(fields.get(f"db{index}", "")), what) for index in databases_in(fields)}
+
+
+def copy_in(fields: dict[str, str]) -> Copy:
+    """A server's key count and replication history, from its INFO."""
+    shared = number_in(fields, "second_repl_offset") - 1
+    return Copy(
+        key_count(fields),
+        fields.get("master_replid", ""),
+        number_in(fields, "master_repl_offset"),
+        fields.get("master_replid2", "") if shared >= 0 else "",
+        max(shared, 0),
+    )
 
 
 def may_mix_databases(fields: dict[str, str]) -> bool:

@@ -1,0 +1,217 @@
+"""A poorer copy never replaces a better one, and is never chosen over it."""
+
+import shutil
+import time
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from gossamer.cli.main import main
+from gossamer.ops.backup import create, retention
+from gossamer.ops.backup.create import BackupError
+from gossamer.ops.backup.mirror import Mirror
+from gossamer.ops.backup.records import backups_in
+from gossamer.ops.backup.restore import MARKER
+from gossamer.ops.stores.stores import open_place
+from ops.backup.test_follow import AT_ONCE, archived_until, following, now_ms
+from ops.backup.test_live_copy import converges, copying
+from support.clusters import ClusterOfProcesses
+from support.data_path import data, do
+from support.servers import ServerProcess, wait_until
+
+pytestmark = pytest.mark.peers
+UNATTENDED = ["--if-empty", "--if-backup-exists"]
+
+
+@pytest.fixture
+def source():
+    with ServerProcess("redis-server", AT_ONCE) as server:
+        yield server
+
+
+@pytest.fixture
+def target():
+    with ServerProcess("redis-server") as server:
+        yield server
+
+
+def run(*words):
+    return main([f"127.0.0.1:{w.port}" if isinstance(w, ServerProcess) else str(w) for w in words])
+
+
+def fill(server, count=500, prefix="key"):
+    do(server, ["MSET", *(word for n in range(count) for word in (f"{prefix}:{n}", n))])
+
+
+def size(server):
+    return do(server, "DBSIZE") - do(server, ["EXISTS", MARKER])
+
+
+def restart(server):
+    server.crash()
+    server.start()
+
+
+def names(place):
+    return [backup.name for backup in backups_in(open_place(str(place)))]
+
+
+def set_clock(monkeypatch, days):
+    class Shifted(datetime):
+        @classmethod
+        def now(cls, tz=None):
+            return datetime.now(tz) + timedelta(days=days)
+
+    monkeypatch.setattr(create, "datetime", Shifted)
+    monkeypatch.setattr(retention, "datetime", Shifted)
+
+
+def test_a_collapsed_backup_is_restored_only_on_request(source, target, tmp_path, capfd):
+    fill(source)
+    run("backup", source, tmp_path)
+    do(source, "FLUSHALL", "SET only 1")
+    assert [run("backup", source, tmp_path, *keep) for keep in ([], ["--keep", "last=9"])] == [0, 3]
+    full = tmp_path / names(tmp_path)[0]
+    for options in ([], UNATTENDED, ["--to", "latest"]):
+        capfd.readouterr()
+        assert run("restore", tmp_path, target, *options) == 1
+        assert str(full) in capfd.readouterr().err and size(target) == 0
+    assert run("backup", "list", tmp_path) == run("backup", "list", tmp_path, "--json") == 3
+    assert run("backup", "list", tmp_path, "--metrics") == 0
+    assert f'collapsed{{store="{tmp_path}"}} 1' in capfd.readouterr().out
+    assert run("backup", "verify", tmp_path) == 3
+    assert run("restore", tmp_path, target, "--allow-shrink") == 0 and size(target) == 1
+    assert run("restore", tmp_path, target, *UNATTENDED) == 0 and size(target) == 1
+    assert run("restore", full, target, "--replace") == 0 and size(target) == 501
+
+
+def test_a_second_archiver_neither_hides_nor_removes_the_first(source, target, tmp_path):
+    with following(source.port, tmp_path):
+        with following(source.port, tmp_path):
+            pass
+        assert run("backup", "prune", tmp_path, "--keep", "last=1") == 0
+        do(source, "SET later 1")
+    assert run("backup", "prune", tmp_path, "--keep", "last=1") == 0
+    assert run("restore", tmp_path, target, "--to", "latest") == 0
+    assert do(target, "GET later") == b"1"
+
+
+def test_a_clock_in_the_future_does_not_remove_a_running_archive(source, tmp_path, monkeypatch):
+    with following(source.port, tmp_path):
+        (running,) = names(tmp_path)
+        set_clock(monkeypatch, 30)
+        for _ in range(3):
+            assert run("backup", source, tmp_path, "--keep", "last=1") == 0
+            archived_until(tmp_path, now_ms())
+        assert running in names(tmp_path)
+
+
+@pytest.mark.parametrize("days", [(900, 0), (0, -900)])
+def test_the_last_backup_is_restored_whatever_the_clocks_said(source, target, tmp_path, monkeypatch, days):
+    for number, shift in enumerate(days):
+        restart(source)  # so that no history orders them
+        do(source, f"SET version {number}")
+        set_clock(monkeypatch, shift)
+        assert run("backup", source, tmp_path, "--keep", "last=1") == 0
+    assert run("restore", tmp_path, target) == 0 and do(target, "GET version") == b"1"
+
+
+def test_the_archiver_goes_on_when_the_clock_is_set_back(source, target, tmp_path, monkeypatch):
+    real = time.time
+    with following(source.port, tmp_path) as lines:
+        monkeypatch.setattr(time, "time", lambda: real() - 3600)
+        set_clock(monkeypatch, -1 / 24)
+        wait_until(lambda: sum("archived from now on" in line for line in lines) == 2, 30)
+        do(source, "SET later 1")
+    assert run("restore", tmp_path, target, "--to", "latest") == 0 and do(target, "GET later") == b"1"
+
+
+def test_the_archiver_replaces_a_backup_that_was_deleted(source, target, tmp_path):
+    with following(source.port, tmp_path) as lines:
+        (tmp_path / names(tmp_path)[0] / "manifest.json").unlink()
+        do(source, "SET later 1")
+        wait_until(lambda: sum("archived from now on" in line for line in lines) == 2, 30)
+    assert run("restore", tmp_path, target, "--to", "latest") == 0 and do(target, "GET later") == b"1"
+
+
+def test_an_archive_without_its_snapshot_or_manifest_is_an_error(source, target, tmp_path):
+    with pytest.raises(BackupError, match="shard-0.rdb.zst is missing"), following(source.port, tmp_path):
+        next(tmp_path.glob("*/shard-0*")).unlink()
+    next(tmp_path.glob("*/manifest.json")).unlink()
+    assert run("restore", tmp_path, target, *UNATTENDED) == 1
+
+
+def test_a_backup_that_was_removed_as_a_leftover_is_not_declared_complete(source, tmp_path, monkeypatch):
+    save_all = create.Backup.save_all
+    monkeypatch.setattr(
+        create.Backup, "save_all", lambda b: (save_all(b), shutil.rmtree(tmp_path / b.manifest.name))
+    )
+    assert run("backup", source, tmp_path) == 1 and not names(tmp_path)
+
+
+def test_keys_that_only_an_archive_has_outlive_an_empty_restart(source, target, tmp_path, capfd):
+    with following(source.port, tmp_path) as lines:
+        fill(source)
+        archived_until(tmp_path, now_ms() + 200)
+        assert run("restore", tmp_path, target, *UNATTENDED) == 1  # its snapshot is empty
+        restart(source)
+        wait_until(lambda: sum("archived from now on" in line for line in lines) == 2, 30)
+    assert run("backup", "prune", tmp_path, "--keep", "last=1") == 3
+    assert run("restore", tmp_path, target, "--to", "latest") == 1
+    full = tmp_path / names(tmp_path)[0]
+    assert f"{full} --to latest" in capfd.readouterr().err
+    assert run("restore", full, target, "--to", "latest") == 0 and size(target) == 500
+
+
+def test_a_time_without_an_archive_and_an_empty_store_are_explained(source, target, tmp_path, capfd):
+    assert run("backup", "list", tmp_path) == 3
+    assert run("restore", tmp_path, target) == 1 and "holds no backup" in capfd.readouterr().err
+    run("backup", source, tmp_path)
+    assert run("restore", tmp_path, target, "--to", datetime.now(UTC).isoformat()) == 1
+    assert f"nearest snapshot before it is {tmp_path / names(tmp_path)[0]}" in capfd.readouterr().err
+
+
+@pytest.mark.parametrize("options", [{}, {"keys": (b"key:*",)}])
+def test_a_live_copy_keeps_its_target_when_the_source_restarts_empty(source, target, options):
+    with copying(source.port, target.port, **options) as running:
+        fill(source)
+        wait_until(lambda: size(target) == 500)
+        restart(source)
+        fill(source, 900 if options else 1, "other")
+        running.switch.set()
+        running.end()
+        assert "has lost data" in str(running.problem) and size(target) == 500
+    with copying(source.port, target.port, replaces=True, **options) as running:
+        assert "--allow-shrink" in str(running.problem) and size(target) == 500
+    with copying(source.port, target.port, replaces=True, allows_shrink=True, **options) as running:
+        running.switch_over()
+    assert size(target) == (0 if options else 1)
+
+
+def test_a_repair_deletes_nothing_if_the_source_restarts_during_it(source, target, monkeypatch):
+    fill(source)
+    compare = Mirror.compare
+
+    def restart_and_compare(mirror):
+        monkeypatch.setattr(Mirror, "compare", compare)
+        restart(source)
+        return compare(mirror)
+
+    with copying(source.port, target.port) as running:
+        monkeypatch.setattr(Mirror, "compare", restart_and_compare)
+        do(source, "SWAPDB 1 2")
+        running.end()
+    assert "has lost data" in str(running.problem) and size(target) == 500
+
+
+def test_a_live_copy_keeps_the_keys_of_one_shard_that_restarts_empty(target):
+    with ClusterOfProcesses(["redis-server"], 3, 0, AT_ONCE) as cluster:
+        for node, tag in zip(cluster.nodes, "bca", strict=True):
+            fill(node, 30, f"{{{tag}}}")
+        with copying(cluster.nodes[0].port, target.port) as running:
+            converges(cluster.nodes, [target])
+            before = data(*cluster.nodes)
+            restart(cluster.nodes[1])
+            running.end()
+    assert "0 keys instead of 30" in str(running.problem)
+    assert {name: value for name, value in data(target).items() if name[1] != MARKER} == before
