@@ -20,6 +20,8 @@ PLANS = [
     Plan("fix", (V9, "cluster"), (V9, "cluster"), ALL),
     Plan("compare", (R88, "single"), (V9, "single"), ALL),
     Plan("reshard", (R74, "cluster"), (R74, "cluster"), ("ballast",), "eviction"),
+    Plan("archive", (R74, "single"), (V8, "single"), event="empty-restart"),
+    Plan("live-copy", (V8, "replicated"), (R74, "single"), event="stale-restart"),
 ]
 
 

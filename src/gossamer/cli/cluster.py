@@ -312,7 +312,7 @@ SUBCOMMANDS: Final = (
         "rolling HOST:PORT --restart-command COMMAND",
         "restart all nodes, one at a time",
         rolling,
-        [option.RESTART_COMMAND, WAIT, option.JOURNAL],
+        [option.RESTART_COMMAND, option.ALLOW_LOSS, WAIT, option.JOURNAL],
         "10.0.0.1:7000 --restart-command 'ssh {host} systemctl restart redis'",
         Writes.SERVERS | Writes.PROCESSES,
         needs=f"{CHANGES} client|list",

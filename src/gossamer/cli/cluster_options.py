@@ -197,6 +197,11 @@ RESTART_COMMAND: Final = Option(
     metavar="COMMAND",
     help="shell command that restarts the node at {host} and {port}",
 )
+ALLOW_LOSS: Final = flag(
+    "--allow-loss",
+    dest="allows_loss",
+    help="also restart primaries that have neither a replica nor persistence",
+)
 NEW_NODES: Final = Option(
     "--to", dest="new_nodes", action="append", required=True, metavar="NEW:PORT...", help="the new nodes"
 )

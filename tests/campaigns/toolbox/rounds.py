@@ -40,6 +40,12 @@ WRITES = (
 MOVES = (
     "migrate restore-asking select cluster|setslot cluster|getkeysinslot cluster|countkeysinslot config info"
 )
+# Events after which the source or a store holds a poorer copy; accidents.py plays these rounds.
+ACCIDENTS = {
+    "backup": ("flush", "empty-restart"),
+    "archive": ("empty-restart", "second-archiver", "deleted-backup"),
+    "live-copy": ("empty-restart", "stale-restart"),
+}
 RUN_S = 150.0
 LIVE = b"live:"  # in the names of the keys that are written during an event
 
@@ -110,6 +116,8 @@ def draw(seed: int) -> Plan:
         events += ["new-shard", "reshard"] + ["atomic-reshard"] * 2 * (kind in WITH_ATOMIC_MOVES)
         events += ["open-slot"] * (job in ("backup", "scan", "copy"))
     plan.event = chance.choice(events)
+    if job in ACCIDENTS and plan.restriction == "none" and chance.random() < 0.4:
+        plan.event, plan.side = chance.choice(ACCIDENTS[job]), "source"
     return plan
 
 

@@ -20,6 +20,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+from campaigns.toolbox.accidents import job_of
 from campaigns.toolbox.jobs import JOBS
 from campaigns.toolbox.rounds import Plan, Refusal, Round, Violation, draw
 from support.servers import PACKAGE_ROOT, ServerAbsent
@@ -35,7 +36,7 @@ def play(plan: Plan, tools: str = str(PACKAGE_ROOT)) -> dict[str, Any]:
         try:
             round_.start()
             try:
-                JOBS[plan.job](round_)
+                job_of(plan)(round_)
             except Refusal as refusal:
                 outcome, detail = "refused", str(refusal)
             round_.expect_source_intact()

@@ -1,5 +1,6 @@
 """A poorer copy never replaces a better one, and is never chosen over it."""
 
+import json
 import shutil
 import time
 from datetime import UTC, datetime, timedelta
@@ -15,6 +16,7 @@ from gossamer.ops.backup.restore import MARKER
 from gossamer.ops.stores.stores import open_place
 from ops.backup.test_follow import AT_ONCE, archived_until, following, now_ms
 from ops.backup.test_live_copy import converges, copying
+from ops.backup.test_released_stores import STORES
 from support.clusters import ClusterOfProcesses
 from support.data_path import data, do
 from support.servers import ServerProcess, wait_until
@@ -215,3 +217,78 @@ def test_a_live_copy_keeps_the_keys_of_one_shard_that_restarts_empty(target):
             running.end()
     assert "0 keys instead of 30" in str(running.problem)
     assert {name: value for name, value in data(target).items() if name[1] != MARKER} == before
+
+
+def test_a_live_copy_stops_when_the_source_restarts_from_an_old_snapshot(source, target):
+    fill(source)
+    with copying(source.port, target.port) as running:
+        do(source, "SET saved 1", "SAVE", "SET unsaved 1")
+        wait_until(lambda: do(target, "EXISTS unsaved"))
+        restart(source)
+        running.end()
+    assert "restarted without the last" in str(running.problem) and size(target) == 502
+
+
+def test_a_renamed_command_is_reported_with_its_remedy(target, tmp_path, capfd):
+    renaming = ["--rename-command", "FLUSHDB", "FLUSHDB_9f2"]
+    with ServerProcess("redis-server", [*AT_ONCE, *renaming]) as source:
+        with following(source.port, tmp_path) as lines:
+            do(source, "SET gone 1", "FLUSHDB_9f2", "SET kept 1")
+    assert sum("--rename-command" in line for line in lines) == 1
+    assert run("backup", "list", tmp_path) == 0 and "needs --replay-server" in capfd.readouterr().out
+    assert run("restore", tmp_path, target, "--to", "latest") == 1
+    assert "--rename-command" in capfd.readouterr().err
+    server = " ".join(["redis-server", *renaming])
+    assert run("restore", tmp_path, target, "--to", "latest", "--replay-server", server) == 0
+    assert do(target, "KEYS *") == [b"kept"]
+
+
+@pytest.mark.parametrize("fault", ["replay", "damaged", "absent"])
+def test_snapshot_files_are_judged_by_their_manifest_however_they_are_named(target, tmp_path, fault):
+    folder = tmp_path / max(path.name for path in (STORES / "cluster").iterdir())
+    shutil.copytree(STORES / "cluster" / folder.name, folder)
+    files = sorted(folder.glob("shard-*"))
+    assert run("rdb", "merge", *files, tmp_path / "whole.rdb") == 0
+    manifest = folder / "manifest.json"
+    replay = json.dumps(json.loads(manifest.read_text()) | {"method": "replay"})
+    manifest.unlink() if fault == "absent" else manifest.write_text(replay if fault == "replay" else "{")
+    for number, words in enumerate(([folder], [folder / "*.zst"], files)):
+        assert run("rdb", "merge", *words, tmp_path / f"{number}.rdb") != 0
+    assert run("restore", folder / "*.zst", target) == 1 and size(target) == 0
+    assert run("restore", folder / "*.zst", target, "--allow-loss") == 0 and size(target) == 23
+
+
+@pytest.fixture
+def orphans():
+    """A cluster whose only primary is dead. Its first replica has restarted empty, and the other has the keys."""
+    with ClusterOfProcesses(["redis-server"], 1, 2, AT_ONCE) as cluster:
+        primary, empty, full = cluster.nodes[0], *sorted(cluster.nodes[1:], key=lambda node: node.port)
+        fill(primary, 500, "{a}")
+        wait_until(lambda: size_of_replica(empty) == size_of_replica(full) == 500)
+        primary.crash()
+        empty.crash()
+        (empty.directory / "dump.rdb").unlink(missing_ok=True)
+        empty.start()
+        yield empty, full
+
+
+def size_of_replica(server):
+    return do(server, "DBSIZE")
+
+
+def test_the_only_full_replica_is_backed_up_and_is_neither_overwritten_nor_reset(orphans, tmp_path, capfd):
+    empty, full = orphans
+    assert run("backup", full, tmp_path, "--scan") == 0
+    assert backups_in(open_place(str(tmp_path)))[0].key_count() == 500
+    assert run("failover", full, "--to", empty, "--force", "--yes", "--wait", 2) == 1
+    assert "0 keys instead of 500" in "".join(capfd.readouterr())
+    assert run("cluster", "del-node", empty, do(full, "CLUSTER MYID").decode()) == 1
+    assert "no other reachable node" in "".join(capfd.readouterr()) and size_of_replica(full) == 500
+
+
+def test_a_rolling_restart_does_not_empty_a_primary_without_persistence(capfd):
+    with ClusterOfProcesses(["redis-server"], 1, 0, ["--save", ""]) as cluster:
+        do(cluster.nodes[0], "SET a 1")
+        words = ["cluster", "rolling", cluster.nodes[0], "--yes", "--restart-command", "false"]
+        assert run(*words) == 1 and "--allow-loss" in "".join(capfd.readouterr())
+        assert run(*words, "--allow-loss", "--dry-run") == 0

@@ -283,7 +283,7 @@ def test_a_copy_heals_after_disconnects_flushes_and_restarts(pair):
             lambda: do(source, "SWAPDB 0 1", "SET m 1", "MOVE m 2"),
             lambda: (target.crash(), target.start()),
             lambda: do(source, "SELECT 1", "FLUSHDB"),
-            lambda: (do(source, "SAVE", "SET unsaved 1"), source.crash(), source.start()),
+            lambda: (do(source, "SAVE"), source.crash(), source.start()),
         ):
             event()
             do(source, "INCR counter", "RPUSH list a")

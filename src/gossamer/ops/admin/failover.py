@@ -24,6 +24,7 @@ from gossamer.ops.admin.system_nodes import (
     find_system,
     open_system,
 )
+from gossamer.ops.cluster.best_copy import poorer_than, refuse_poorer
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.takeover import hand_over, rejected_writes
 from gossamer.ops.cluster.view import Member, wait_for
@@ -144,12 +145,13 @@ def best_of(replicas: Sequence[Replica], primary: object) -> Replica:
     if not replicas:
         raise Stop(f"[ERR] {primary} has no replica that could take over.")
 
-    def rank(replica: Replica) -> tuple[bool, bool, bool, int]:
+    def rank(replica: Replica) -> tuple[bool, bool, bool, bool, int]:
         fields = replica.info("replication")
         # Redis and Valkey only count the writes that they rejected, and keep the count after a resynchronization.
         is_clean = replica.info("stats").get("unexpected_error_replies", "0") == "0"
         is_linked = fields.get("master_link_status") == "up"  # it catches up before it is promoted
-        return not divergence_in(fields), is_linked, is_linked and is_clean, offset_of(replica)
+        is_full = is_linked or not poorer_than(replica, replicas)
+        return is_full, not divergence_in(fields), is_linked, is_linked and is_clean, offset_of(replica)
 
     return intact(max(replicas, key=rank))
 
@@ -181,6 +183,7 @@ def by_hand(
     """Let the primary wait until the new one has all data, and then hand over."""
     at = str(primary.node.address)  # replicas of replicas keep their primary
     others = [server for server in opened.servers if server.node.primary == at and server is not heir]
+    refuse_poorer(primary, [heir, *others])
     followers = "".join(f", {other}" for other in others)
     if not agreed(session, f"{heir} takes over from {primary}; its replicas are then {primary}{followers}"):
         return declined(session)
@@ -260,6 +263,7 @@ def without_primary(
     heir = opened.find(wish.to) if wish.to else best_of(orphans, name)
     if heir is None or heir not in orphans:
         raise Stop(f"[ERR] {wish.to} is not a reachable replica of {name}.")
+    refuse_poorer(heir, orphans)
     if reason := divergence_in(heir.info("replication")):  # named with --to: it may be the only copy left
         session.print_line(f"*** {heir} has diverged from {name}: {reason}")
     if not agreed(session, f"{heir} becomes the primary without {name}; unreplicated writes are lost"):
@@ -521,6 +525,7 @@ def in_cluster(session: ClusterSession, target: Target, wish: FailoverRequest) -
         is_forced = wish.force and (
             primary is heir or heir.info("replication").get("master_link_status") != "up"
         )
+        refuse_poorer(heir if is_forced else primary, [primary, *view.replicas_of(heir.me.primary)])
         if wish.force and not is_forced:
             session.print_error(f"warning: {primary} answers, so it is paused until {heir} has caught up")
         name = str(primary) if primary is not heir else "its primary, which is gone"

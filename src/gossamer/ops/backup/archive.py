@@ -14,7 +14,8 @@ moments can be restored:
     late-<from ms>-<to ms>       the times of the writes in between are unknown, so those moments are excluded
     keys-<offset>-<count>        the source had so many keys at that offset; a replay must have them too
 
-`stream/closed` records that the archiver has stopped.
+`stream/closed` records that the archiver has stopped, and `stream/unknown-commands` that a replay needs
+--replay-server.
 """
 
 from __future__ import annotations
@@ -163,6 +164,10 @@ def closed_marker(name: str) -> str:
     return f"{name}/stream/closed"
 
 
+def unknown_marker(name: str) -> str:
+    return f"{name}/stream/unknown-commands"
+
+
 def chain(files: list[str], offset: int) -> list[Segment]:
     """The segments that continue from an offset without a gap."""
     segments = sorted(filter(None, map(Segment.of_file, files)), key=lambda each: (each.start, -each.end))
@@ -188,6 +193,7 @@ class Window:
     counts: list[list[KeyCount]] = field(default_factory=list)  # of each shard, by offset
     checkpoints: list[tuple[int, int]] = field(default_factory=list)  # the last of each shard: time, offset
     is_closed: bool = False
+    has_unknown_commands: bool = False
 
     def periods(self) -> list[tuple[int, int]]:
         """The periods of time to which the backup can be restored."""
@@ -239,6 +245,7 @@ def listed_window(store: Store, manifest: Manifest) -> Window:
     window = Window(
         first_ms, UNENDING_MS, [], late_in(files), is_closed=closed_marker(manifest.name) in files
     )
+    window.has_unknown_commands = unknown_marker(manifest.name) in files
     for index, shard in enumerate(manifest.shards):
         own = [file for file in files if file.startswith(stream_folder(manifest.name, index) + "/")]
         segments = chain(own, shard.offset)

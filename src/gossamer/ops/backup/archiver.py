@@ -27,6 +27,7 @@ from gossamer.ops.backup.archive import (
     closed_marker,
     moment_text,
     stream_folder,
+    unknown_marker,
 )
 from gossamer.ops.backup.create import (
     Backup,
@@ -39,6 +40,7 @@ from gossamer.ops.backup.create import (
 from gossamer.ops.backup.key_moves import KeyMoves
 from gossamer.ops.backup.primaries import Positions, Primaries, ShardNodes
 from gossamer.ops.backup.records import MANIFEST, snapshot_damage
+from gossamer.ops.backup.unknown_commands import known_names, remedy_for, unknown_among
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.data.replica_feed import ReplicaFeed
 from gossamer.ops.data.shards import SlotsMoved
@@ -155,8 +157,7 @@ class Timeline:
     def receive(self, receiver: Receiver, data: bytes, is_punctual: bool) -> None:
         with self.arrived:
             at_ms = self.now_ms()
-            if len(self.moves.parsers) > 1:
-                self.moves.feed(receiver.index, data, at_ms)
+            self.moves.feed(receiver.index, data, at_ms)
             receiver.frames.append((at_ms, data))
             receiver.offset += len(data)
             if len(data) != len(PING) or data.lower() != PING:
@@ -211,6 +212,7 @@ class Archiver:
         self.begun_s = self.stored_s = self.matched_s = time.monotonic()
         self.checkpoint_ms = 0
         self.inspected_s = self.begun_s
+        self.unknown: set[bytes] = set()  # the commands that were warned of
         self.damage = ""  # why nothing of this backup can be restored any more
         self.timeline = Timeline(len(backup.shards), self.receivers)
 
@@ -227,6 +229,7 @@ class Archiver:
     def begin(self, stop: threading.Event) -> None:
         """Store the snapshots, the manifest and the first checkpoint. Raises BackupError if stopped early."""
         manifest = self.backup.manifest
+        known_names()  # loaded now, so that it delays no write
         self.start(self.run)
         for index in range(len(self.backup.shards)):
             receiver = Receiver(self, index, self.open_store(), stop)
@@ -400,6 +403,7 @@ class Archiver:
         try:
             if timeline.confirmed_ms and self.find_damage():
                 return
+            self.report_unknown_commands()
             self.in_parallel(lambda receiver: receiver.writer.flush())
             if timeline.is_confirmed and timeline.confirmed_ms > self.checkpoint_ms:
                 while timeline.late:
@@ -418,6 +422,14 @@ class Archiver:
         if self.store_error:
             self.print_line("the store works again")
         self.store_error, self.stored_s = "", time.monotonic()
+
+    def report_unknown_commands(self) -> None:
+        with self.timeline.arrived:
+            names = self.timeline.moves.names - self.unknown
+        if new := unknown_among(names):
+            self.receivers[0].writer.store.put(unknown_marker(self.backup.manifest.name), b"")
+            self.print_line(f"warning: {remedy_for(new)}")
+            self.unknown.update(new)
 
     def find_damage(self) -> bool:
         """Whether the manifest or a snapshot is gone. The stream is then useless, and a new backup is needed."""

@@ -97,16 +97,20 @@ class ShardCopy:
         self.stopping = threading.Event()
         self.problem: BaseException | None = None
         self.done_offset = -1
+        self.written_offset = -1  # the end of the last write: losing the pings after it loses nothing
         self.thread = threading.Thread(target=self.run, name=f"copy of {self.name}")
 
     def run(self) -> None:
         try:
             stream = WriteStream(self.load())
+            self.written_offset = self.feed.offset
             self.is_loaded.set()
             while not self.stopping.is_set():
                 self.done_offset = self.feed.offset
                 if data := self.feed.read(ITERATION_S):
-                    self.copy.applier.apply(stream.units(data), self.origin)
+                    if units := list(stream.units(data)):
+                        self.written_offset = self.feed.offset
+                    self.copy.applier.apply(units, self.origin)
         except BaseException as error:  # raised in the calling thread
             self.problem = error
         finally:
@@ -141,12 +145,18 @@ class ShardCopy:
         """Take the shard's current slots. Returns whether any may have moved, if only there and back."""
         before = self.origin.slots, self.epoch
         self.origin.slots, self.epoch = slots_of(shard), shard.primary.config_epoch
-        self.slots = ranges_of(shard)
+        self.name, self.slots = str(shard.primary.address), ranges_of(shard)
         return before != (self.origin.slots, self.epoch)
 
     def followed(self) -> Followed:
         offset = self.feed.offset  # first: the thread may meanwhile continue under a new ID
         return Followed(self.name, self.slots, Copy(0, self.feed.replication_id, offset))
+
+    def written(self) -> Followed:
+        followed = self.followed()
+        if self.written_offset >= 0:
+            followed.history.offset = min(followed.history.offset, self.written_offset)
+        return followed
 
     def stop(self) -> None:
         self.stopping.set()
@@ -177,7 +187,7 @@ class SourceShards:
 
     def record(self) -> bytes:
         """The histories that the target has data of. Any thread may call this."""
-        current = [copy.followed() for copy in list(self.shards) if copy.feed.replication_id]
+        current = [copy.written() for copy in list(self.shards) if copy.feed.replication_id]
         return record_of([*current, *self.guard.dropped])
 
     def catch_up(self) -> None:
@@ -259,7 +269,7 @@ class SourceShards:
         """End a thread whose shard is gone, or whose stream cannot continue."""
         copy.stop()
         if copy.feed.replication_id:
-            self.guard.dropped.append(copy.followed())
+            self.guard.dropped.append(copy.written())
         self.shards.remove(copy)
         self.applier.needs_repair = True
         problem = copy.problem

@@ -22,6 +22,7 @@ class KeyMoves:
         limits = Limits()
         limits.proto_max_bulk_len_bytes = ANY_SIZE_BYTES
         self.parsers = [RequestParser(limits) for _ in range(shards)]
+        self.names: set[bytes] = set()  # of the commands seen
         self.databases = [b"0"] * shards
         self.halves: dict[tuple[bytes, bytes], tuple[bool, int, int]] = {}  # is the DEL, shard, arrival
         self.spans: list[tuple[int, int]] = []  # sorted and disjoint
@@ -35,7 +36,9 @@ class KeyMoves:
         parser = self.parsers[shard]
         parser.feed(data)
         while (argv := parser.next()) is not None:
-            name = argv[0].upper()
+            self.names.add(name := argv[0].upper())
+            if len(self.parsers) == 1:
+                continue
             if name == b"SELECT":
                 if self.databases[shard] != argv[1]:
                     self.switched.add(shard)

@@ -16,7 +16,7 @@ from gossamer.ops.backup.records import Manifest, authenticated, read_catalog
 from gossamer.ops.backup.states import collapse_at, states_of
 from gossamer.ops.common.console import print_error, print_line
 from gossamer.ops.common.progress import duration_text, size_text
-from gossamer.ops.common.targets import without_passwords
+from gossamer.ops.common.targets import shown_name, without_passwords
 from gossamer.ops.stores.stores import Store
 
 CLOCKS_DIFFER_S: Final = 300.0  # between machines; a backup from further in the future has a wrong time
@@ -41,6 +41,8 @@ class Listed:
             words.append("format unknown when saved (`backup verify` shows whether this release reads it)")
         if self.window is not None:
             words.append(f"{'restorable' if is_parsed else 'archived'} from {window_text(self.window)}")
+            if self.window.has_unknown_commands:
+                words.append("needs --replay-server")
         return "  ".join(words)
 
     def document(self) -> dict[str, object]:
@@ -85,7 +87,7 @@ def list_backups(store: Store, key: bytes | None, system: str, max_age_s: float 
         states = states_of(store, catalog.of_system(name))
         if found := collapse_at(states, states[-1]):
             collapses[name] = (
-                f"{place}: {name}: {found}; if that is intended, make a backup with --allow-shrink"
+                f"{place}: {shown_name(name)}: {found}; if that is intended, make a backup with --allow-shrink"
             )
     if form == "json":
         print(json.dumps([each.document() for each in entries], indent=1))

@@ -26,6 +26,7 @@ from gossamer.ops.common.client import Connection
 from gossamer.ops.common.discovery import Connect
 from gossamer.ops.common.targets import Access, parse_target, without_passwords
 from gossamer.ops.data.dataset import DataError, Part, Readable, Say, Scope, now_ms
+from gossamer.ops.data.extras import AOF_SEQUEL
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.sources import NothingThere, is_server, sources_of
 from gossamer.ops.stores.object_store import is_object_url
@@ -45,6 +46,7 @@ class Choice:
     system: str = ""
     replay_server: str = ""  # the command that starts the server which replays an archive; empty: Gossamer
     scans: bool = False  # read a live system by SCAN and DUMP even if replication is allowed
+    allows_loss: bool = False
     allows_shrink: bool = False  # accept a source that has lost most of its keys
 
     def is_unattended(self) -> bool:
@@ -92,8 +94,12 @@ def parts_of(
         else:
             sources = sources_of([word], access, connect)
             for source in sources:
-                if source.sequel:
+                if source.sequel == AOF_SEQUEL:
                     raise DataError(f"{source.name}: {source.sequel}")
+                if source.sequel and not choice.allows_loss:
+                    raise DataError(f"{source.name}: {source.sequel}; --allow-loss reads it as it is")
+                if source.sequel:
+                    print_line(f"warning: {source.name}: {source.sequel}")
             parts = [Part(s.name, s.size_bytes, 0, s.open, is_repeatable=s.size_bytes >= 0) for s in sources]
     except (NothingThere, Absent) as error:
         if "://" not in word:

@@ -16,6 +16,7 @@ from gossamer.ops.backup.archive import KeyCount
 from gossamer.ops.backup.migration_events import MigrationEvent, migration_event, slots_in
 from gossamer.ops.backup.records import Manifest
 from gossamer.ops.backup.scratch import ANSWER_S, POLL_S, START_S, ScratchServer
+from gossamer.ops.backup.unknown_commands import remedy_for, unknown_among
 from gossamer.ops.data.dataset import Part
 from gossamer.ops.data.extras import ModuleRecord
 from gossamer.ops.data.reader import Discarding
@@ -50,6 +51,7 @@ class Replayed:
         self.db_index = 0
         self.module_aux: list[bytes] = []  # of the snapshot, if the server does not keep it
         self.program = program
+        self.names: set[bytes] = set()  # of the commands in the stream
         self.imports: dict[bytes, set[int]] = {}  # the slots of each unfinished atomic import
         with ExitStack() as resources:
             with socket.create_server(("127.0.0.1", 0)) as listener:
@@ -62,9 +64,13 @@ class Replayed:
                     self.send_snapshot(snapshot)
                     self.send_stream(stream)
                 except (ConnectionError, TimeoutError):
-                    raise self.server.failure(f"cannot replay {snapshot.name} ({ADVICE})") from None
+                    raise self.server.failure(f"cannot replay {snapshot.name} ({self.advice()})") from None
             self.result = resources.enter_context(closing(self.server.snapshot()))
             self.resources = resources.pop_all()
+
+    def advice(self) -> str:
+        unknown = unknown_among(self.names)
+        return remedy_for(unknown) if unknown else ADVICE
 
     def receive(self) -> bytes:
         if data := self.peer.recv(READ_BYTES):
@@ -105,10 +111,11 @@ class Replayed:
                 continue
             for unit in writes.units(data):
                 for db_index, argv in unit:
+                    self.names.add(argv[0])
                     self.apply_write(db_index, argv)
         self.wait()
         if self.server.info("stats").get("unexpected_error_replies", "0") != "0":
-            raise self.server.failure(f"could not replay some writes ({ADVICE})")
+            raise self.server.failure(f"could not replay some writes ({self.advice()})")
 
     def reconcile(self, source: KeyCount) -> None:
         self.wait()

@@ -55,7 +55,6 @@ class BackupRestoreOptions(Choice):
     if_empty: bool = False
     if_backup_exists: bool = False
     dry_run: bool = False
-    allows_loss: bool = False
     merges: bool = True  # whether several databases may go into `into_db`
 
     def is_unattended(self) -> bool:

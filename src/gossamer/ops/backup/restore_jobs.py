@@ -87,7 +87,7 @@ def run_compare(
     if not stores and (options.key or options.system or options.to_ms != NEWEST_SNAPSHOT):
         raise DataError("neither side is a backup store, which --to, --system and --key-file need")
     scope = options.scope()
-    options = replace(options, allows_shrink=True)  # a comparison replaces nothing
+    options = replace(options, allows_shrink=True, allows_loss=True)  # a comparison replaces nothing
     shard = None
     if all(map(is_server, words)):
         shard = common_shard(parse_target(words[0], access), parse_target(words[1], access), Connection)

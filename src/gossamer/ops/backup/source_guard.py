@@ -29,7 +29,7 @@ SCAN_COUNT: Final = 1000
 class Followed:
     """What the target has of one shard."""
 
-    name: str
+    name: str  # the address of its primary
     slots: list[tuple[int, int]]  # first and last of each range
     history: Copy
 
@@ -94,18 +94,25 @@ class SourceGuard:
             info_snapshot = InfoSnapshot(self.reading)
             if self.accepted == (len(self.dropped), info_snapshot.processes()):
                 return
-            primaries = [copy_in(fields) for fields in info_snapshot.nodes.values()]
-            if broken := [each for each in self.dropped if not any(map(each.is_continued_by, primaries))]:
-                self.check_counts(broken)
+            primaries = {str(address): copy_in(fields) for address, fields in info_snapshot.nodes.items()}
+            if broken := [
+                each for each in self.dropped if not any(map(each.is_continued_by, primaries.values()))
+            ]:
+                self.check_counts(broken, primaries)
             self.accepted = len(self.dropped), info_snapshot.processes()
 
-    def check_counts(self, broken: list[Followed]) -> None:
+    def check_counts(self, broken: list[Followed], primaries: dict[str, Copy]) -> None:
         offered = keys_by_slot(self.reading, self.scope)
         held = keys_by_slot(self.writing, self.scope.in_target())
         for each in broken:
             slots = [slot for first, last in each.slots for slot in range(first, last + 1)]
             each.history.keys = sum(held[slot] for slot in slots)
-            if reason := objection(Copy(sum(offered[slot] for slot in slots)), each.history):
+            candidate = Copy(sum(offered[slot] for slot in slots))
+            if (
+                same := primaries.get(each.name)
+            ) and same.previous_id:  # no failover: it has the same address
+                candidate.add_ancestor(same.previous_id, same.previous_offset, True)
+            if reason := objection(candidate, each.history):
                 raise DataError(
                     f"{each.name} has lost data: {reason}. The copy has stopped, and {self.writing.target} "
                     "keeps its keys. To discard them, run it again with --replace --allow-shrink"

@@ -23,6 +23,7 @@ from gossamer.ops.cluster.view import ClusterView, Member, counts, ranges_of, ra
 from gossamer.ops.common.client import Refused, Unreachable
 from gossamer.ops.common.discovery import DiscoveredNode
 from gossamer.ops.data.dataset import DataError
+from gossamer.ops.data.server_info import number_in
 
 HEAL_TIMEOUT_S = 15.0
 
@@ -280,6 +281,12 @@ class Fixer:
         if best is None:
             return
         refuse_diverged(best)
+        is_unsynced = not best.databases() and number_in(best.info("replication"), "slave_repl_offset") <= 1
+        if is_unsynced and not self.session.options.fix_unreachable:
+            self.session.print_line(
+                f"*** {best} replicates {node.address}, but has received nothing from it."
+            )
+            return
         reason = f"{node.address} is marked as failed, and this replica has its keys"
         self.session.print_line(
             f"*** {best} replicates {node.address}, which is dead and owns {node.slot_count()} slots."

@@ -10,6 +10,7 @@ from __future__ import annotations
 import time
 from typing import Final
 
+from gossamer.ops.cluster.best_copy import refuse_last_copy
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.create import NOT_EMPTY, is_empty, knows_all, replicate, wait_to_join
 from gossamer.ops.cluster.move_checks import copy_functions
@@ -141,6 +142,8 @@ def run_del_node(session: ClusterSession, node_id: str) -> int:
             raise Stop(
                 f"[ERR] Node {member} has no slots but still has keys: run gossamer cluster fix first."
             )
+        if member is not None:
+            refuse_last_copy(view, member)
         session.document["removed"] = node_id
         if options.dry_run:
             return 0

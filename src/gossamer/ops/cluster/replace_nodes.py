@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Final
 
+from gossamer.ops.cluster.best_copy import refuse_last_copy
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.create import (
     NOT_EMPTY,
@@ -250,6 +251,8 @@ def retire(session: ClusterSession, view: ClusterView, begun: dict[str, object],
     old = begun.get("old")
     assert isinstance(old, dict)
     gone = [member for member in view.members if member.node_id not in new_ids]
+    for leaving in gone:
+        refuse_last_copy(view, leaving, gone)
     view.members = [member for member in view.members if member.node_id in new_ids]
     session.print_line(">>> The old nodes leave")
     for node_id in old:

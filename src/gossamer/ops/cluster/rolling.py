@@ -10,12 +10,14 @@ import shlex
 import subprocess
 from collections.abc import Callable
 
+from gossamer.base.copies import has_collapsed
+from gossamer.ops.cluster.best_copy import is_volatile, poorer_than, refuse_poorer
 from gossamer.ops.cluster.check import check
 from gossamer.ops.cluster.plan import Journal
 from gossamer.ops.cluster.session import ClusterSession, Stop
 from gossamer.ops.cluster.takeover import hand_over, refuse_rejecting
 from gossamer.ops.cluster.view import ClusterView, Member, NoCluster, join_member, wait_for
-from gossamer.ops.common.client import Refused, Unreachable
+from gossamer.ops.common.client import Refused, Unreachable, key_count
 from gossamer.ops.common.discovery import divergence_in
 from gossamer.ops.common.guard import check_change
 
@@ -34,16 +36,28 @@ def run_rolling(session: ClusterSession) -> int:
         order = [m for m in view.members if not m.is_primary] + view.primaries()
         order = [member for member in order if member.node_id not in done]
         report_order(session, view, order, len(done))
+        if not options.allows_loss and (volatile := [m for m in order if is_volatile(view, m)]):
+            raise Stop(
+                f"[ERR] A restart would lose the keys of {', '.join(map(str, volatile))}: there is neither a "
+                "replica nor persistence. Add one of them, or pass --allow-loss."
+            )
         if options.dry_run or not session.agreed("Restart these nodes? (type 'yes' to accept): "):
             return 0 if options.dry_run else 1
         for member in order:
             try:
                 step_down(session, view, member)
+                before = key_count(member.info("keyspace"))
                 restart(session, view, member)
+                after = key_count(member.info("keyspace"))
             except (Refused, Unreachable) as error:
                 raise Stop(f"[ERR] {error}; run the same command again to resume") from None
             done.append(member.node_id)
             journal.write({"done": done})
+            if member.is_primary and has_collapsed(before, after) and not options.allows_loss:
+                raise Stop(
+                    f"[ERR] {member} came back with {after:,} of its {before:,} keys, so no other node is "
+                    "restarted. The same command resumes with the next one."
+                )
         journal.end()
         session.print_line(f"[OK] {len(order)} nodes restarted.")
         return 0
@@ -68,11 +82,14 @@ def report_order(session: ClusterSession, view: ClusterView, order: list[Member]
 def best_replica(view: ClusterView, primary_id: str) -> Member | None:
     """The replica that has received most of the replication stream. One that has diverged comes last."""
 
-    def rank(replica: Member) -> tuple[bool, int]:
-        fields = replica.info("replication")
-        return not divergence_in(fields), int(fields.get("slave_repl_offset", 0))
+    replicas = view.replicas_of(primary_id)
 
-    return max(view.replicas_of(primary_id), key=rank, default=None)
+    def rank(replica: Member) -> tuple[bool, bool, int]:
+        fields = replica.info("replication")
+        is_full = not poorer_than(replica, replicas)
+        return is_full, not divergence_in(fields), int(fields.get("slave_repl_offset", 0))
+
+    return max(replicas, key=rank, default=None)
 
 
 def step_down(session: ClusterSession, view: ClusterView, member: Member) -> None:
@@ -82,6 +99,7 @@ def step_down(session: ClusterSession, view: ClusterView, member: Member) -> Non
     if not member.is_primary or heir is None:
         return
     refuse_rejecting(heir)
+    refuse_poorer(member, view.replicas_of(member.node_id))
     session.print_line(f">>> {heir} takes over from {member}")
     hand_over(session, view, member, heir)
 

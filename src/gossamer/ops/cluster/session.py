@@ -56,6 +56,7 @@ class ClusterOptions:
     max_latency_ms: float = 0.0
     atomic: bool | None = None  # None: only where it cannot lose writes
     allows_eviction: bool = False
+    allows_loss: bool = False
     copy: bool = False
     replace: bool = False
     as_replica: bool = False

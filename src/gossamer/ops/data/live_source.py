@@ -20,7 +20,7 @@ from gossamer.ops.data.replica_snapshot import (
 )
 from gossamer.ops.data.scan_snapshot import ScanSnapshot
 from gossamer.ops.data.server_info import databases_of, info_of
-from gossamer.ops.data.shards import Layout, candidates, is_current
+from gossamer.ops.data.shards import Layout, best_first, candidates, is_current
 
 READ_FAILURES: Final = (Unreachable, Refused, SnapshotRefused, CorruptError, DataError)
 HEAD_BYTES: Final = 1 << 16
@@ -62,7 +62,11 @@ class LiveSource:
         """Call `take` with the snapshot of one node after another, until it succeeds. It then owns the snapshot."""
         primary = shard.primary
         problems: list[Exception] = []
-        for node in [primary] if primary.migrating or primary.importing else candidates(shard):
+        for node in (
+            [primary]
+            if primary.migrating or primary.importing
+            else best_first(candidates(shard), self.access, self.connect)
+        ):
             try:
                 if is_current(node, primary, self.access, self.connect):
                     return self.read_retrying(node, take)

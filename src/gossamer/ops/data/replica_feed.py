@@ -27,7 +27,7 @@ from gossamer.ops.common.discovery import Connect, DiscoveredNode, divergence_in
 from gossamer.ops.common.targets import Access
 from gossamer.ops.data.replica_snapshot import KNOWN_VERSION, LINE_MAX_BYTES, ReplicaSnapshot, SnapshotRefused
 from gossamer.ops.data.server_info import info_of, may_mix_databases
-from gossamer.ops.data.shards import has_other_history, info_if_reachable
+from gossamer.ops.data.shards import best_first, has_other_history, info_if_reachable
 
 ACKNOWLEDGE_S: Final = 1.0
 EAGER_S: Final = 0.1  # the server starts the stream only after our acknowledgement of the snapshot
@@ -79,7 +79,7 @@ class ReplicaFeed:
     def begin(self) -> ReplicaSnapshot:
         """The snapshot from the first node that gives one. If none does, raises the error of the last one."""
         problem: Exception | None = None
-        nodes = self.nodes()
+        nodes = best_first(self.nodes(), self.access, self.connect)
         for node in nodes:
             try:
                 connection = self.connect(node.address, self.access)

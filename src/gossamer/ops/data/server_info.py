@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from gossamer.base.copies import Copy
+from gossamer.base.copies import Copy, has_collapsed, objection
 from gossamer.ops.common.client import (
     Refused,
     Reply,
@@ -67,6 +67,14 @@ def copy_in(fields: dict[str, str]) -> Copy:
         fields.get("master_replid2", "") if shared >= 0 else "",
         max(shared, 0),
     )
+
+
+def would_lose(candidate: dict[str, str], existing: dict[str, str]) -> str:
+    """Why most keys of a server would be lost if another one replaced it, by the INFO of both; else empty."""
+    ours, theirs = copy_in(candidate), copy_in(existing)
+    if has_collapsed(theirs.keys, ours.keys) and objection(ours, theirs):
+        return f"it has {ours.keys:,} keys instead of {theirs.keys:,}, and lacks writes of that history"
+    return ""
 
 
 def may_mix_databases(fields: dict[str, str]) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import Counter
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
@@ -22,7 +23,7 @@ from gossamer.ops.common.discovery import (
 )
 from gossamer.ops.common.targets import Access, Target
 from gossamer.ops.data.dataset import DataError
-from gossamer.ops.data.server_info import info_of, may_mix_databases, number_in, subfields
+from gossamer.ops.data.server_info import info_of, may_mix_databases, number_in, subfields, would_lose
 
 SLOTS_SHOWN: Final = 5
 CATCH_UP_S: Final = 3.0
@@ -64,6 +65,20 @@ def info_if_reachable(node: DiscoveredNode, access: Access, connect: Connect) ->
             return info_of(connection)
     except (Unreachable, Refused):
         return {}
+
+
+def best_first(nodes: Sequence[DiscoveredNode], access: Access, connect: Connect) -> list[DiscoveredNode]:
+    """The candidates in the order to try them. If the primary, the last one, is down, the best replica leads."""
+    if len(nodes) < 3 or info_if_reachable(nodes[-1], access, connect):
+        return list(nodes)
+    infos = {node.address: info_if_reachable(node, access, connect) for node in nodes[:-1]}
+
+    def rank(node: DiscoveredNode) -> tuple[bool, int]:
+        fields = infos[node.address]
+        is_poorer = any(would_lose(fields, other) for other in infos.values())
+        return is_poorer, -number_in(fields, "master_repl_offset")
+
+    return [*sorted(nodes[:-1], key=rank), nodes[-1]]
 
 
 def has_other_history(replica: dict[str, str], primary: dict[str, str]) -> bool:

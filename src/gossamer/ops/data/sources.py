@@ -19,7 +19,6 @@ from __future__ import annotations
 import fnmatch
 import glob
 import io
-import json
 import os
 import re
 import stat
@@ -39,8 +38,9 @@ from gossamer.ops.common.targets import (
     parse_target,
     without_passwords,
 )
+from gossamer.ops.data.backup_files import backup_sequels
 from gossamer.ops.data.dataset import DataError, Readable
-from gossamer.ops.data.extras import AOF_SEQUEL, REPLAY_SEQUEL
+from gossamer.ops.data.extras import AOF_SEQUEL
 from gossamer.ops.data.live_source import LiveSource
 from gossamer.ops.data.replica_snapshot import SnapshotRefused
 from gossamer.ops.stores.object_store import (
@@ -203,7 +203,16 @@ def sources_of(
     words: Sequence[str], access: Access | None = None, connect: Connect = Connection
 ) -> list[Source]:
     """The snapshots that the words name, in the same order. Raises SourceError."""
-    return [source for word in words for source in sources_of_word(word, access, connect)]
+    sources: list[Source] = []
+    for word in words:
+        found = list(sources_of_word(word, access, connect))
+        if not (is_object_url(word) and is_signed(word)):  # such an address gives access to nothing else
+            is_whole_folder = word.endswith("/") or os.path.isdir(word)
+            sequels = backup_sequels([each.name for each in found if not each.is_live], is_whole_folder)
+            for source in found:
+                source.sequel = source.sequel or sequels.get(source.name, "")
+        sources += found
+    return sources
 
 
 def is_server(word: str) -> bool:
@@ -215,15 +224,6 @@ def is_server(word: str) -> bool:
     if os.path.exists(word):
         return stat.S_ISSOCK(os.stat(word).st_mode)
     return ADDRESS.fullmatch(re.sub(r"/\d{1,2}$", "", word.rpartition("@")[2])) is not None
-
-
-def needs_replay(folder: str) -> bool:
-    """Whether a folder is a backup whose snapshots lack keys that only its archive has."""
-    try:
-        with open(os.path.join(folder, "manifest.json"), "rb") as file:
-            return bool(json.load(file)["method"] == "replay")
-    except (FileNotFoundError, ValueError, KeyError, TypeError):  # any other folder of snapshots
-        return False
 
 
 def sources_of_word(word: str, access: Access | None, connect: Connect) -> Iterator[Source]:
@@ -242,9 +242,8 @@ def sources_of_word(word: str, access: Access | None, connect: Connect) -> Itera
             raise NothingThere(f"{word}: no .rdb file in this folder")
         increments = map(file_source, glob.glob(os.path.join(glob.escape(word), "*.incr.aof")))
         has_writes = any(each.size_bytes for each in increments)
-        sequel = REPLAY_SEQUEL if needs_replay(word) else ""
         for source in map(file_source, found):
-            source.sequel = AOF_SEQUEL if has_writes and source.name.endswith(".base.rdb") else sequel
+            source.sequel = AOF_SEQUEL if has_writes and source.name.endswith(".base.rdb") else ""
             yield source
     elif os.path.lexists(word):
         yield file_source(word)

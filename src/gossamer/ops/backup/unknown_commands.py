@@ -1,0 +1,37 @@
+"""Finds the commands in a replication stream that the temporary server of a replay does not have.
+
+A source replicates a command under the name that `rename-command` gave it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import cache
+from typing import Final
+
+from gossamer.modules.catalog import COMMANDS
+from gossamer.ops.data.dataset import key_text
+from gossamer.ops.shell.command_help import records
+
+# The replay interprets or drops these itself.
+INTERPRETED: Final = frozenset((b"TRIMSLOTS", b"SFLUSH", b"RESTORE-ASKING", b"REPLCONF"))
+
+
+@cache
+def known_names() -> frozenset[bytes]:
+    names = [*(name.encode() for name in records()), *(command.name for command in COMMANDS)]
+    return INTERPRETED.union(name.upper() for name in names)
+
+
+def unknown_among(names: Iterable[bytes]) -> list[bytes]:
+    return sorted(name for name in names if name not in known_names())
+
+
+def remedy_for(names: Iterable[bytes]) -> str:
+    """A renamed command is a secret of the source, so only its beginning is shown."""
+    shown = ", ".join(key_text(name[:8]) + "..." * (len(name) > 8) for name in names)
+    return (
+        f"the stream has commands that Gossamer does not know ({shown}). If the source renames commands or loads "
+        "modules, a restore needs a server that does the same: "
+        "--replay-server 'redis-server --rename-command OLD NEW --loadmodule FILE'"
+    )

@@ -1,0 +1,55 @@
+"""Refuses to promote, reset or restart a node if that would lose the only good copy of a shard's data.
+
+The rule is that of `base/copies.py`. A node that only lacks the last writes is no reason to stop: every
+failover without the primary accepts that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from gossamer.ops.cluster.session import Stop
+from gossamer.ops.cluster.view import ClusterView, Member
+from gossamer.ops.common.client import Refused, key_count
+from gossamer.ops.common.discovery import as_list
+from gossamer.ops.data.server_info import ServerInfo, info_of, would_lose
+
+
+def poorer_than(node: ServerInfo, others: Iterable[ServerInfo]) -> str:
+    """Why the node's data must not replace that of one of the others; empty if it may."""
+    for other in others:
+        if other is not node:
+            theirs = info_of(other)  # first, so that a node in sync is not behind it
+            if reason := would_lose(info_of(node), theirs):
+                return f"{node} would replace the data of {other}, but {reason}"
+    return ""
+
+
+def refuse_poorer(node: ServerInfo, others: Iterable[ServerInfo]) -> None:
+    if reason := poorer_than(node, others):
+        raise Stop(f"[ERR] {reason}. Make that one the primary first, or stop it to give its data up.")
+
+
+def refuse_last_copy(view: ClusterView, replica: Member, leaving: Iterable[Member] = ()) -> None:
+    """Raise Stop unless a node that stays has the data of a replica that is about to be emptied."""
+    fields = info_of(replica)
+    if replica.is_primary or not key_count(fields):
+        return
+    shard = [view.find(replica.me.primary), *view.replicas_of(replica.me.primary)]
+    staying = [member for member in shard if member and member not in (replica, *leaving)]
+    if fields.get("master_link_status") != "up" and all(poorer_than(each, [replica]) for each in staying):
+        raise Stop(
+            f"[ERR] {replica} has {key_count(fields):,} keys that no other reachable node has. Promote it "
+            "(gossamer cluster fix), or stop it to give them up."
+        )
+
+
+def is_volatile(view: ClusterView, member: Member) -> bool:
+    """Whether a node has keys that neither a replica nor its configured persistence would bring back."""
+    if not member.is_primary or view.replicas_of(member.node_id) or not member.databases():
+        return False
+    with suppress(Refused):  # the user need not be allowed CONFIG GET
+        if member.info("persistence").get("aof_enabled") == "0":
+            return as_list(member.call("CONFIG", "GET", "save"))[1:] == [b""]
+    return False

@@ -1,0 +1,44 @@
+"""Whether a snapshot file that was named directly belongs to a backup whose snapshots are not all of its data."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable
+from typing import Final
+
+from gossamer.ops.backup.records import is_name, read_manifest
+from gossamer.ops.data.extras import REPLAY_SEQUEL
+from gossamer.ops.stores.object_store import is_object_url
+from gossamer.ops.stores.stores import Absent, StoreError, open_place
+
+SHARD_FILE: Final = re.compile(r"shard-\d+\.rdb\.zst")
+UNCERTAIN: Final = "so it is unknown whether the snapshots of this backup have all its keys"
+
+
+def backup_sequels(names: Iterable[str], is_whole_folder: bool) -> dict[str, str]:
+    """For each path or object address whose backup has keys that are not read: the reason."""
+    folders: dict[str, dict[str, str]] = {}
+    for name in names:
+        folder, _, file = (name if is_object_url(name) else os.path.realpath(name)).rpartition("/")
+        if SHARD_FILE.fullmatch(file):
+            folders.setdefault(folder or "/", {})[name] = file
+    return {
+        name: sequel
+        for folder, files in folders.items()
+        if (sequel := folder_sequel(folder, set(files.values()) if is_whole_folder else None))
+        for name in files
+    }
+
+
+def folder_sequel(folder: str, present: set[str] | None) -> str:
+    try:
+        manifest = read_manifest(open_place(folder), "")
+    except Absent:
+        return f"its folder has no manifest, {UNCERTAIN}" if is_name(folder.rpartition("/")[2]) else ""
+    except StoreError as error:
+        return f"{error}, {UNCERTAIN}"
+    if manifest.needs_replay():
+        return REPLAY_SEQUEL
+    missing = [shard.file for shard in manifest.shards if present is not None and shard.file not in present]
+    return f"this backup lacks {', '.join(missing)}" if missing else ""
