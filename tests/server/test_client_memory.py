@@ -230,6 +230,7 @@ def test_an_argument_that_is_only_announced_evicts_nothing(server, admin):
 def test_memory_that_a_flush_of_functions_freed_is_available_at_once(server, admin):
     library = "#!lua name=l\nlocal t; redis.register_function('f', function() t = string.rep('x', 2e7) end)"
     admin.pipeline([("FUNCTION", "LOAD", library), ("FCALL", "f", "0")])
+    wait_until(lambda: figure(admin, "used_memory") > 18 * MB)
     fill_cache(admin)
     admin.call("SET", "large", "x" * 4 * MB)
     admin.pipeline([("FUNCTION", "FLUSH", "SYNC"), ("SETRANGE", "more", str(8 * MB), "x"), ("SET", "a", "b")])
