@@ -19,6 +19,7 @@ from ops.backup.test_live_copy import converges, copying
 from ops.backup.test_released_stores import STORES
 from support.clusters import ClusterOfProcesses
 from support.data_path import data, do
+from support.object_store import s3_server, use_s3
 from support.servers import ServerProcess, wait_until
 
 pytestmark = pytest.mark.peers
@@ -292,3 +293,21 @@ def test_a_rolling_restart_does_not_empty_a_primary_without_persistence(capfd):
         words = ["cluster", "rolling", cluster.nodes[0], "--yes", "--restart-command", "false"]
         assert run(*words) == 1 and "--allow-loss" in "".join(capfd.readouterr())
         assert run(*words, "--allow-loss", "--dry-run") == 0
+
+
+def test_the_manifest_of_snapshots_in_an_object_store_is_read(tmp_path, monkeypatch, capfd):
+    folder = max((STORES / "cluster").iterdir())
+    with s3_server() as endpoint:
+        use_s3(monkeypatch, endpoint)
+        store = open_place(f"s3://backups/{folder.name}")
+        for path in folder.iterdir():
+            store.put(path.name, path.read_bytes())
+        assert run("rdb", "merge", f"{store.place}/", tmp_path / "whole.rdb") == 0
+        open_place("s3://backups/store").put(f"{folder.name}/shard-0.rdb.zst", store.get("shard-0.rdb.zst"))
+        assert run("rdb", "merge", "s3://backups/store/", tmp_path / "below.rdb") == 1
+        assert "nothing matches" in capfd.readouterr().err
+        manifest = json.loads(store.get("manifest.json")) | {"method": "replay"}
+        store.put("manifest.json", json.dumps(manifest).encode())
+        for ending in ("", "*.zst", "shard-0.rdb.zst"):
+            assert run("rdb", "merge", f"{store.place}/{ending}", tmp_path / "part.rdb") == 1
+            assert "slots moved" in capfd.readouterr().err

@@ -279,12 +279,16 @@ def objects(url: str) -> Iterator[Source]:
     if is_signed(url):  # valid for one GET request, so there is no asking for its size
         yield Source(url.partition("?")[0], -1, lambda: ObjectReader(store, path, retries))
         return
+    if path and url.endswith("/"):
+        path = path.rstrip("/") + "/"
     root = url[: len(url) - len(path)] if path else url.rstrip("/") + "/"
     folder, _, pattern = path.rpartition("/")
     paths = {path: -1}
     if glob.has_magic(pattern) or not pattern:
         wanted = [pattern] if pattern else list(FOLDER_PATTERNS)
         listed = list_objects(store, folder, retries)
+        if folder and not pattern:  # as in a directory: the backups below a store are not one data set
+            listed = [entry for entry in listed if entry["path"].rpartition("/")[0] == folder]
         paths = {
             entry["path"]: entry["size"]
             for entry in sorted(listed, key=lambda entry: entry["path"])
