@@ -1,10 +1,10 @@
-"""A client: what the engine knows of one connection (or of a caller without one).
+"""Client: the engine's state for one connection, or for an internal caller without one.
 
-It owns the client's own state and no behaviour of commands. Sockets are behind ClientTransport, which the server
-layer implements; an in-process client has the transport that does nothing.
+It holds state only, no command logic. Sockets are behind ClientTransport, which the server layer implements; an
+in-process client has a no-op transport.
 
-Invariants: `flags` is non-zero exactly when some state makes the engine look closer before it runs a command;
-a client whose reply buffer was written outside its own command stands in the iteration's `pending` list.
+Invariants: `flags` is non-zero exactly when the engine must run extra checks before a command; a client whose reply
+buffer was written outside its own command is in `LoopState.pending`.
 """
 
 from __future__ import annotations
@@ -28,50 +28,50 @@ CLIENT_PUBSUB: Final = 1 << 2
 CLIENT_REPLY_SUPPRESSED: Final = 1 << 3  # CLIENT REPLY OFF or SKIP, or a replica
 CLIENT_NO_TOUCH: Final = 1 << 4
 CLIENT_CLOSING: Final = 1 << 5
-CLIENT_ACL_RESTRICTED: Final = 1 << 6  # its user may not do everything
+CLIENT_ACL_RESTRICTED: Final = 1 << 6  # its ACL user is restricted
 CLIENT_TRACKING: Final = 1 << 7
-CLIENT_LARGE_REQUEST: Final = 1 << 8  # what has arrived may hold a request for the log of large ones
+CLIENT_LARGE_REQUEST: Final = 1 << 8  # its input may contain a request for the large-request log
 
 CLIENT_CAPA_REDIRECT: Final = 1 << 16  # CLIENT CAPA redirect: it follows -REDIRECT
-CLIENT_ASKING: Final = 1 << 9  # ASKING counts for its next command
+CLIENT_ASKING: Final = 1 << 9  # ASKING applies to its next command
 GATE_NO_DATA: Final = 1 << 17  # durability quorum: it has not accessed data yet, so its replies need not wait
 
 REPLY_ON: Final = 0
 REPLY_OFF: Final = 1
 REPLY_SKIP: Final = 2  # drops the reply of the next command
-REPLY_SKIPPING: Final = 3  # that command runs
+REPLY_SKIPPING: Final = 3  # the command whose reply is dropped is running
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ClientTransport:
-    """What the engine asks of whoever carries a client's bytes."""
+    """The engine's interface to a client's connection."""
 
     def close(self) -> None:
-        """Close the connection at once."""
+        """Close the connection immediately."""
 
     def flush(self) -> None:
-        """Send what the client's reply buffer holds."""
+        """Send the contents of the client's reply buffer."""
 
     def send_released(self, pieces: list[bytes]) -> None:
         """Send output that was held until its commit."""
 
     def gathered_bytes(self) -> i64:
-        """Reply bytes that left the writer and wait for the next flush."""
+        """Reply bytes moved out of the writer and waiting for the next flush."""
         return 0
 
     def resume(self) -> None:
-        """The client waits no longer: run the requests that have arrived meanwhile."""
+        """The client was unblocked: run the requests that arrived in the meantime."""
 
     def unsent_bytes(self) -> i64:
-        """Reply bytes that left the writer and are not sent yet."""
+        """Reply bytes moved out of the writer but not yet sent."""
         return 0
 
     def input_bytes(self) -> i64:
-        """Bytes of requests that are buffered; of those that run now as well."""
+        """Buffered request bytes, including those of the requests being executed."""
         return 0
 
     def announced_bytes(self) -> i64:
-        """Bytes of a large argument that are still to come."""
+        """Bytes of a large argument that have not arrived yet."""
         return 0
 
     def inline_bytes(self, argv: list[bytes]) -> i64:
@@ -79,7 +79,7 @@ class ClientTransport:
         return 0
 
     def is_encrypted(self) -> bool:
-        """Whether the client speaks TLS."""
+        """Whether the client uses TLS."""
         return False
 
 
@@ -94,29 +94,29 @@ class Watch:
 
 
 def is_blocked(client: Client) -> bool:
-    """Whether a command of the client waits. A question of its own: running a command changes the answer, and a
-    comparison with None in place would be taken as settled by the compiler."""
+    """Whether the client is blocked. This is a function because running a command changes the answer, while an
+    inline `is None` test would be narrowed by the type checker and optimized away by mypyc."""
     return client.blocked_command is not None
 
 
 @final
 class TrackingState:
-    """How one client tracks."""
+    """One client's CLIENT TRACKING options."""
 
     def __init__(self) -> None:
-        self.redirect: i64 = 0  # the client that gets the messages; 0: this one
+        self.redirect: i64 = 0  # id of the client that receives invalidations; 0: this one
         self.broadcasting: bool = False
         self.opts_in: bool = False
         self.opts_out: bool = False
         self.no_loop: bool = False
         self.caching_requested: bool = False  # CLIENT CACHING, for the next command
-        self.is_broken: bool = False  # the client that the messages go to is gone
+        self.is_broken: bool = False  # the redirect target has disconnected
         self.prefixes: list[bytes] = []
 
 
 @final
 class LoopState:
-    """What all clients of one engine share: the time of the iteration under way, who is served in it, who has a reply.
+    """State shared by all clients of an engine: the cached time, the running client, and clients with pending replies.
 
     An iteration begins with Engine.begin_iteration() and ends with Engine.end_iteration().
     """
@@ -125,47 +125,47 @@ class LoopState:
         self.clock: Clock = clock
         self.now_us: i64 = clock.now_us()
         self.running: Client | None = (
-            None  # whose command runs; while a script runs one, that is the script's client
+            None  # the client whose command is running; inside a script, the script client
         )
-        self.depth: i64 = 0  # of commands that run others (EXEC, EVAL)
-        self.unit_unix_us: i64 = 0  # when the outermost of them began
-        self.pending: list[Client] = []  # whose replies leave at the end
-        self.resumed: list[Client] = []  # who wait no longer; what they sent meanwhile has still to run
+        self.depth: i64 = 0  # nesting depth of EXEC and EVAL
+        self.unit_unix_us: i64 = 0  # when the outermost EXEC or EVAL began
+        self.pending: list[Client] = []  # clients to flush at the end of the iteration
+        self.resumed: list[Client] = []  # unblocked clients whose buffered requests have yet to run
 
     def begin(self) -> None:
         """Read the clock."""
         self.now_us = self.clock.wake_us()
 
     def unix_us(self) -> i64:
-        """The wall clock's time of now_us, for what people read."""
+        """`now_us` as wall-clock time, for display."""
         return self.now_us + self.clock.steps_us
 
     def runs_command(self) -> bool:
-        """Whether a command is under way: one that takes long lets the loop turn."""
+        """Whether a command is running. A slow one may run the event loop from inside."""
         return self.running is not None
 
     def served(self) -> Client | None:
-        """Whose request runs, be it by way of a script."""
+        """The client whose request is running; inside a script, the script's caller."""
         running = self.running
         if running is not None and running.caller is not None:
             return running.caller
         return running
 
     def enter_unit(self) -> None:
-        """A command begins to call others, for which time stands still."""
+        """Enter a command that runs other commands. The time is frozen for them."""
         if self.depth == 0:
             self.unit_unix_us = self.unix_us()
         self.depth += 1
 
     def leave_unit(self, begun_us: i64) -> i64:
-        """It has called the last one; the us that they took together."""
+        """Leave the command entered with enter_unit(); returns the elapsed microseconds."""
         self.depth -= 1
         return self.now_us - begun_us
 
 
 class Client(Session):
-    """What every part of the engine knows of a client; `client_id` is unique for the life of the server, 0 if hidden.
-    Each part of the engine keeps here what it must find at once when the client's next request comes.
+    """Per-client state. `client_id` is unique for the server's lifetime, and 0 for internal clients. Each subsystem
+    keeps here whatever it needs quickly when the client's next request arrives.
     """
 
     def __init__(
@@ -177,7 +177,7 @@ class Client(Session):
         self.transport: ClientTransport = ClientTransport()
         self.flags: i64 = 0
         self.authenticated: bool = True
-        self.brings_own_data: bool = False  # it loads a file, or is the link to the primary
+        self.brings_own_data: bool = False  # replays a file, or is the link to the primary
         self.user: User = user
         self.name: bytes = b""
         self.library_name: bytes = b""
@@ -189,42 +189,42 @@ class Client(Session):
         self.created_us: i64 = self.loop_state.now_us
         self.last_interaction_us: i64 = self.loop_state.now_us
         self.last_command: Command | None = None
-        # Of the client through which scripts run commands: for whom it does so now, and what that client asked.
+        # For the script client: the client running the current script, and its request.
         self.caller: Client | None = None
         self.caller_request: list[bytes] = []
         self.commands_processed: i64 = 0
         self.input_total_bytes: i64 = 0
         self.output_total_bytes: i64 = 0
         self.reply_mode: i64 = REPLY_ON
-        self.kept_pushes: ReplyWriter | None = None  # what follows the reply of the command that runs
+        self.kept_pushes: ReplyWriter | None = None  # pushes to send after the running command's reply
         self.pending: bool = False
         self.close_after_reply: bool = False
         self.closed: bool = False
         self.no_evict: bool = False
-        self.accounted_bytes: i64 = 0  # against maxmemory-clients; engine/clients/eviction.py's
-        self.held_bytes: i64 = 0  # in `used_memory`; engine/clients/eviction.py's
-        self.is_dropped: bool = False  # over a limit: its connection closes without sending what is buffered
-        self.last_write: i64 = 0  # what was fed to the append only file ended here then
-        self.is_replica: bool = False  # it has asked for the stream of writes
-        self.last_offset: i64 = 0  # and here in the stream for replicas
-        self.uncommitted_bytes: i64 = 0  # of its output, in reply_hold.py
-        self.quorum_member: bytes = b""  # whose control connection it is
+        self.accounted_bytes: i64 = 0  # counted against maxmemory-clients; see clients/eviction.py
+        self.held_bytes: i64 = 0  # counted in `used_memory`; see clients/eviction.py
+        self.is_dropped: bool = False  # exceeded a limit: close without sending buffered output
+        self.last_write: i64 = 0  # AOF offset after its last write
+        self.is_replica: bool = False  # it has requested the replication stream
+        self.last_offset: i64 = 0  # replication offset after its last write
+        self.uncommitted_bytes: i64 = 0  # output held back by reply_hold.py
+        self.quorum_member: bytes = b""  # set if this is a member's control connection
         self.is_import_source: bool = False
         self.read_events: i64 = 0
         self.monitor: bool = False
-        self.debug_mode: i64 = 0  # of the scripts that it sends: see engine/scripts/debugger.py
+        self.debug_mode: i64 = 0  # SCRIPT DEBUG mode; see engine/scripts/debugger.py
         self.soft_limit_since_us: i64 = 0
         # MULTI and WATCH
         self.queued: list[list[bytes]] | None = None
-        self.queued_database: i64 = 0  # where the next queued request will run, for access rules
+        self.queued_database: i64 = 0  # database of the next queued command, for ACL checks
         self.queued_bytes: i64 = 0
-        self.queued_flags: i64 = 0  # of all queued commands together
-        self.queued_lacks: i64 = 0  # flags that at least one of them has not
+        self.queued_flags: i64 = 0  # union of the queued commands' flags
+        self.queued_lacks: i64 = 0  # flags that at least one queued command lacks
         self.queue_broken: bool = False
-        self.executing: i64 = 0  # so many commands of the transaction that EXEC runs now
+        self.executing: i64 = 0  # number of commands in the transaction that EXEC is running
         self.watches: list[Watch] = []
         self.watch_dirty: bool = False
-        # Blocking: the command that waits, and on what
+        # Blocking: the blocked command and what it waits for
         self.blocked_argv: list[bytes] | None = None
         self.blocked_request: list[bytes] = []  # as the client sent it, for the slow log
         self.blocked_command: Command | None = None
@@ -233,7 +233,7 @@ class Client(Session):
         self.blocked_until_ms: i64 = 0
         self.paused: bool = False
         self.reads_replica: bool = (
-            False  # READONLY: reads of what this node replicates need not be redirected
+            False  # READONLY: this replica may serve its reads
         )
         self.tracking: TrackingState | None = None
         # Pub/sub
@@ -245,16 +245,17 @@ class Client(Session):
         return self.caller is not None
 
     def push_writer(self, is_message: bool) -> ReplyWriter:
-        """Where a push is to be written: among the replies, or behind the reply of the command that runs.
+        """The writer for a push message: the reply buffer, or a buffer sent after the running command's reply.
 
-        CLIENT REPLY silences replies, not pushes; and since 7.2 a message to oneself follows the reply.
+        CLIENT REPLY suppresses replies, not pushes. Since 7.2, a message that a client publishes to itself follows
+        the reply.
         """
         if self.flags & CLIENT_REPLY_SUPPRESSED == 0 and (not is_message or not self.limits.compat.since_72):
             return self.reply
         return self.later_writer() if self.loop_state.served() is self else self.reply
 
     def later_writer(self) -> ReplyWriter:
-        """Takes what must follow the reply of the client's command that runs."""
+        """The writer for output that must follow the running command's reply."""
         writer = self.kept_pushes
         if writer is None:
             writer = ReplyWriter(self.limits.compat)
@@ -264,7 +265,7 @@ class Client(Session):
         return writer
 
     def send_kept_pushes(self) -> None:
-        """The command is over: what it pushed to its own client may leave."""
+        """After a command, append the pushes that it generated for its own client."""
         writer = self.kept_pushes
         if writer is not None:
             self.kept_pushes = None
@@ -273,13 +274,13 @@ class Client(Session):
             self.reply.raw(writer.out.getvalue())
 
     def give_up_queue(self) -> None:
-        """The transaction that is being queued can only fail: Valkey frees at once what it holds."""
+        """Free the queued commands of a transaction that is bound to fail, as Valkey does."""
         if self.queued and self.limits.compat.frees_aborted_transaction:
             self.queued = []
             self.queued_bytes = 0
 
     def act_as(self, user: User, authenticated: bool) -> None:
-        """Belong to a user from now on, who has logged in or not."""
+        """Set the client's user and authentication state."""
         self.user = user
         self.authenticated = authenticated
         self.set_flag(CLIENT_NEEDS_AUTH, not authenticated)
@@ -307,28 +308,28 @@ class Client(Session):
         return limit
 
     def mark_pending(self) -> None:
-        """Its reply buffer has bytes to send at the end of the loop iteration."""
+        """Schedule the reply buffer to be sent at the end of the event loop iteration."""
         if not self.pending:
             self.pending = True
             self.loop_state.pending.append(self)
 
     def subscription_count(self) -> i64:
-        """Channels and patterns, the number that SUBSCRIBE and its kin reply."""
+        """Channels plus patterns: the count in (P)SUBSCRIBE and (P)UNSUBSCRIBE replies."""
         return i64(len(self.channels)) + i64(len(self.patterns))
 
     def is_local(self) -> bool:
-        """Whether it is on this machine, which opens what is protected as `local`."""
+        """Whether the client is on this machine, as the `local` value of the enable-* directives requires."""
         return self.over_unix_socket or self.address.startswith((b"127.", b"[::1]"))
 
     def is_subscribed(self) -> bool:
         return self.flags & CLIENT_PUBSUB != 0
 
     def set_no_touch(self, on: bool) -> None:
-        """CLIENT NO-TOUCH: reads of this client do not renew access fields."""
+        """CLIENT NO-TOUCH: this client's reads do not update LRU/LFU data."""
         self.set_flag(CLIENT_NO_TOUCH, on)
 
     def asks(self) -> bool:
-        """Whether the command may meet a slot that is still arriving here."""
+        """Whether ASKING is in effect, so that the command may access a slot being imported."""
         return self.flags & CLIENT_ASKING != 0
 
     def set_flag(self, bit: i64, on: bool) -> None:
@@ -343,7 +344,7 @@ class Client(Session):
         self.set_flag(CLIENT_REPLY_SUPPRESSED, mode != REPLY_ON)
 
     def drop_unwanted_reply(self, mark: i64) -> None:
-        """A request has its reply, which begins at `mark`: drop it where CLIENT REPLY says so. That uses a SKIP up."""
+        """Discard the reply that starts at `mark` if CLIENT REPLY suppresses it. This consumes a SKIP."""
         if self.reply_mode != REPLY_ON:
             self.reply.out.truncate(mark)
             if self.reply.is_discarding and not self.is_dropped:
@@ -359,7 +360,7 @@ class Client(Session):
         self.set_flag(CLIENT_CLOSING, True)
 
     def close_soon(self) -> None:
-        """Send what was replied so far, then close."""
+        """Close the connection after sending the pending replies."""
         self.close_after_reply = True
         self.set_flag(CLIENT_CLOSING, True)
         self.mark_pending()

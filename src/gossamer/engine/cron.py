@@ -1,6 +1,6 @@
-"""The periodic work of a server: `hz` times a second, and once a second.
+"""Cron: the server's periodic work, run `hz` times a second or once a second.
 
-Owns the schedule. The work itself belongs to the parts that are called.
+Owns the schedule only; the work belongs to the subsystems that it calls.
 """
 
 from collections.abc import Callable
@@ -45,14 +45,15 @@ class Cron:
         self.expire_cycle.configure(self.config.settings.active_expire_effort, self.config.settings.hz)
 
     def start(self, add_timer: Callable[[i64, Callable[[], int]], None]) -> None:
-        """Begin to tick. `add_timer(ms, call)` runs `call` then, and again after the ms that it returns."""
+        """Start the timers. `add_timer(ms, call)` runs `call` after `ms`, then again after the delay that it
+        returns."""
         add_timer(1, self.tick)
         add_timer(1, self.expire)
         add_timer(1, self.free)
         add_timer(1, self.evict)
 
     def evict(self) -> int:
-        """Evict while no command comes, after maxmemory was lowered; returns the ms until the next iteration."""
+        """Evict in the background, e.g. after maxmemory was lowered; returns the ms until the next run."""
         engine = self.engine
         idle: bool = engine.is_replica or engine.server_flags.bits & (SERVER_LOADING | SERVER_PAUSED) != 0
         if engine.server_flags.bits & SERVER_MAXMEMORY and not idle and engine.backends.hooks.free_memory():
@@ -61,11 +62,11 @@ class Cron:
         return 100
 
     def free(self) -> int:
-        """Free a part of the large values that were removed; returns the ms until the next iteration."""
+        """Run a lazy-free step; returns the ms until the next run."""
         return self.engine.state.lazyfree.slow(self.engine.clock)
 
     def expire(self) -> int:
-        """Run a part of the expire cycle; returns the ms until the next."""
+        """Run an active expire step; returns the ms until the next run."""
         if self.engine.debug.active_expire and self.engine.state.expires_now:
             clock = self.engine.clock
             started_us: i64 = clock.now_us()
@@ -80,7 +81,7 @@ class Cron:
         return 100
 
     def tick(self) -> int:
-        """The work of one iteration; returns the ms until the next iteration."""
+        """Run one cron tick; returns the ms until the next."""
         engine = self.engine
         if engine.debug.cron_paused:
             return 1000 // max(1, self.config.settings.hz)
@@ -103,17 +104,17 @@ class Cron:
                 task(now_ms)
             except ServerEnds:
                 raise
-            except Exception as bug:  # the other tasks have their turn all the same
+            except Exception as bug:  # the other tasks must still run
                 self.engine.survive("a task of the cron", bug, None)
         return 1000 // max(1, self.config.settings.hz)
 
     def fast_expire(self) -> None:
-        """A short expire cycle at the end of a loop iteration, when the slow one could not finish."""
+        """Run a fast expire cycle at the end of an event loop iteration, if the slow cycle could not finish."""
         if self.engine.debug.active_expire and self.engine.state.expires_now:
             self.expire_cycle.fast()
 
     def sample(self, now_us: i64) -> None:
-        """Rates and memory for INFO."""
+        """Sample rates and memory for INFO."""
         statistics = self.engine.statistics
         statistics.operations.sample(int(statistics.commands_processed), int(now_us))
         statistics.input.sample(int(statistics.input_bytes), int(now_us))
@@ -125,7 +126,7 @@ class Cron:
         self.memory.used_bytes()
 
     def each_second(self, now_us: i64) -> None:
-        """Idle clients, soft limits of output buffers, buffers' memory."""
+        """Check idle timeouts, soft output buffer limits and buffer memory."""
         self.memory.measure()
         self.engine.statistics.end_second()
         for client in list(self.engine.clients.values()):
@@ -145,5 +146,5 @@ class Cron:
 
 
 def never(client: Client, pending_bytes: i64) -> bool:
-    """A server whose clients may leave as many replies unread as they like."""
+    """The output limit check for a server without output buffer limits."""
     return False

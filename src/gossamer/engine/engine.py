@@ -1,17 +1,16 @@
-"""A whole server without sockets: execute(client, argv) writes the reply into client.reply.
+"""A complete server without sockets: execute(client, argv) writes the reply into client.reply.
 
-Owns the parts of a server and the path of a request through them:
+Owns the server's subsystems and the path of a request through them:
 
-    begin_iteration()    the clock is read
-    execute()            lookup.py finds the command, admission.py says whether it may run now, calls.py runs it,
-                         engine/clients/blocking.py keeps it where it waits, and serves those who waited for what it
-                         changed
-    end_iteration()      those go on whose wait is over; what must be durable is; the replies leave
+    begin_iteration()    reads the clock
+    execute()            lookup.py finds the command, admission.py decides whether it may run, calls.py runs it,
+                         blocking.py blocks it if needed and serves the clients blocked on the keys that it changed
+    end_iteration()      resumes unblocked clients, makes writes durable, sends the replies
 
-What it needs from above comes through backends (interfaces.py, and the ClientTransport of each client).
+Higher layers are reached through backends (interfaces.py, and each client's ClientTransport).
 
-Invariants: a reply is complete in the client's buffer before `execute` returns, unless the client is blocked; a request
-that is refused leaves exactly one error reply.
+Invariants: a reply is complete in the client's buffer before `execute` returns, unless the client is blocked; a
+rejected request leaves exactly one error reply.
 """
 
 from __future__ import annotations
@@ -90,7 +89,7 @@ HTTP_WORDS: Final = frozenset((b"post", b"host:"))
 
 @final
 class Caller(Client):
-    """A client as the engine's own commands see it: it brings its engine."""
+    """A client with a reference to its engine, as the engine's own commands need it."""
 
     def __init__(self, engine: Engine, client_id: i64) -> None:
         reply = ReplyWriter(engine.limits.compat)
@@ -100,9 +99,10 @@ class Caller(Client):
 
 @final
 class Engine:
-    """One server's parts, joined.
+    """Connects one server's subsystems.
 
-    Each owns its state and was handed only those parts that it uses; what is left here is the path of a request.
+    Each subsystem owns its state and receives only the others that it uses; this class implements only the request
+    path.
     """
 
     def __init__(
@@ -119,11 +119,11 @@ class Engine:
         self.state.set_time(clock.unix_us() // 1000)
         self.keyspace: Keyspace = Keyspace(self.state, databases)
         self.keyspace.modules.keyspace = self.keyspace
-        self.module_versions: dict[bytes, int] = {}  # of the built-in modules, by name
+        self.module_versions: dict[bytes, int] = {}  # built-in module name -> version
         self.own_expiring: OwnExpiringKeys = OwnExpiringKeys(self.keyspace, clock)
         self.memory_checked: i64 = -1  # see is_only_memory_limited()
         self.is_replica: bool = False
-        self.mode: bytes = b"standalone"  # or sentinel, or cluster, as HELLO and INFO call it
+        self.mode: bytes = b"standalone"  # or sentinel or cluster, for HELLO and INFO
         self.commands: CommandTable = CommandTable()
         self.acl: Acl = Acl(limits.compat)
         self.clients: dict[i64, Client] = {}
@@ -182,21 +182,21 @@ class Engine:
         )
 
     def use_config(self, config: Config) -> None:
-        """Work by this configuration from now on."""
+        """Switch to this configuration."""
         self.config = config
         self.admission.config = config
         self.scripts.settings = config.settings
         self.tracking.settings = config.settings
 
     def add_commands(self, commands: tuple[Command, ...]) -> None:
-        """Put a group into the table, as far as the version that is answered as has its commands."""
+        """Register those commands of a group that the emulated release has."""
         self.commands.add(commands, self.limits.compat)
         self.acl.add_commands(self.commands.by_name)
 
     # -- clients ------------------------------------------------------------------------------------------
 
     def new_client(self) -> Caller:
-        """A client that is connected now."""
+        """Create and register a newly connected client."""
         client = Caller(self, self.next_client_id)
         self.next_client_id += 1
         act_as_default(self.acl, client)
@@ -206,11 +206,11 @@ class Engine:
         return client
 
     def new_hidden_client(self) -> Caller:
-        """A client that no list shows: for scripts and for loading."""
+        """Create an internal client, absent from CLIENT LIST, for scripts or loading."""
         return Caller(self, 0)
 
     def free_client(self, client: Client) -> None:
-        """Forget a client whose connection is gone."""
+        """Release a client whose connection has closed."""
         if client.closed:
             return
         client.closed = True
@@ -226,7 +226,7 @@ class Engine:
         self.clients.pop(client.client_id, None)
 
     def become_replica(self) -> None:
-        """Another server decides from now on what is written and what expires."""
+        """Switch to the replica role: the primary now controls writes and expiry."""
         self.is_replica = True
         self.update_expiry()
         primary = self.config.primary() if self.limits.compat.redirects_blocked_clients else None
@@ -234,12 +234,12 @@ class Engine:
             self.blocking.unblock_all_on_role_change(primary)
 
     def finish_failover(self) -> None:
-        """The chosen replica has taken over, so the clients that still wait here can be sent there."""
+        """The failover target has been promoted: redirect the clients that are still blocked here."""
         if self.limits.compat.redirects_blocked_clients:
             self.blocking.unblock_all_on_role_change(self.config.primary())
 
     def become_primary(self) -> None:
-        """This server decides itself."""
+        """Switch to the primary role."""
         self.is_replica = False
         self.update_expiry()
         self.own_expiring.forget()
@@ -256,7 +256,7 @@ class Engine:
     # -- an iteration: begin_iteration(), any number of requests, end_iteration() ------------------------------
 
     def begin_iteration(self) -> None:
-        """Read the clock, by which everything goes that runs until end_iteration()."""
+        """Cache the time used by everything that runs until end_iteration()."""
         self.statistics.loop_cycles += 1
         self.loop_state.begin()
         now_ms: i64 = self.loop_state.unix_us() // 1000
@@ -264,13 +264,13 @@ class Engine:
             self.state.set_time(now_ms)
 
     def end_iteration(self) -> None:
-        """Let those go on whose wait or pause is over, then let every reply leave."""
+        """Resume unblocked and unpaused clients, then send all pending replies."""
         self.pausing.end_if_over()
         while self.pausing.released:
             self.run_released()
-            self.resume_clients()  # what a client sent behind its request comes before the next client's
+            self.resume_clients()  # its pipelined requests run before the next client's
         try:
-            # by expiry, eviction, a full sync: no command has served them
+            # Keys made ready by expiry, eviction or a full sync, which no command has served.
             if self.blocking.blocked_keys.ready:
                 self.blocking.serve_ready()
             if self.blocking.blocked_keys.deadlines:
@@ -283,7 +283,7 @@ class Engine:
             self.run_modules()
 
     def run_modules(self) -> None:
-        """Update indexes, and build them a slice further unless their keys are still being loaded."""
+        """Update the indexes, and run one step of index building unless keys are still loading."""
         modules = self.keyspace.modules
         try:
             if self.server_flags.bits & SERVER_LOADING:
@@ -297,7 +297,7 @@ class Engine:
             self.survive("the background work of a module", bug, None)
 
     def has_unfinished_work(self) -> bool:
-        """Whether the next iteration has something to do although no request arrives."""
+        """Whether the next iteration has work to do even if no request arrives."""
         if self.keyspace.modules.has_work and not self.server_flags.bits & SERVER_LOADING:
             return True
         if self.blocking.blocked_keys.ready and self.blocking.may_serve():
@@ -305,7 +305,7 @@ class Engine:
         return bool(self.loop_state.resumed or self.loop_state.pending or self.pausing.released)
 
     def run_released(self) -> None:
-        """Run the first request that a pause held back and holds no longer."""
+        """Run the first request released from a pause."""
         client = self.pausing.pop_released()
         argv = client.blocked_argv
         client.blocked_argv = None
@@ -313,7 +313,7 @@ class Engine:
             return
         try:
             self.execute(client, argv)
-        except Exception as bug:  # it must not hold the others back
+        except Exception as bug:  # the other clients must still run
             self.survive("a request that was held back", bug, client)
             return
         client.mark_pending()
@@ -321,7 +321,7 @@ class Engine:
             self.loop_state.resumed.append(client)
 
     def resume_clients(self) -> None:
-        """Run what clients have sent while they waited."""
+        """Run the requests that clients sent while they were blocked."""
         while self.loop_state.resumed:
             resumed = self.loop_state.resumed
             self.loop_state.resumed = []
@@ -336,9 +336,10 @@ class Engine:
                     self.survive("a connection", bug, client)
 
     def flush_replies(self) -> None:
-        """Make durable what must be, then let every reply leave.
+        """Make writes durable as configured, then send all pending replies.
 
-        A bug in before_flush() ends the server: replies that leave without it would promise what is not kept.
+        An exception in before_flush() stops the server: sending the replies anyway would acknowledge writes that
+        are not durable.
         """
         self.backends.hooks.before_flush()
         if self.acknowledgements.waiting and self.blocking.serve_acknowledged():
@@ -361,7 +362,7 @@ class Engine:
             memory.evict()
 
     def survive(self, what: str, bug: Exception, client: Client | None) -> None:
-        """A bug costs the client that met it its connection, and nobody else anything."""
+        """Log an unexpected exception and close the client that triggered it; other clients are unaffected."""
         self.backends.log.bug(what, bug)
         try:
             self.calls.after_bug()
@@ -382,7 +383,7 @@ class Engine:
                 client.send_kept_pushes()
 
     def execute_muted(self, client: Client, argv: list[bytes]) -> None:
-        """Run a request of a client that said CLIENT REPLY OFF or SKIP, or of a replica: its reply is dropped."""
+        """Run a request and discard its reply, for CLIENT REPLY OFF or SKIP and for replicas."""
         mark: i64 = len(client.reply.out)
         if client.brings_own_data and self.backends.cluster is not None:
             self.backends.cluster.run_arriving(client, argv)
@@ -399,7 +400,7 @@ class Engine:
         client.send_kept_pushes()
 
     def process(self, client: Client, argv: list[bytes]) -> None:
-        """From the name of a command to its reply, and to what follows from it."""
+        """Look up, admit and run a command, then serve the blocked clients that it made ready."""
         command = self.commands.find(argv)
         if command is None:
             self.answer_unknown(client, argv)
@@ -433,7 +434,7 @@ class Engine:
             self.blocking.serve_ready()
 
     def is_only_memory_limited(self, client: Client, command: Command) -> bool:
-        """The case of a cache: `maxmemory` is the only flag, and it is met after evicting."""
+        """Fast path for caches: `maxmemory` is the only server flag set, and eviction brings memory under the limit."""
         if (
             self.server_flags.bits != SERVER_MAXMEMORY
             or client.brings_own_data
@@ -443,7 +444,7 @@ class Engine:
             return False
         if self.backends.cluster is not None:
             return False
-        # Reads that follow one another within a millisecond share one check.
+        # Consecutive reads within one millisecond share a check.
         stamp: i64 = self.state.now_ms + self.state.dirty if command.flags & READONLY else i64(-1)
         if stamp >= 0 and stamp == self.memory_checked:
             return True
@@ -453,16 +454,16 @@ class Engine:
         return is_met
 
     def answer_unknown(self, client: Client, argv: list[bytes]) -> None:
-        """A request that names no command."""
+        """Handle a request for an unknown command."""
         if argv[0].lower() in HTTP_WORDS:
-            client.transport.close()  # a browser was made to talk to us (cross-protocol scripting)
+            client.transport.close()  # an HTTP request: possible cross-protocol scripting attack
         else:
             client.last_command = None
             text = unknown_command(self.commands, argv, self.limits.compat)
             self.reject(client, None, text)
 
     def act_on(self, answer: bytes, client: Client, command: Command, argv: list[bytes]) -> None:
-        """Do with a request what admission says instead of running it."""
+        """Queue, hold, ignore or reject a request, according to admission's verdict."""
         if answer == QUEUED:
             self.queue(client, command, argv)
         elif answer == PAUSED:
@@ -471,9 +472,9 @@ class Engine:
             self.refuse(client, command, answer)
 
     def queue(self, client: Client, command: Command, argv: list[bytes]) -> None:
-        """Keep a request of a transaction for EXEC."""
+        """Queue a command for EXEC."""
         client.last_command = command
-        if not (client.queue_broken or client.watch_dirty):  # else it will never run
+        if not (client.queue_broken or client.watch_dirty):  # otherwise EXEC will fail anyway
             assert client.queued is not None
             flags: i64 = request_flags(self.functions, client, command, argv)
             client.queued.append(argv)
@@ -497,14 +498,14 @@ class Engine:
             self.state.hides_expired = not client.is_import_source
 
     def refuse(self, client: Client, command: Command, message: bytes) -> None:
-        """Answer a request with an error instead of running it; EXEC that is refused ends the transaction."""
+        """Reply with an error instead of running a command. A rejected EXEC discards the transaction."""
         client.last_command = command
         if command.name == b"exec":
             self.discard_transaction(client)
         self.reject(client, command, message)
 
     def reject(self, client: Client, command: Command | None, message: bytes) -> None:
-        """refuse() for what may be no command at all; a transaction that was being queued is broken by it."""
+        """Reply with an error, also for an unknown command. Inside MULTI, this makes EXEC fail."""
         if client.queued is not None:
             client.queue_broken = True
             client.give_up_queue()
@@ -515,7 +516,7 @@ class Engine:
         self.statistics.record_error(client.reply.out, mark)
 
     def discard_transaction(self, client: Client) -> None:
-        """Leave MULTI: forget the queue and the watches."""
+        """Leave MULTI: clear the queue and unwatch all keys."""
         client.queued = None
         client.queued_bytes = 0
         client.queued_flags = 0

@@ -1,6 +1,6 @@
-"""What the engine asks of the layers above it: small interfaces that they implement.
+"""The interfaces through which the engine calls the layers above it.
 
-Each one's own version here does nothing, so that an engine stands without any server around it.
+The default implementations do nothing, so an engine also works without a server.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from gossamer.base.event_log import EventLog
 from gossamer.commands.table import Command
 from gossamer.engine.client import Client
 
-InfoFields = dict[bytes, bytes | int]  # the values of INFO's fields, by name
+InfoFields = dict[bytes, bytes | int]  # INFO field name -> value
 
 TARGET_AOF: Final = 1  # the values of redis.REPL_AOF and REPL_REPLICA
 TARGET_REPLICAS: Final = 2
@@ -23,141 +23,141 @@ TARGET_REPLICAS: Final = 2
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class WriteFeed:
-    """Who sees every write in the form that AOF and replicas need, in order.
+    """Receives every write in order, in the form that the AOF and replicas need.
 
-    A command that stands alone is fed alone. Commands that must be seen all or none stand between `begin` and
-    `end`. Selecting a database is the feed's own business.
+    Commands that must be applied atomically are fed between `begin` and `end`. The feed is responsible for
+    selecting the database.
     """
 
     def target_mask(self) -> i64:
-        """What kind of feed it is, for effects that are not for all (redis.set_repl)."""
+        """The kind of feed, for effects with restricted targets (redis.set_repl)."""
         return TARGET_AOF
 
     def begin(self) -> None:
-        """What is fed up to `end` belongs together (MULTI)."""
+        """Start an atomic group (MULTI)."""
 
     def select(self, db_index: i64) -> None:
-        """What is told next concerns this database. 7.0 says so before MULTI, later versions after it."""
+        """Select the database for what follows. Redis 7.0 does so before MULTI, later releases after it."""
 
     def feed(self, db_index: i64, argv: list[bytes]) -> None:
-        """A command that ran in a database. argv may be shared: it is not to be changed."""
+        """Feed a command that ran in a database. Do not modify `argv`: it may be shared."""
 
     def feed_message(self, db_index: i64, argv: list[bytes]) -> None:
-        """PUBLISH or SPUBLISH: replicas pass it on to their subscribers; it is no part of the data set."""
+        """Feed PUBLISH or SPUBLISH, which replicas deliver to their subscribers. It does not change the data set."""
 
     def end(self) -> None:
-        """What belongs together is complete (EXEC)."""
+        """End the atomic group (EXEC)."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class EngineHooks:
-    """What the engine asks of the server layer."""
+    """The engine's callbacks into the server layer."""
 
     def before_flush(self) -> None:
-        """Make durable what must be durable before the replies of this iteration leave. A bug in it ends the server."""
+        """Make writes durable before this iteration's replies are sent. An exception here stops the server."""
 
     def free_memory(self) -> bool:
-        """Evict until the limit is met; False where it cannot be."""
+        """Evict until memory is within the limit; False if that is impossible."""
         return True
 
     def purge_memory(self) -> None:
         """Return freed memory to the operating system."""
 
     def disk_error(self) -> bytes | None:
-        """The MISCONF reply that refuses writes now, or None."""
+        """The MISCONF error if writes must be rejected now, or None."""
         return None
 
     def shutdown(self, save: bool | None, now: bool, force: bool) -> bytes | None:
-        """End the server (save: None asks the configuration); the error reply where it must not end."""
+        """Shut down the server (`save` None: as configured). Returns the error reply if it must keep running."""
         return b"ERR this server cannot be shut down by a client"
 
     def shutdown_waits(self) -> bool:
-        """Whether a shutdown was asked for and waits for replicas; who asked waits with it."""
+        """Whether a shutdown is waiting for replicas. The client that requested it stays blocked."""
         return False
 
     def abort_shutdown(self) -> bool:
-        """Call off a shutdown that waits; False where none does."""
+        """Abort a pending shutdown; False if there is none."""
         return False
 
     def reload(self, save: bool, flush: bool, merge: bool) -> bytes | None:
-        """DEBUG RELOAD: save, empty and load the data set; the error reply where that failed."""
+        """DEBUG RELOAD: save, flush and load the data set. Returns the error reply on failure."""
         return b"ERR this server has no files"
 
     def random_bytes(self, count: int) -> bytes:
-        """Bytes that nobody can guess (ACL GENPASS)."""
+        """Cryptographically secure random bytes (ACL GENPASS)."""
         raise NotImplementedError("this engine has no source of secrets")
 
     def reload_aof(self) -> bytes | None:
-        """DEBUG LOADAOF: empty the data set and load the append only file; the error reply where that failed."""
+        """DEBUG LOADAOF: flush the data set and load the AOF. Returns the error reply on failure."""
         return b"ERR this server has no files"
 
     def sleep(self, seconds: float) -> None:
-        """Let everybody wait (DEBUG SLEEP)."""
+        """Block the whole server (DEBUG SLEEP)."""
 
     def crash(self, how: bytes) -> None:
-        """End the process at once, as a crash would."""
+        """Terminate the process immediately, as a crash would."""
 
     def restart(self, gracefully: bool, delay_ms: int) -> None:
-        """Begin the process anew, after an orderly end or after none; comes back only where that failed."""
+        """Restart the process, with or without a clean shutdown. Returns only on failure."""
 
     def change_replication_id(self) -> None:
-        """Take a new name for the history of this data set, so that no replica can go on from it."""
+        """Generate a new replication ID, so that no replica can partially resync."""
 
     def answer_cluster_pings(self, now_us: i64) -> None:
-        """While a script or a long load runs: tell the nodes of a cluster that this one is there."""
+        """Answer cluster pings during a script or a long load, so that this node is not marked as failing."""
 
     def serve_others(self) -> bool:
-        """While a slow script runs: look after the other clients once; False where the server is to end."""
+        """Serve the other clients once during a slow script; False if the server is shutting down."""
         return True
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class DurabilityBackend:
-    """How far the append only file is; this one has none."""
+    """The AOF's progress. The default implementation has no AOF."""
 
     def is_on(self) -> bool:
-        """Whether `appendonly` is set, be the file complete already or not."""
+        """Whether `appendonly` is set, even if the initial rewrite has not finished."""
         return False
 
     def fed_bytes(self) -> i64:
-        """The position behind everything that was fed so far."""
+        """The offset after everything fed so far."""
         return 0
 
     def durable_bytes(self) -> i64:
-        """The position up to which everything is on the disk; -1 while the files do not hold the data set."""
+        """The offset up to which everything is fsynced; -1 while the files do not yet hold the data set."""
         return -1
 
 
-# ------------------------------------------------------------------------------------------------------------
-# What the engine asks of the cluster: may a request run on this node? This one belongs to none.
+# Cluster: may a request run on this node? The default implementation is not part of a cluster.
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ClusterRouting:
-    """Errors are whole replies without the leading '-'."""
+    """Errors are complete replies without the leading '-'."""
 
     def refusal(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
-        """Where the client must go with a request instead, or why nobody serves it; None where it may run here.
+        """The redirection or error for a request; None if it may run here.
 
-        EXEC stands for all that is queued. The hidden client of scripts asks in the name of the script's caller.
+        EXEC is checked for all queued commands. The script client is checked on behalf of the script's caller.
         """
         return None
 
     def refusal_of_waiting(self, client: Client) -> bytes | None:
-        """Why a blocked client waits in vain: its keys are served elsewhere now, or by nobody."""
+        """The redirection or error for a blocked client whose keys this node no longer serves."""
         return None
 
     def refusal_of_woken(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
-        """The same when one of its keys has changed: the key may have gone ahead while the slot is on its way."""
+        """Like refusal_of_waiting(), after one of its keys changed: the key may have been migrated ahead of its
+        slot."""
         return None
 
     def run_arriving(self, client: Client, argv: list[bytes]) -> None:
-        """Run what another node sends of slots that are to be this one's."""
+        """Run a command from the source node of a slot import."""
 
     def record_cost(
         self, client: Client, command: Command, argv: list[bytes], elapsed_us: i64, replied: i64
     ) -> None:
-        """A request has run: what it cost, and the bytes of its reply."""
+        """Record a finished request's duration and reply size for the slot statistics."""
 
     def info_text(self) -> bytes:
         """The reply to CLUSTER INFO."""
@@ -167,7 +167,7 @@ class ClusterRouting:
         return False
 
     def holds_all_slots(self) -> bool:
-        """Whether this node's shard has every key of the cluster."""
+        """Whether this node's shard owns all slots."""
         return False
 
     def is_slot_open(self, key: bytes) -> bool:
@@ -178,7 +178,7 @@ class ClusterRouting:
         """CONFIG RESETSTAT"""
 
     def publish(self, channel: bytes, message: bytes, is_sharded: bool) -> None:
-        """Tell the other nodes of a message."""
+        """Broadcast a pub/sub message to the other nodes."""
 
     def close_links(self, direction: bytes, node_id: bytes) -> None:
         """DEBUG CLUSTERLINK KILL: close the links to a node, from it, or all. Raises CommandError."""
@@ -190,22 +190,21 @@ class ClusterRouting:
         """DEBUG CLOSE-CLUSTER-LINK-ON-PACKET-DROP: close the link as well."""
 
     def on_key_count(self, slot: i64) -> None:
-        """A slot has got its first key, or lost its last one."""
+        """A slot gained its first key or lost its last one."""
 
 
 # ------------------------------------------------------------------------------------------------------------
 
 
-# ------------------------------------------------------------------------------------------------------------
-# What MIGRATE asks of the layer above: connections to other servers, used by one command at a time.
+# MIGRATE: connections to other servers, used by one command at a time.
 #
-# The engine's own version knows no network: every target is out of reach.
+# The default implementation has no network: every target is unreachable.
 
 NO_DATABASE: Final = -1
 
 
 class TargetLost(GossamerError):
-    """A connection to another server does not carry on; `timed_out` where it only was too slow."""
+    """The connection to the target failed; `timed_out` if the cause was a timeout."""
 
     def __init__(self, timed_out: bool) -> None:
         super().__init__("timed out" if timed_out else "lost")
@@ -214,47 +213,46 @@ class TargetLost(GossamerError):
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class MigrationTarget:
-    """A connection to another server; `database` is the one that it has selected, as far as that is known."""
+    """A connection to another server; `database` is its selected database, if known."""
 
     def __init__(self) -> None:
         self.database: i64 = NO_DATABASE
 
     def send(self, data: bytes, timeout_ms: i64) -> None:
-        """Send all of it; raises TargetLost when it takes longer than that."""
+        """Send all of `data`; raises TargetLost on timeout."""
         raise TargetLost(False)
 
     def read_line(self, timeout_ms: i64) -> bytes:
-        """The next line without its end; raises TargetLost when it takes longer than that."""
+        """The next line without its terminator; raises TargetLost on timeout."""
         raise TargetLost(False)
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class MigrationTargets:
-    """The servers that keys move to, by host and port as the command spells them."""
+    """Cached connections to MIGRATE targets, keyed by host and port as given in the command."""
 
     def connect(self, host: bytes, port: bytes, timeout_ms: i64) -> MigrationTarget | None:
-        """The connection that is at hand, or a new one; None where the server is not reached in time."""
+        """The cached connection or a new one; None if the server cannot be reached in time."""
         return None
 
     def forget(self, host: bytes, port: bytes) -> None:
-        """Close the connection that is at hand, if there is one."""
+        """Close the cached connection, if any."""
 
 
 # ------------------------------------------------------------------------------------------------------------
 
 
-# ------------------------------------------------------------------------------------------------------------
-# What the engine asks of replication: how far the replicas are. This one has none.
+# Replication: the replicas' progress. The default implementation has no replicas.
 
 NO_REPLICATION: Final = b"ERR this server has no replication"
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ReplicationBackend:
-    """Offsets are those of the stream of writes."""
+    """Offsets are positions in the replication stream."""
 
     def offset(self) -> i64:
-        """The end of what was told to replicas so far."""
+        """The current end of the replication stream."""
         return 0
 
     def count(self) -> i64:
@@ -262,18 +260,18 @@ class ReplicationBackend:
         return 0
 
     def count_followers_of_slots(self, version: i64) -> i64:
-        """How many replicas are up to date, where all understand what the stream says of slots on their way; else -1.
+        """The number of up-to-date replicas, or -1 if any replica cannot apply slot migration commands from the stream.
 
-        So do those of that version of Valkey at least; Redis refuses it, and says so in its log.
+        Valkey can from `version` on; Redis rejects them and logs an error.
         """
         return -1
 
     def count_at(self, offset: i64) -> i64:
-        """How many replicas have everything up to there."""
+        """How many replicas have acknowledged `offset`."""
         return 0
 
     def count_durable_at(self, offset: i64) -> i64:
-        """How many replicas have everything up to there on their disks."""
+        """How many replicas have fsynced up to `offset`."""
         return 0
 
     def refusal(self, command: Command, argv: list[bytes]) -> bytes | None:
@@ -281,50 +279,49 @@ class ReplicationBackend:
         return None
 
     def ask_for_acknowledgements(self) -> None:
-        """Have the replicas say soon how far they are."""
+        """Ask the replicas to acknowledge their offsets soon."""
 
     def on_flushed_all(self) -> None:
-        """Every database was emptied: a snapshot for replicas that is under way is out of date."""
+        """All databases were flushed, so a snapshot in progress for replicas is obsolete."""
 
     def forget(self, client: Client) -> None:
-        """The connection of a replica is gone."""
+        """A replica has disconnected."""
 
 
 class RoleBackend:
-    """Whoever wants another role for this server asks here: clients, a Sentinel, the cluster. This one has no other."""
+    """Role changes requested by clients, Sentinel or the cluster. The default implementation rejects them."""
 
     def follow(self, host: bytes, port: i64) -> None:
-        """Be the replica of the server there."""
+        """Become a replica of the given server."""
         raise CommandError(NO_REPLICATION)
 
     def promote(self) -> None:
-        """Be a primary."""
+        """Become a primary."""
         raise CommandError(NO_REPLICATION)
 
 
 # ------------------------------------------------------------------------------------------------------------
 
 
-# ------------------------------------------------------------------------------------------------------------
-# What the engine knows of snapshots: when the last one was made, and whom to ask for one.
+# Snapshots: their status, and how to request one.
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class SnapshotBackend:
-    """Implemented by persistence; this one makes no snapshots. Times are Unix seconds."""
+    """Implemented by persistence; the default makes no snapshots. Times are Unix seconds."""
 
     def __init__(self) -> None:
-        self.last_save_s: i64 = 0  # of a success, or the start of the server
+        self.last_save_s: i64 = 0  # last successful save, or server start
         self.last_background_ok: bool = True
         self.consecutive_failures: int = 0
         self.last_background_took_s: i64 = -1
-        self.background_since_s: i64 = -1  # -1 while none runs
-        self.saves: i64 = 0  # successes since the start
+        self.background_since_s: i64 = -1  # -1 if no BGSAVE is running
+        self.saves: i64 = 0  # successful saves since startup
         self.keys_expired_at_load: i64 = 0
         self.keys_loaded: i64 = 0
 
     def save(self) -> bool:
-        """Make a snapshot before this returns; raises CommandError while a child makes one."""
+        """Save synchronously; raises CommandError while a background save is running."""
         return False
 
     def cancel(self) -> bytes:
@@ -332,29 +329,28 @@ class SnapshotBackend:
         raise CommandError(b"ERR Background saving is currently not in progress or scheduled")
 
     def on_flushed_all(self) -> None:
-        """Every database was emptied: a snapshot under way is out of date."""
+        """All databases were flushed, so a snapshot in progress is obsolete."""
 
     def start_background(self, may_wait: bool, may_run_now: bool = True) -> bool:
-        """Begin a snapshot in the background; raises CommandError if that cannot be.
+        """Start a background save; raises CommandError if that is impossible.
 
-        False where it was put off: if it `may_wait`, until another child has ended; not `may_run_now` inside a
-        transaction, of which a snapshot would hold a part.
+        Returns False if it was scheduled instead: with `may_wait`, until another child exits; without
+        `may_run_now`, until the end of the transaction, which the snapshot would otherwise capture in part.
         """
         return False
 
 
 def no_rewrite(may_run_now: bool) -> bool:
-    """Begin a rewrite of the append only file; False where it was put off. Raises CommandError if it cannot be."""
+    """Start an AOF rewrite; False if it was scheduled instead. Raises CommandError if that is impossible."""
     raise CommandError(b"ERR this server has no append only file")
 
 
 # ------------------------------------------------------------------------------------------------------------
 
 
-# ------------------------------------------------------------------------------------------------------------
-# What the debugger of scripts asks of the layer above: to be alone with its client.
+# The Lua debugger: exclusive, blocking access to its client's connection.
 #
-# The engine's own version has no sockets, so no client can debug there.
+# The default implementation has no sockets, so debugging is unavailable.
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -366,21 +362,21 @@ class DebuggerBackend:
         return b"ERR the Lua debugger is not available in this server"
 
     def begin(self, client: Client, apart: bool) -> bool:
-        """Talk to the client from now on; `apart`: in a process of its own, whose changes nobody else sees.
+        """Take over the client's connection; with `apart`, in a forked child whose changes are discarded.
 
-        False in the process that goes on serving other clients; it has given this client away.
+        Returns False in the parent, which has handed the client over and keeps serving the others.
         """
         return False
 
     def read(self) -> list[bytes] | None:
-        """Wait for the client's next request; None when it is gone."""
+        """Wait for the client's next request; None if it has disconnected."""
         return None
 
     def write(self, reply: bytes) -> None:
-        """Send at once."""
+        """Send immediately."""
 
     def end(self, reply: bytes) -> None:
-        """The script is over: send its reply. A process of its own ends here."""
+        """Send the finished script's reply. A forked child exits here."""
 
 
 # ------------------------------------------------------------------------------------------------------------
@@ -388,27 +384,26 @@ class DebuggerBackend:
 
 @final
 class Backends:
-    """What the layers above do for one engine. Whoever implements a backend puts it here, in place of the one that does
-    nothing."""
+    """One engine's backends. A higher layer installs its implementation here in place of the no-op default."""
 
     def __init__(self) -> None:
         self.log: EventLog = EventLog()
         self.hooks: EngineHooks = EngineHooks()
-        # each adds the fields of INFO that it knows
+        # Each callback adds its own INFO fields.
         self.info_sources: list[Callable[[InfoFields], None]] = []
         self.snapshots: SnapshotBackend = SnapshotBackend()
         self.request_rewrite: Callable[[bool], bool] = no_rewrite
-        # The error for a write (client, request, flags) that a nearly full disk has no room for.
+        # Returns the error for a write (client, request, flags) if the disk is too full for it.
         self.space_refusal: Callable[[Client, list[bytes], int], bytes | None] | None = None
         self.durability: DurabilityBackend = DurabilityBackend()
         self.replication: ReplicationBackend = ReplicationBackend()
         self.role: RoleBackend = RoleBackend()
-        self.cluster: ClusterRouting | None = None  # in a node of a cluster
+        self.cluster: ClusterRouting | None = None  # set in cluster mode
         self.migration_targets: MigrationTargets = MigrationTargets()
         self.debugger: DebuggerBackend = DebuggerBackend()
 
     def info_fields(self) -> InfoFields:
-        """The values of all fields of INFO."""
+        """The values of all INFO fields."""
         info_fields: InfoFields = {}
         for add_info_fields in self.info_sources:
             add_info_fields(info_fields)

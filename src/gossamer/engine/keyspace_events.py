@@ -1,7 +1,7 @@
-"""What the keyspace tells the engine, and which parts hear that a key changed, went, or came.
+"""The engine's keyspace listener: notifies subsystems when a key is changed, added or removed.
 
-Owns the ways from a change to watches, caches, blocked clients and, for what the server decides itself, to AOF and
-replicas. The effects of commands are collected in calls.py.
+Routes changes to WATCH, client tracking and blocked clients, and propagates the server's own changes (expiry,
+eviction) to the AOF and replicas. The effects of commands are collected in calls.py.
 """
 
 from typing import final
@@ -73,7 +73,7 @@ class KeyspaceEvents(KeyspaceListener):
             self.blocked_keys.record_overwritten(key, db_index)
 
     def record_change(self, key: bytes, db_index: i64) -> None:
-        """Break watches, and tell clients that may have the key in a cache."""
+        """Touch watches on a changed key and invalidate it in tracking clients' caches."""
         if self.own_expiring.is_on:
             self.record_writer(key, db_index)
         if self.watches.count != 0:
@@ -87,7 +87,8 @@ class KeyspaceEvents(KeyspaceListener):
         self.modules.need(state_class)
 
     def record_writer(self, key: bytes, db_index: i64) -> None:
-        """Note whether a client or the primary wrote a key: a replica expires only what its own clients wrote."""
+        """Record whether a client or the primary wrote a key: a replica expires only keys written by its own
+        clients."""
         running = self.loop_state.running
         if running is not None:
             self.own_expiring.record_written(key, db_index, not running.brings_own_data)
@@ -108,7 +109,7 @@ class KeyspaceEvents(KeyspaceListener):
         return command is not None and command.flags & WRITE != 0
 
     def add_effect(self, db_index: i64, argv: list[bytes]) -> None:
-        """Add an effect of the server's own to those of the running command; without one it is handed on at once."""
+        """Add a server-generated effect to the running command's, or propagate it immediately if none is running."""
         self.effects.add(db_index, argv)
         if self.loop_state.running is None:
             self.effects.flush(False)

@@ -1,8 +1,8 @@
-"""What the server's memory is used for, by account: INFO memory, maxmemory, MEMORY STATS.
+"""Memory accounting for INFO memory, maxmemory and MEMORY STATS.
 
-`used_memory` counts keys and values with their tables, the buffers of clients, and the Lua runtimes. It does not count
-the program (Python, the compiled code, the command table), so the program counts against no limit. Resident memory is
-the system's own figure; INFO says how much of it is the program.
+`used_memory` counts keys and values with their tables, client buffers and the Lua runtimes. It excludes the program
+itself (Python, the compiled code, the command table), which therefore counts against no limit. Resident memory is
+reported by the OS; INFO shows the program's share of it.
 """
 
 from typing import Final, final
@@ -11,25 +11,25 @@ from mypy_extensions import i64
 
 from gossamer.engine.engine import Engine
 
-SCRIPTS_IDLE_BYTES: Final = 4 << 20  # of Lua runtimes in which nothing was left behind, with room to spare
+SCRIPTS_IDLE_BYTES: Final = 4 << 20  # generous size of Lua runtimes without garbage
 
 
 @final
 class MemoryAccount:
-    """Adds the parts up; nothing here walks the keyspace."""
+    """Sums the subsystems' counters; nothing here walks the keyspace."""
 
     def __init__(self, engine: Engine) -> None:
         self.engine: Engine = engine
-        self.program_bytes: i64 = 0  # resident memory before there was data
-        self.startup_bytes: i64 = 0  # `used_memory` before there was data
+        self.program_bytes: i64 = 0  # resident memory before loading data
+        self.startup_bytes: i64 = 0  # `used_memory` before loading data
         self.peak_bytes: i64 = 0
         self.peak_unix_s: i64 = 0
         self.scripts_bytes: i64 = 0  # as of the last measure_scripts()
-        self.scripts_kept_bytes: i64 = 0  # what was left of them after the last garbage collection
+        self.scripts_kept_bytes: i64 = 0  # Lua memory after the last garbage collection
         self.lazyfree_bytes: i64 = 0
 
     def record_startup(self, resident_bytes: int) -> None:
-        """The server is ready and empty: its process takes this much memory now."""
+        """Record the baseline memory of the initialized, empty server."""
         self.program_bytes = resident_bytes
         self.startup_bytes = self.engine.keyspace.used_bytes()
 
@@ -42,7 +42,7 @@ class MemoryAccount:
         self.scripts_bytes = self.engine.scripts.memory_bytes() + self.engine.functions.memory_bytes()
 
     def free_scripts_garbage(self) -> bool:
-        """Free the memory that scripts have left behind, before any key is evicted; False if there is little."""
+        """Collect Lua garbage before any key is evicted; False if there is too little to bother."""
         if self.scripts_bytes <= SCRIPTS_IDLE_BYTES:
             return False
         self.measure_scripts()  # a flush or the collector may have freed it since
@@ -55,7 +55,7 @@ class MemoryAccount:
         return True
 
     def used_bytes(self) -> i64:
-        """`used_memory`; remembers the highest."""
+        """`used_memory`; also updates the peak."""
         used: i64 = self.counted_for_eviction_bytes()
         if used > self.peak_bytes:
             self.peak_bytes = used

@@ -1,7 +1,7 @@
 """`durability quorum`, as clients see it: replies wait for their commit, and requests wait for a majority.
 
-A command runs at once. Its reply, like anything else that a client is sent, is stamped with the replication offset and
-the time. It leaves when that offset is committed and the primary's lease covers that time.
+A command runs immediately. Its reply, like anything else that a client is sent, is stamped with the replication
+offset and the time. It is sent when that offset is committed and the primary's lease covers that time.
 
 Must not know how offsets are committed: replication/quorum/ calls `release`, `start_serving` and `stop_serving`.
 
@@ -22,7 +22,7 @@ from gossamer.engine.dispatch.effects import Effects
 from gossamer.engine.interfaces import Backends
 from gossamer.engine.scripts.run import RUNNING_SCRIPTS
 
-# They have neither flag, but resharding relies on their answers.
+# Neither reads nor writes, but resharding relies on their replies.
 SLOT_COMMANDS: Final = frozenset(
     (
         b"cluster|setslot",
@@ -33,7 +33,7 @@ SLOT_COMMANDS: Final = frozenset(
         b"cluster|migration",
     )
 )
-# What their clients receive later reveals writes.
+# The messages that these clients receive later reveal writes.
 LISTENING_COMMANDS: Final = frozenset(
     (b"subscribe", b"psubscribe", b"ssubscribe", b"monitor", b"client|tracking", b"cluster|syncslots")
 )
@@ -64,7 +64,7 @@ class ReplyHold:
         self.loop_state: LoopState = loop_state
         self.backends: Backends = backends
         self.effects: Effects = effects
-        self.is_on: bool = False  # the directive is set
+        self.is_on: bool = False  # `durability quorum` is set
         self.is_serving: bool = False
         self.suspends_expiry: bool = False
         self.refusal: bytes | None = (
@@ -80,12 +80,13 @@ class ReplyHold:
             client.set_flag(GATE_NO_DATA, False)
 
     def needed_offset(self) -> i64:
-        """A slow script has notified subscribers of writes that are not in the stream yet."""
+        """The offset that must be committed first. A slow script may have notified subscribers of writes that are
+        not in the stream yet."""
         offset: i64 = self.backends.replication.offset()
         return offset + 1 if self.effects.waiting else offset
 
     def must_hold(self, client: Client) -> bool:
-        """Whether the output that the client has now must not leave yet."""
+        """Whether the client's current output must be held back."""
         if client.uncommitted_bytes != 0:
             return True
         if not self.is_serving or client.flags & GATE_NO_DATA or client.is_replica or client.debug_mode:
@@ -139,7 +140,7 @@ class ReplyHold:
         return client.transport.gathered_bytes() > 0
 
     def release_all(self) -> None:
-        """The directive was switched off."""
+        """Send all held output: the directive was switched off."""
         self.is_serving = False
         while self.queue:
             self.send_first()

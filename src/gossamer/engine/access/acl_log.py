@@ -1,7 +1,7 @@
 """ACL LOG: requests and logins that were denied, newest first.
 
-Must not know: users, rules. Invariant: no more than `max_len` entries (acllog-max-len); equal denials within a minute
-are one entry that counts them.
+Must not know: users, rules. Invariant: no more than `max_len` entries (acllog-max-len); equal denials within a
+minute share one entry with a count.
 """
 
 from typing import Final, final
@@ -14,20 +14,20 @@ ENTRIES_COMPARED: Final = 10
 
 @final
 class AclLogEntry:
-    """One denial, or several of a kind."""
+    """One denial, or several identical ones."""
 
     def __init__(
         self, reason: i64, context: bytes, denied: bytes, user: bytes, now_ms: i64, client: bytes
     ) -> None:
         self.number: i64 = 0
         self.count: i64 = 1
-        self.reason: i64 = reason  # a DENIED_ number of users.py
+        self.reason: i64 = reason  # a DENIED_* constant from users.py
         self.context: bytes = context  # toplevel, multi, lua
         self.denied: bytes = denied  # the command, key or channel
         self.user: bytes = user
         self.created_ms: i64 = now_ms
         self.updated_ms: i64 = now_ms
-        self.client: bytes = client  # its line of CLIENT LIST
+        self.client: bytes = client  # the client's CLIENT LIST line
 
     def is_like(self, other: "AclLogEntry") -> bool:
         return (
@@ -41,7 +41,7 @@ class AclLogEntry:
 
 @final
 class AclLog:
-    """The log of one server, and the counters of INFO."""
+    """One server's ACL log and its INFO counters."""
 
     def __init__(self) -> None:
         self.max_len: i64 = 128
@@ -50,7 +50,7 @@ class AclLog:
         self.denials: list[int] = [0] * 6  # by reason
 
     def add(self, entry: AclLogEntry) -> None:
-        """Count a denial: with one of the latest entries if it is of the same kind, else as a new one."""
+        """Record a denial: merge it into a recent matching entry, or add a new entry."""
         self.denials[entry.reason] += 1
         for position, known in enumerate(self.entries[:ENTRIES_COMPARED]):
             if known.is_like(entry):
@@ -65,7 +65,7 @@ class AclLog:
         self.trim()
 
     def set_max_len(self, max_len: i64) -> None:
-        """acllog-max-len: as in the real servers, it counts when the next entry is added."""
+        """Set acllog-max-len. As in Redis, the log is trimmed only when the next entry is added."""
         self.max_len = max_len
 
     def trim(self) -> None:

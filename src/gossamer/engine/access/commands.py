@@ -1,6 +1,6 @@
-"""The ACL family: users, categories, the log of denials, and the ACL file.
+"""The ACL command: users, categories, ACL LOG and the ACL file.
 
-Must not know: what rules mean (rules.py, users.py) or what follows for clients (enforcing.py).
+Must not know: what rules mean (rules.py, users.py) or how they affect clients (enforcing.py).
 """
 
 from typing import Final
@@ -104,7 +104,7 @@ def acl_getuser(client: Caller, argv: list[bytes]) -> None:
 
 
 def write_selector(client: Caller, selector: Selector) -> None:
-    """Fields of a map: what a selector allows."""
+    """Write a selector's permissions as map fields."""
     reply = client.reply
     reply.bulk(b"commands")
     reply.bulk(selector.commands_text())
@@ -145,7 +145,7 @@ def acl_deluser(client: Caller, argv: list[bytes]) -> None:
 
 
 def acl_genpass(client: Caller, argv: list[bytes]) -> None:
-    """Random hexadecimal digits: so many bits, rounded up to whole digits."""
+    """Reply with the requested number of random bits, rounded up to whole hex digits."""
     if len(argv) > 3:
         raise CommandError(wrong_shape(argv[1], b"ACL"))
     bits: i64 = PASSWORD_BITS
@@ -225,7 +225,7 @@ def write_log_entry(client: Caller, entry: AclLogEntry) -> None:
 
 
 def acl_file_of(client: Caller) -> bytes:
-    """The path of the ACL file; CommandError where none is configured."""
+    """The ACL file's path; raises CommandError if none is configured."""
     path = client.engine.config.settings.aclfile
     if not path:
         raise CommandError(NO_ACL_FILE_VALKEY if client.limits.compat.valkey_wording else NO_ACL_FILE_REDIS)

@@ -14,7 +14,7 @@ EVERY_DATABASE: Final = (
 
 
 def database_positions(command: Command, argv: list[bytes]) -> list[int]:
-    """The arguments that are database numbers."""
+    """Positions of the arguments that are database numbers."""
     name = command.full_name
     if name == b"select":
         return [1]
@@ -45,7 +45,7 @@ def database_number(word: bytes, count: i64) -> i64:
 def first_denied_database(
     allowed: list[int], count: i64, selected: i64, command: Command, argv: list[bytes]
 ) -> i64:
-    """The position of a database that is not allowed, 0 if the request does not name it, -1 if all are allowed."""
+    """Position of the first denied database argument; 0 if the denied one is implicit; -1 if all are allowed."""
     for position in database_positions(command, argv):
         number: i64 = database_number(argv[position], count) if position < len(argv) else -1
         if number >= 0 and number not in allowed:

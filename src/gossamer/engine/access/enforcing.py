@@ -1,10 +1,10 @@
-"""Access rules and connected clients: which user each client has, and which of its requests are refused.
+"""ACL enforcement: authenticates clients and denies the requests that their user may not run.
 
-Owns: the texts of refusals and the entries of ACL LOG. Must not know: the language of rules (rules.py), how users come
-and go (managing.py), ACL's own replies (commands.py).
+Owns: denial messages and ACL LOG entries. Must not know: rule syntax (rules.py), user management (managing.py), the
+ACL command's replies (commands.py).
 
-Invariant: a client has CLIENT_ACL_RESTRICTED exactly while its user may not do everything, so nobody else pays for
-the rules.
+Invariant: CLIENT_ACL_RESTRICTED is set exactly while the client's user is restricted, so other clients skip the ACL
+checks.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ REDACTED: Final = b"(redacted)"
 
 
 def refusal_text(acl: Acl, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
-    """The error if the client's user may not run a request; the refusal is logged. None if the user may."""
+    """Return and log the error if the client's user may not run the request; None if it is allowed."""
     if not client.queued:
         client.queued_database = client.db.index
     denial = client.user.check(command, argv, client.queued_database)
@@ -62,7 +62,7 @@ def refusal_text(acl: Acl, client: Client, command: Command, argv: list[bytes]) 
 
 
 def refusal_at_exec(acl: Acl, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
-    """As refusal_text(), for a command that was queued when the rules allowed it."""
+    """Like refusal_text(), for a queued command: the rules may have changed since it was queued."""
     denial = client.user.check(command, argv, client.db.index)
     if denial is None:
         return None
@@ -79,7 +79,7 @@ def refusal_at_exec(acl: Acl, client: Client, command: Command, argv: list[bytes
 def refusal_in_script(
     acl: Acl, caller: Client, command: Command, argv: list[bytes], database: i64, logs: bool
 ) -> bytes | None:
-    """As refusal_text(), for a command of a script that `caller` runs."""
+    """Like refusal_text(), for a command called by a script that `caller` runs."""
     if not caller.flags & CLIENT_ACL_RESTRICTED:
         return None
     denial = caller.user.check(command, argv, database)
@@ -98,7 +98,7 @@ def refusal_in_script(
 
 
 def short_text(compat: Compat, user: User, command: Command, denial: Denial) -> bytes:
-    """The reason of a refusal, without the name of the key or channel."""
+    """The denial reason, without the key or channel name."""
     if denial.reason == DENIED_DATABASE:
         return b"No permissions to access database"
     if not compat.since_72:
@@ -113,7 +113,7 @@ def short_text(compat: Compat, user: User, command: Command, denial: Denial) -> 
 
 
 def long_text(compat: Compat, user: User, command: Command, argv: list[bytes], denial: Denial) -> bytes:
-    """The reason of a refusal, as ACL DRYRUN words it."""
+    """The denial reason in ACL DRYRUN's wording."""
     who = b"User " + user.name if compat.since_72 else b"This user"
     if denial.reason == DENIED_DATABASE:
         return who + b" has no permissions to access database " + argv[denial.position]
@@ -139,7 +139,7 @@ def log_denial(acl: Acl, client: Client, reason: i64, context: bytes, denied: by
 
 
 def log_in(acl: Acl, client: Client, argv: list[bytes], name: bytes, password: bytes) -> bool:
-    """Make the client act as a user from now on; a failure is logged. argv: of AUTH or HELLO."""
+    """Authenticate the client as a user, logging a failure. `argv` is the AUTH or HELLO request."""
     user = acl.login(name, password)
     if user is not None:
         client.act_as(user, True)
@@ -150,7 +150,7 @@ def log_in(acl: Acl, client: Client, argv: list[bytes], name: bytes, password: b
 
 
 def log_in_by_certificate(acl: Acl, client: Client, names: list[bytes]) -> None:
-    """tls-auth-clients-user: act as the first enabled user that the client's certificate names."""
+    """tls-auth-clients-user: authenticate as the first enabled user that the client's certificate names."""
     for name in names:
         user = acl.users.get(name)
         if user is not None and user.enabled:
@@ -161,12 +161,12 @@ def log_in_by_certificate(acl: Acl, client: Client, names: list[bytes]) -> None:
 
 
 def act_as_default(acl: Acl, client: Client) -> None:
-    """Give the default user to a client that has not logged in."""
+    """Assign the default user to a client that has not authenticated."""
     client.act_as(acl.default, not acl.default_needs_login())
 
 
 def without_secrets(command: Command, argv: list[bytes], compat: Compat) -> list[bytes]:
-    """A request as the slow log and monitors may show it."""
+    """The request with secrets redacted, for the slow log and MONITOR."""
     name = command.full_name
     if name == b"auth":
         return [argv[0], *[REDACTED] * (len(argv) - 1)]
@@ -178,7 +178,7 @@ def without_secrets(command: Command, argv: list[bytes], compat: Compat) -> list
 
 
 def without_options(argv: list[bytes], start: int) -> list[bytes]:
-    """The same with the values of AUTH and AUTH2 hidden."""
+    """The request with the values of its AUTH and AUTH2 options redacted."""
     shown = list(argv)
     for position in range(start, len(argv)):
         word = argv[position].lower()

@@ -1,7 +1,7 @@
-"""Users are added, changed and removed here, and clients that lose their rights by that are closed.
+"""Adds, changes and removes ACL users, and disconnects clients that lose access as a result.
 
-Owns: the users of the configuration and of the ACL file at the start, ACL LOAD and SAVE. Must not know: the language of
-rules (rules.py), ACL's own replies (commands.py).
+Owns: loading users from the configuration or ACL file at startup, ACL LOAD and SAVE. Must not know: rule syntax
+(rules.py), the ACL command's replies (commands.py).
 """
 
 from typing import Final
@@ -24,14 +24,14 @@ USERS_AND_FILE: Final = (
 
 
 class UsersRefused(ConfigError):
-    """The server cannot start with the users that it was given; the message is for the log, line by line."""
+    """The configured users prevent startup. The message is logged line by line."""
 
 
 # -- users that change ---------------------------------------------------------------------------------------
 
 
 def change_user(engine: Engine, draft: User) -> None:
-    """Give a user new rights, and its clients too; a client that may not keep its subscriptions is closed."""
+    """Update a user's permissions. Its clients are disconnected if their subscriptions are no longer allowed."""
     user = engine.acl.users.get(draft.name)
     if user is None:
         engine.acl.users[draft.name] = draft
@@ -45,7 +45,7 @@ def change_user(engine: Engine, draft: User) -> None:
 
 
 def remove_user(engine: Engine, name: bytes) -> bool:
-    """Forget a user and close its connections; False where there is none."""
+    """Delete a user and close its connections; False if there is no such user."""
     user = engine.acl.users.pop(name, None)
     if user is None:
         return False
@@ -57,9 +57,9 @@ def remove_user(engine: Engine, name: bytes) -> bool:
 
 
 def replace_users(engine: Engine, users: dict[bytes, User]) -> None:
-    """Put the users of an ACL file into force.
+    """Replace all users with those of an ACL file.
 
-    Clients of removed users are closed; before Redis 7.4 all clients but those of the default user.
+    Clients of removed users are disconnected; before Redis 7.4, all clients except the default user's are.
     """
     acl = engine.acl
     acl.default.copy_rights_of(users[DEFAULT_USER])
@@ -77,7 +77,7 @@ def replace_users(engine: Engine, users: dict[bytes, User]) -> None:
 
 
 def may_keep_subscriptions(client: Client) -> bool:
-    """Whether a client's user still allows everything that the client listens to."""
+    """Whether the client's user still allows all of its subscriptions."""
     user = client.user
     if user.unrestricted:
         return True
@@ -91,7 +91,7 @@ def may_keep_subscriptions(client: Client) -> bool:
 
 
 def disconnect_client(engine: Engine, client: Client) -> None:
-    """Close a connection; the one whose command runs gets its reply first."""
+    """Close a connection. The client that is running the current command gets its reply first."""
     if engine.loop_state.running is client:
         client.close_soon()
     else:
@@ -102,7 +102,7 @@ def disconnect_client(engine: Engine, client: Client) -> None:
 
 
 def check_user_lines(engine: Engine, config: Config) -> None:
-    """Refuse `user` lines whose rules can never be right; raises FileError."""
+    """Raise FileError for `user` directives whose rules can never be valid."""
     for number, line, words in config.users:
         reason = b""
         try:
@@ -116,7 +116,7 @@ def check_user_lines(engine: Engine, config: Config) -> None:
 
 
 def start_users(engine: Engine, config: Config) -> None:
-    """Take the users of the configuration or of its ACL file; raises FileError or UsersRefused."""
+    """Load users from the configuration or its ACL file; raises FileError or UsersRefused."""
     engine.acl.catalogue.database_count = len(engine.keyspace.databases)
     check_user_lines(engine, config)
     path = config.settings.aclfile
@@ -134,7 +134,7 @@ def start_users(engine: Engine, config: Config) -> None:
 
 
 def spelled(text: str, compat: Compat) -> str:
-    """A text in the words of the server in `compat`."""
+    """Adapt product names in a message to the emulated server."""
     return (
         text.replace("redis.conf", "valkey.conf").replace("Redis", "Valkey")
         if compat.valkey_wording
@@ -161,7 +161,7 @@ def declare_user(engine: Engine, name: bytes, rules: list[bytes]) -> None:
 
 
 def load_file(engine: Engine, path: bytes) -> bytes:
-    """Take over all users of an ACL file, or none if any is wrong. Returns the errors in one text."""
+    """Load all users of an ACL file, or none if any is invalid. Returns the errors as one message."""
     try:
         content = engine.config.backend.read_file(path)
     except OSError as error:
@@ -179,7 +179,7 @@ def load_file(engine: Engine, path: bytes) -> bytes:
 
 
 def user_hints(engine: Engine, line: bytes) -> list[str]:
-    """What is probably wrong with a line of an ACL file. A word is named by its position: it may be a password."""
+    """Hints for an invalid ACL file line. Tokens are identified by position, because one may be a password."""
     from gossamer.config.hints import spelling_hints
 
     hints = spelling_hints(line)
@@ -194,7 +194,7 @@ def user_hints(engine: Engine, line: bytes) -> list[str]:
 
 
 def save_file(engine: Engine, path: bytes) -> bool:
-    """Write all users into an ACL file, durably; False where that failed, which is logged."""
+    """Write all users to an ACL file durably; on failure, log it and return False."""
     try:
         engine.config.backend.replace_file(path, b"".join([line + b"\n" for line in engine.acl.lines()]))
     except OSError as error:

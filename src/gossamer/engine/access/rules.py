@@ -1,13 +1,13 @@
-"""The language of access rules: what one selector allows, how words change it, and its canonical text.
+"""ACL rules: what a selector allows, how rules modify it, and its canonical text.
 
-Owns: Selector (commands, key patterns, channel patterns), the words that change a selector, and the text by which
-ACL LIST and GETUSER show it. Must not know: users, passwords, clients.
+Owns: Selector (commands, key patterns, channel patterns), rule parsing, and the text shown by ACL LIST and GETUSER.
+Must not know: users, passwords, clients.
 
     ~app:* %R~shared:* resetchannels &news -@all +@read -keys +config|get +select|0
 
-Invariants: `all_keys` means that `patterns` is empty, `all_channels` that `channels` is; no word holds a blank, so a
-text can be read back. Redis 7.0 derives the text of commands from the set of those allowed, 7.2 and Valkey remember
-the words: `words` is kept in every version and shown from 7.2 on.
+Invariants: `all_keys` implies that `patterns` is empty, and `all_channels` that `channels` is; no rule contains
+whitespace, so the text can be parsed again. Redis 7.0 derives the command rules from the allowed set, while 7.2 and
+Valkey remember them as given: `words` is always kept, and shown from 7.2 on.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class RuleError(GossamerError):
 
 @final
 class Catalogue:
-    """The commands that rules can name, under the names that they were declared with (rename-command aside)."""
+    """The commands that rules can refer to, by their original names (ignoring rename-command)."""
 
     def __init__(self, compat: Compat) -> None:
         self.remembers_words: bool = compat.since_72
@@ -63,7 +63,7 @@ class Catalogue:
         self.by_category: dict[bytes, list[Command]] = {}
 
     def add(self, commands: dict[bytes, Command]) -> None:
-        """Learn the commands of a table that are new."""
+        """Add the commands of a table that are not known yet."""
         for command in commands.values():
             self.commands.setdefault(command.name, command)
         self.by_category = {}
@@ -89,7 +89,7 @@ class Catalogue:
         return name in self.commands and self.commands[name].module != b""
 
     def find(self, name: bytes) -> Command | None:
-        """A command by `name` or `container|subcommand`, in any case of letters."""
+        """A command by `name` or `container|subcommand`, case-insensitively."""
         words = name.lower().split(b"|")
         command = self.commands.get(words[0])
         if command is None or len(words) == 1:
@@ -99,7 +99,7 @@ class Catalogue:
 
 @final
 class KeyPattern:
-    """A glob of keys, and whether it lets read, write or both."""
+    """A key pattern and the access that it grants: read, write or both."""
 
     def __init__(self, glob: bytes, permission: i64) -> None:
         self.glob: bytes = glob
@@ -117,11 +117,11 @@ class Selector:
 
     def __init__(self, catalogue: Catalogue, all_channels: bool) -> None:
         self.catalogue: Catalogue = catalogue
-        self.all_commands: bool = False  # nothing was taken away since +@all
-        self.future_commands: bool = False  # +@all came last of +@all and -@all
+        self.all_commands: bool = False  # nothing was revoked since +@all
+        self.future_commands: bool = False  # +@all was given more recently than -@all
         self.allowed: set[Command] = set()
         self.first_arguments: dict[Command, list[bytes]] = {}
-        self.words: list[bytes] = []  # since the last +@all or -@all, for the text
+        self.words: list[bytes] = []  # rules since the last +@all or -@all, for display
         self.all_keys: bool = False
         self.patterns: list[KeyPattern] = []
         self.all_channels: bool = all_channels
@@ -148,7 +148,7 @@ class Selector:
     # -- what is allowed ----------------------------------------------------------------------------------
 
     def allows_command(self, command: Command, argv: list[bytes]) -> bool:
-        """Whether the command may run, be it only for its first argument."""
+        """Whether the command is allowed, either entirely or with this first argument."""
         if self.all_commands or command in self.allowed:
             return True
         arguments = self.first_arguments.get(command)
@@ -156,7 +156,7 @@ class Selector:
         return arguments is not None and len(argv) > position and argv[position].lower() in arguments
 
     def allows_key(self, key: bytes, flags: tuple[str, ...]) -> bool:
-        """Whether a command may do to a key what the flags of its key specification say."""
+        """Whether the access described by a key specification's flags is allowed on the key."""
         if self.all_keys:
             return True
         needed = needed_permission(flags)
@@ -181,7 +181,7 @@ class Selector:
         return self.all_keys
 
     def allows_channel(self, channel: bytes, is_pattern: bool) -> bool:
-        """Whether a channel may be used; a pattern of PSUBSCRIBE must stand in the rules to the letter."""
+        """Whether a channel is allowed. A PSUBSCRIBE pattern must equal one of the rules literally."""
         if self.all_channels:
             return True
         for allowed in self.channels:
@@ -190,7 +190,7 @@ class Selector:
         return False
 
     def reads_every_key(self) -> bool:
-        """Whether a command may look at keys that are not among its arguments (SORT BY, GET)."""
+        """Whether a command may read keys that are not among its arguments (SORT BY, GET)."""
         if self.all_keys:
             return True
         for pattern in self.patterns:
@@ -199,7 +199,7 @@ class Selector:
         return False
 
     def first_denied_key(self, argv: list[bytes], keys: list[KeyReference]) -> i64:
-        """The position of the first key that is out of bounds; -1 where none is."""
+        """Position of the first denied key, or -1."""
         for reference in keys:
             if not self.allows_key(argv[reference.position], reference.flags):
                 return reference.position
@@ -208,7 +208,7 @@ class Selector:
     # -- words that change it -----------------------------------------------------------------------------
 
     def apply(self, rule: bytes) -> None:
-        """Apply one word; raises RuleError."""
+        """Apply one rule; raises RuleError."""
         word = rule.lower()
         if word in (b"allcommands", b"+@all"):
             self.all_commands = True
@@ -295,7 +295,7 @@ class Selector:
         self.remember(name, False)
 
     def set_command(self, command: Command, allow: bool) -> None:
-        """Allow or deny a command, and with a container all that it contains."""
+        """Allow or deny a command, including its subcommands."""
         if allow:
             self.allowed.add(command)
         else:
@@ -306,7 +306,7 @@ class Selector:
             self.set_command(subcommand, allow)
 
     def remember(self, name: bytes, allow: bool) -> None:
-        """The last word on a command or category stands; one on a container replaces those on its subcommands."""
+        """Record a rule, replacing earlier rules for the same command, its subcommands or the same category."""
         prefix = name + b"|"
         self.words = [word for word in self.words if word[1:] != name and not word[1:].startswith(prefix)]
         self.words.append((b"+" if allow else b"-") + name)
@@ -338,11 +338,11 @@ class Selector:
     # -- its text -----------------------------------------------------------------------------------------
 
     def commands_text(self) -> bytes:
-        """`+@all` or `-@all`, and what leads from there to the allowed commands."""
+        """`+@all` or `-@all`, followed by the rules that produce the allowed commands."""
         base = b"+@all" if self.future_commands else b"-@all"
         words = self.words if self.catalogue.remembers_words else compacted(self)
         if any([self.catalogue.is_of_module(word[1:]) for word in words]):
-            words = self.words  # a server without modules can load rules that the user wrote without them
+            words = self.words  # so that a server without modules can load rules that never named one
         return b" ".join([base, *words])
 
     def keys_text(self) -> bytes:
@@ -362,11 +362,12 @@ class Selector:
         return b"db=" + b",".join([b"%d" % number for number in databases]) if databases else b""
 
     def shows_databases(self) -> bool:
-        """Releases without these rules get them only where they restrict, so that their servers read our files."""
+        """Whether to show database rules. For releases without them, only if they restrict access, so that those
+        servers can load our files."""
         return self.catalogue.lists_databases or self.databases is not None
 
     def text(self) -> bytes:
-        """All of it, as rules that make it from an empty selector."""
+        """The rules that rebuild this selector from an empty one."""
         parts: list[bytes] = []
         keys = self.keys_text()
         if keys:
@@ -392,7 +393,7 @@ def everything(catalogue: Catalogue) -> set[Command]:
 
 
 def needed_permission(flags: tuple[str, ...]) -> i64:
-    """What a key pattern must allow for the flags of a key specification."""
+    """The key permission required by a key specification's flags."""
     needed: i64 = 0
     for flag in flags:
         if flag == "access":
@@ -405,7 +406,7 @@ def needed_permission(flags: tuple[str, ...]) -> i64:
 def permission_of(letters: bytes) -> i64:
     """The permission between `%` and `~`: R, W, or both in any order; raises RuleError.
 
-    Without any letter it would be a pattern that allows nothing and has no text (CVE-2024-51741).
+    An empty permission is rejected: it would allow nothing and have no text form (CVE-2024-51741).
     """
     permission: i64 = 0
     for letter in letters.upper():
@@ -431,7 +432,7 @@ def databases_of(text: bytes) -> list[int]:
 
 
 def has_blanks(text: bytes) -> bool:
-    """Whether a name or pattern has a byte that the text form cannot carry."""
+    """Whether a name or pattern contains whitespace or NUL, which the text form cannot represent."""
     for byte in text:
         if byte == 0 or byte == 32 or 9 <= byte <= 13:
             return True
@@ -442,10 +443,10 @@ def has_blanks(text: bytes) -> bool:
 
 
 def compacted(selector: Selector) -> list[bytes]:
-    """Categories and commands that make the allowed set of a selector, the fewest first differences first.
+    """A short list of category and command rules that produces a selector's allowed set.
 
-    In each round the category that agrees most with what is left is taken; single commands mend the rest. The
-    result depends on the set alone, not on how it was made.
+    Each round picks the category that best matches the remaining differences; rules for single commands cover the
+    rest. The result depends only on the set, not on the rules that built it.
     """
     adds = not selector.future_commands
     categories = selector.catalogue.categories()
@@ -485,7 +486,7 @@ def compacted(selector: Selector) -> list[bytes]:
 
 
 def mend(selector: Selector, made: Selector, command: Command, words: list[bytes]) -> None:
-    """Add the word for a command on which two selectors differ, and its first arguments."""
+    """Add the rule for a command on which the two selectors differ, and the rules for its first arguments."""
     allow = command in selector.allowed
     if allow != (command in made.allowed):
         words.append((b"+" if allow else b"-") + command.full_name)

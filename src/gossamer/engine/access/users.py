@@ -1,11 +1,10 @@
-"""Access control: the users of one server, what each may do, and the lines that declare them.
+"""ACL users: their permissions and the lines that declare them.
 
-Owns: users with their passwords and selectors, the decision about a request, ACL files as text. Must not know:
-clients, sockets, files. The language of a single selector stands in rules.py, the log of denials in acl_log.py,
-what follows for connected clients in enforcing.py.
+Owns: users with their passwords and selectors, permission checks, the ACL file format. Must not know: clients,
+sockets, files. See rules.py for selectors, acl_log.py for ACL LOG, and enforcing.py for connected clients.
 
-Invariants: the user `default` always exists, as one and the same object; a change that fails in any rule changes
-nothing; passwords exist only as SHA-256 and are compared in a time that tells nothing of them.
+Invariants: the user `default` always exists and is always the same object; a change with any invalid rule changes
+nothing; passwords are stored only as SHA-256 hashes and compared in constant time.
 """
 
 from __future__ import annotations
@@ -44,7 +43,7 @@ NOTHING_CHANGED: Final = (
     b"WARNING: ACL errors detected, no change to the previously active ACL rules was performed"
 )
 
-# Commands that name channels: the position of the first, whether all that follow are channels, whether patterns.
+# Commands with channel arguments: (first channel's position, all later arguments are channels, they are patterns).
 CHANNEL_COMMANDS: Final = {
     b"publish": (1, False, False),
     b"spublish": (1, False, False),
@@ -56,7 +55,7 @@ CHANNEL_COMMANDS: Final = {
 
 @final
 class Denial:
-    """Why a request is refused: a DENIED_ number, and the argument at fault (0 for the command itself)."""
+    """Why a request is denied: a DENIED_* constant and the offending argument (0 for the command itself)."""
 
     def __init__(self, reason: i64, position: i64) -> None:
         self.reason: i64 = reason
@@ -74,7 +73,7 @@ class OpenParenthesis(GossamerError):
 
 @final
 class WordRefused(GossamerError):
-    """One rule of several cannot be applied."""
+    """One rule in a list is invalid."""
 
     def __init__(self, word: bytes, reason: bytes) -> None:
         super().__init__(reason.decode("latin-1"))
@@ -84,7 +83,7 @@ class WordRefused(GossamerError):
 
 @final
 class User:
-    """One user; clients hold the object itself, so a change is seen by all of them at once."""
+    """An ACL user. Clients reference this object, so changes apply to all of them immediately."""
 
     def __init__(self, name: bytes, catalogue: Catalogue, all_channels: bool) -> None:
         self.name: bytes = name
@@ -93,13 +92,13 @@ class User:
         self.enabled: bool = False
         self.needs_no_password: bool = False
         self.sanitize: i64 = SANITIZE if catalogue.remembers_words else SANITIZE_UNSET
-        self.passwords: list[bytes] = []  # SHA-256 in hexadecimal digits
+        self.passwords: list[bytes] = []  # hex-encoded SHA-256
         self.root: Selector = Selector(catalogue, all_channels)
         self.selectors: list[Selector] = []
-        self.unrestricted: bool = False  # may do everything: requests need no look at the rules
+        self.unrestricted: bool = False  # has every permission, so checks are skipped
 
     def copy_rights_of(self, other: User) -> None:
-        """Become what another user is, save for the name."""
+        """Copy everything but the name from another user."""
         self.enabled = other.enabled
         self.needs_no_password = other.needs_no_password
         self.sanitize = other.sanitize
@@ -109,7 +108,7 @@ class User:
         self.update_unrestricted()
 
     def update_unrestricted(self) -> None:
-        """Update `unrestricted` after a change of the rules."""
+        """Recompute `unrestricted` after the rules have changed."""
         self.unrestricted = self.root.is_unrestricted()
         for selector in self.selectors:
             self.unrestricted = self.unrestricted or selector.is_unrestricted()
@@ -156,7 +155,7 @@ class User:
         self.update_unrestricted()
 
     def reset(self) -> None:
-        """Take all rights away."""
+        """Revoke all permissions."""
         self.enabled = False
         self.needs_no_password = False
         self.passwords = []
@@ -178,7 +177,7 @@ class User:
     # -- decisions ----------------------------------------------------------------------------------------
 
     def accepts(self, password: bytes) -> bool:
-        """Whether a password opens this user."""
+        """Whether the password authenticates this user."""
         import hmac
 
         digest = hashed(password)
@@ -189,9 +188,10 @@ class User:
         return self.enabled and (found or self.needs_no_password)
 
     def check(self, command: Command, argv: list[bytes], database: i64) -> Denial | None:
-        """Why the user may not run a request; None where it may.
+        """Why the user may not run a request; None if it is allowed.
 
-        A request needs one selector that allows all of it. Of several refusals, that of the latest check is returned.
+        A request needs one selector that allows all of it. If every selector denies it, the denial from the latest
+        stage of checking is returned.
         """
         if self.unrestricted:
             return None
@@ -208,7 +208,7 @@ class User:
         return worst
 
     def reads_every_key(self, command: Command, argv: list[bytes], database: i64) -> bool:
-        """Whether a selector that allows the request lets read keys that are not among its arguments."""
+        """Whether a selector that allows the request also allows reading keys that are not among its arguments."""
         if self.unrestricted:
             return True
         keys: list[KeyReference] | None = find_keys(command, argv) if has_keys(command) else None
@@ -218,7 +218,7 @@ class User:
         return False
 
     def allows_subscription(self, channel: bytes, is_pattern: bool) -> bool:
-        """Whether a client of this user may go on to listen to a channel or pattern."""
+        """Whether this user's clients may stay subscribed to a channel or pattern."""
         for selector in self.all_selectors():
             if selector.allows_channel(channel, is_pattern):
                 return True
@@ -237,7 +237,7 @@ class User:
         return words
 
     def text(self) -> bytes:
-        """The rules that make this user anew, without its name."""
+        """The rules that recreate this user, without its name."""
         words = self.flags()
         words += [b"#" + digest for digest in self.passwords]
         words.append(self.root.text())
@@ -248,7 +248,7 @@ class User:
 def refusal(
     selector: Selector, command: Command, argv: list[bytes], keys: list[KeyReference] | None, database: i64
 ) -> Denial | None:
-    """Why one selector does not allow a request; None where it does."""
+    """Why a selector denies a request; None if it allows it."""
     allowed = selector.databases
     if allowed is not None:
         position = first_denied_database(allowed, selector.catalogue.database_count, database, command, argv)
@@ -268,7 +268,7 @@ def refusal(
 
 
 def first_denied_channel(selector: Selector, command: Command, argv: list[bytes]) -> i64:
-    """The position of the first channel that is out of bounds; -1 where none is."""
+    """Position of the first denied channel, or -1."""
     places = CHANNEL_COMMANDS.get(command.full_name)
     if places is None:
         return -1
@@ -284,7 +284,7 @@ def hashed(password: bytes) -> bytes:
 
 
 def hash_of(rule: bytes) -> bytes:
-    """The hash in a rule about a password: `>` and `<` spell the password, `#` and `!` its hash."""
+    """The hash for a password rule: `>` and `<` give the password in clear text, `#` and `!` give its hash."""
     if rule[:1] in (b">", b"<"):
         return hashed(rule[1:])
     digest = rule[1:]
@@ -297,9 +297,9 @@ def hash_of(rule: bytes) -> bytes:
 
 
 def merged_selectors(words: list[bytes], merges_open_ones: bool) -> list[bytes]:
-    """The rules of a list of words, in which a selector in parentheses may span several.
+    """Group tokens into rules; a selector in parentheses may span several tokens.
 
-    Raises OpenParenthesis. In 7.0 a word that opens a selector begins it anew.
+    Raises OpenParenthesis. In Redis 7.0, a second opening parenthesis restarts the selector.
     """
     rules: list[bytes] = []
     opened = b""
@@ -335,14 +335,14 @@ class Acl:
         self.log: AclLog = AclLog()
 
     def open_user(self) -> User:
-        """The default user as it is at first: no password, everything allowed."""
+        """The initial default user: no password, everything allowed."""
         user = User(DEFAULT_USER, self.catalogue, self.all_channels_at_first)
         for rule in (b"+@all", b"~*", b"&*", b"on", b"nopass"):
             user.apply(rule)
         return user
 
     def add_commands(self, commands: dict[bytes, Command]) -> None:
-        """Let rules name the commands of a table; what was +@all allows them."""
+        """Make a table's commands available to rules. Selectors with +@all allow them."""
         self.catalogue.add(commands)
         for user in self.users.values():
             for selector in user.all_selectors():
@@ -350,16 +350,16 @@ class Acl:
                     selector.apply(b"+@all")
 
     def default_needs_login(self) -> bool:
-        """Whether a client that has not said who it is must do so first."""
+        """Whether clients must authenticate before running commands."""
         return not self.default.needs_no_password or not self.default.enabled
 
     def set_default_password(self, password: bytes) -> None:
-        """requirepass: the one password of the default user, or none at all."""
+        """Apply requirepass: set the default user's only password, or none if empty."""
         self.default.apply(b"resetpass")
         self.default.apply(b">" + password if password else b"nopass")
 
     def login(self, name: bytes, password: bytes) -> User | None:
-        """The user that a name and a password open."""
+        """The user with this name and password, or None."""
         user = self.users.get(name)
         return user if user is not None and user.accepts(password) else None
 
@@ -367,7 +367,7 @@ class Acl:
         return User(name, self.catalogue, self.all_channels_at_first)
 
     def changed(self, name: bytes, rules: list[bytes]) -> User:
-        """What a user, old or new, would be after the rules; raises OpenParenthesis or WordRefused."""
+        """A copy of the user (or a new one) with the rules applied; raises OpenParenthesis or WordRefused."""
         draft = self.new_user(name)
         known = self.users.get(name)
         if known is not None:
@@ -389,7 +389,7 @@ class Acl:
     # -- ACL files ----------------------------------------------------------------------------------------
 
     def parsed(self, path: bytes, content: bytes) -> tuple[dict[bytes, User], bytes]:
-        """The users that an ACL file declares, and all of its errors in one text (empty: none)."""
+        """Parse an ACL file. Returns its users and all errors as one message (empty if none)."""
         users: dict[bytes, User] = {}
         errors: list[bytes] = []
         for number, raw in enumerate(plain_text(content).rstrip(b"\0").split(b"\n"), 1):
@@ -399,7 +399,7 @@ class Acl:
             place = path + b":%d" % number
             words = line.split(b" ")
             if b"\t" in words[0]:
-                words = line.split()  # elsewhere a tab may be part of a password
+                words = line.split()  # in other lines a tab may be part of a password
             if words[0].lower() != b"user" or len(words) < 2:
                 errors.append(place + b" should start with user keyword followed by the username. ")
             elif has_blanks(words[1]):
@@ -415,7 +415,7 @@ class Acl:
         return users, b"".join(errors)
 
     def declared(self, name: bytes, words: list[bytes], place: bytes, errors: list[bytes]) -> User:
-        """The user of one line; what is wrong with it is added to errors."""
+        """Parse one line into a user, appending any problems to `errors`."""
         user = self.new_user(name)
         try:
             rules = merged_selectors(words, self.catalogue.merges_open_selectors)
@@ -432,7 +432,7 @@ class Acl:
                         place + b": Error in applying operation '" + rule + b"': " + error.reason + b". "
                     )
                 elif not told:
-                    # The rest may be wrong because of the first, and may show a password.
+                    # Report only the first error: later ones may follow from it, and could reveal a password.
                     errors.append(place + b": " + error.reason + b". ")
                     told = True
         return user
@@ -444,7 +444,7 @@ def is_missing(error: RuleError) -> bool:
 
 
 def check_declaration(catalogue: Catalogue, rules: list[bytes]) -> bytes:
-    """What is wrong with the words of a `user` line, commands that do not exist aside; empty where nothing is."""
+    """The error in a `user` directive's rules, ignoring unknown commands; empty if they are valid."""
     user = User(b"", catalogue, False)
     for rule in merged_selectors(rules, catalogue.merges_open_selectors):
         try:

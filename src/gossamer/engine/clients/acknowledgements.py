@@ -1,13 +1,13 @@
-"""Clients that wait until their writes are durable (WAITAOF) or have reached replicas (WAIT), and their replies.
+"""Clients blocked until their writes are on disk (WAITAOF) or have reached replicas (WAIT).
 
-Owns the clients that wait and the counting of acknowledgements. Must not know: what a file is; DurabilityBackend tells
-how far the append only file is, as a number that only grows.
+Owns the blocked clients and the counting of acknowledgements. Must not know about files: DurabilityBackend reports
+the AOF's progress as a monotonic offset.
 
-A command may also wait here for replicas before it runs (CLUSTER SETSLOT). `hold` remembers it; once enough replicas
-have it, its client is `confirmed` and it runs.
+A command can also be held until replicas have it (CLUSTER SETSLOT): `hold` stores it, and once enough replicas have
+acknowledged it, it runs with its client as `confirmed`.
 
-Invariants: `Client.last_write` is the position behind the client's last write in what was fed to the append only
-file. A client in `waiting` waits in WAIT or WAITAOF or is held, or its wait has ended since pop_served() last ran.
+Invariants: `Client.last_write` is the AOF offset after the client's last write. A client in `waiting` is blocked in
+WAIT or WAITAOF, is held, or was unblocked after the last pop_served().
 """
 
 from __future__ import annotations
@@ -29,17 +29,17 @@ NO_APPEND_ONLY_FILE: Final = b"ERR WAITAOF cannot be used when numlocal is set b
 
 @final
 class Acknowledgements:
-    """The waits of one engine."""
+    """One engine's clients blocked on acknowledgements."""
 
     def __init__(self, backends: Backends, effects: Effects) -> None:
         self.backends: Backends = backends
         self.effects: Effects = effects
         self.waiting: list[Client] = []
-        self.held: dict[Client, tuple[i64, list[bytes]]] = {}  # how many replicas must have which command
-        self.confirmed: Client | None = None  # its command runs now, as enough replicas have it
+        self.held: dict[Client, tuple[i64, list[bytes]]] = {}  # required replicas and the request
+        self.confirmed: Client | None = None  # the client whose held command is running
 
     def writer(self, client: Client) -> Client:
-        """The client whose writes a command asks about. A script asks about those of its caller."""
+        """The client whose writes count: for a script, its caller."""
         caller = client.caller
         return client if caller is None else caller
 
@@ -48,7 +48,7 @@ class Acknowledgements:
         return 1 if self.backends.durability.durable_bytes() >= self.writer(client).last_write else 0
 
     def record_write(self, client: Client) -> None:
-        """AOF and replicas were sent what the client wrote: remember up to where."""
+        """Record the AOF and replication offsets after the client's write has been propagated."""
         client.last_write = self.backends.durability.fed_bytes()
         client.last_offset = self.backends.replication.offset()
 
@@ -57,23 +57,23 @@ class Acknowledgements:
         return self.backends.replication.count_at(self.writer(client).last_offset)
 
     def durable_replicas(self, client: Client) -> i64:
-        """How many replicas have them on their disks."""
+        """How many replicas have fsynced the client's writes."""
         return self.backends.replication.count_durable_at(self.writer(client).last_offset)
 
     def begin_waiting(self, client: Client) -> None:
-        """The client's command is about to wait."""
+        """Register a client that is about to block, and request acknowledgements from the replicas."""
         self.waiting.append(client)
         self.backends.replication.ask_for_acknowledgements()
 
     def hold(self, client: Client, argv: list[bytes], replicas: i64, timeout_ms: i64) -> None:
-        """Send the running command to replicas, and run it here once so many of them have it."""
+        """Propagate the running command, and execute it locally once `replicas` replicas have it."""
         self.effects.add_message(client.db.index, argv)
         self.held[client] = (replicas, argv)
         client.block([], timeout_ms)
         self.begin_waiting(client)
 
     def run_held(self, client: Client, command: Command, wanted: i64, argv: list[bytes]) -> None:
-        """The wait of a held command is over: run it if enough replicas have it."""
+        """A held command was unblocked: run it if enough replicas have it."""
         if self.replicas(client) < wanted:
             client.reply.error(NO_REPLICAS)
             return
@@ -88,7 +88,8 @@ class Acknowledgements:
             self.confirmed = None
 
     def answer(self, client: Client, command: Command) -> bool:
-        """Reply with the number of servers that have the writes; False for a command that does not count them."""
+        """Reply with the number of servers that have the writes; False if the command is not one that waits for
+        them."""
         held = self.held.pop(client, None)
         if held is not None:
             self.run_held(client, command, held[0], held[1])
@@ -103,7 +104,7 @@ class Acknowledgements:
         return True
 
     def pop_served(self) -> list[tuple[Client, bytes | None, bool]]:
-        """The clients whose wait is over, each with its error, if any, and whether its held command is to run now."""
+        """The clients to unblock, each with its error (if any) and whether its held command should run now."""
         served: list[tuple[Client, bytes | None, bool]] = []
         still: list[Client] = []
         for client in self.waiting:

@@ -1,9 +1,9 @@
-"""Commands that wait: for keys, for replicas, for the disk. How they are run again, and how their wait ends.
+"""Blocked clients (waiting for keys, replicas or the disk): serving and unblocking them.
 
-Owns the order in which waiting clients are served. `engine/clients/blocking.py` knows which client waits for which
-key. A command has no second form for waiting: it is run again when one of its keys has changed.
+Owns the order in which blocked clients are served. A blocking command has one implementation, which is run again
+when one of its keys changes.
 
-Invariant: a client whose wait has ended stands in the iteration's `resumed`, and its reply in its writer.
+Invariant: an unblocked client is in `LoopState.resumed`, and its reply is in its writer.
 """
 
 import heapq
@@ -23,14 +23,12 @@ from gossamer.engine.server_flags import SERVER_LOADING
 from gossamer.keyspace.keyspace import Keyspace
 from gossamer.resp.errors import FORCED_UNBLOCK
 
-# ------------------------------------------------------------------------------------------------------------
-# Clients that wait for keys: their order for each key, and when they give up.
+# Clients blocked on keys: their order per key, and their timeouts.
 #
-# A blocked command is run again when one of its keys has changed. If it still cannot be served, it keeps its place. So
-# clients are served in the order of the lists here, and no command has a second form for waiting.
+# A command that is run again and still cannot be served keeps its place, so clients are served in queue order.
 #
-# Invariants: a client stands in `waiting[db][key]` for each key in its blocked_on, once; `ready` holds keys that
-# changed since the last serving, each once.
+# Invariants: a client appears once in `waiting[db][key]` for each key in its `blocked_on`; `ready` holds, without
+# duplicates, the keys changed since clients were last served.
 
 SPARE_DEADLINES: Final = 64
 _TYPE_OF_CATEGORY: Final = {
@@ -42,24 +40,24 @@ _TYPE_OF_CATEGORY: Final = {
 
 
 def awaited_type(command: Command) -> bytes:
-    """The type of value that a blocking command waits for; a key that holds another one does not wake it."""
+    """The value type that a blocking command waits for; a key of another type does not wake it."""
     return _TYPE_OF_CATEGORY[command.categories[0]]
 
 
 @final
 class KeyQueue:
-    """The clients that wait for one key, in order of arrival."""
+    """The clients blocked on one key, in order of arrival."""
 
     def __init__(self) -> None:
         self.clients: dict[Client, None] = {}
-        # How many of them want each type of value.
+        # The number of clients waiting for each value type.
         self.for_list: i64 = 0
         self.for_zset: i64 = 0
         self.for_stream: i64 = 0
-        self.group_readers: i64 = 0  # XREADGROUP, TS.READ: woken by any value, and when the key is gone
+        self.group_readers: i64 = 0  # XREADGROUP, TS.READ: woken by any value, and by deletion
 
     def count(self, command: Command, by: i64) -> None:
-        """A client with this command has come (change 1) or left (-1)."""
+        """Count a client with this command as added (`by` = 1) or removed (-1)."""
         wanted = awaited_type(command)
         if wanted == b"list":
             self.for_list += by
@@ -71,7 +69,7 @@ class KeyQueue:
                 self.group_readers += by
 
     def wants(self, found: bytes) -> bool:
-        """Whether a value of this type wakes a client of this line; empty: the key is gone."""
+        """Whether a value of this type wakes any client in the queue; an empty type means that the key was deleted."""
         if found == b"list":
             return self.for_list + self.group_readers > 0
         if found == b"zset":
@@ -79,28 +77,28 @@ class KeyQueue:
         return (self.for_stream if found == b"stream" else self.group_readers) > 0
 
     def clients_from(self, start: i64, count: i64) -> list[Client]:
-        """`count` clients from the place `start` in the line on."""
+        """`count` clients of the queue, from position `start`."""
         return list(islice(self.clients, int(start), int(start + count)))
 
 
 @final
 class BlockedKeys:
-    """The waiting rooms of all databases."""
+    """The clients blocked on keys, across all databases."""
 
     def __init__(self, databases: int) -> None:
         self.waiting: list[dict[bytes, KeyQueue]] = [{} for _ in range(databases)]
         self.waiting_keys: i64 = 0
         self.clients: dict[i64, Client] = {}
-        self.polling: dict[i64, Client] = {}  # those with `block_polls`
+        self.polling: dict[i64, Client] = {}  # clients with `block_polls`
         self.ready: list[tuple[int, bytes]] = []
         self.ready_set: set[tuple[int, bytes]] = set()
-        # (ms of the engine's clock, client id), a heap. Entries of waits that have ended are passed over.
+        # Heap of (deadline in monotonic ms, client id). Entries of clients that are no longer blocked are skipped.
         self.deadlines: list[tuple[int, int]] = []
 
     def block(
         self, client: Client, command: Command, argv: list[bytes], keys: list[bytes], until_ms: i64
     ) -> None:
-        """Put a client to wait on keys of its selected database until a time of the engine's clock (0: for ever)."""
+        """Block a client on keys of its selected database until `until_ms` on the monotonic clock (0: forever)."""
         room = self.waiting[client.db.index]
         unique = keys if len(keys) == 1 else list(dict.fromkeys(keys))
         for key in unique:
@@ -125,7 +123,7 @@ class BlockedKeys:
                 self.drop_old_deadlines()
 
     def release(self, client: Client) -> None:
-        """Take a client out of every waiting room; its blocked_argv is the caller's to use before."""
+        """Remove a client from all queues. The caller must read its `blocked_argv` first."""
         room = self.waiting[client.blocked_db]
         command = client.blocked_command
         assert command is not None
@@ -147,11 +145,11 @@ class BlockedKeys:
         self.clients.pop(client.client_id, None)
 
     def keys_blocked_on_deletion(self) -> int:
-        """The number of keys whose waiting clients are woken as well when the key is gone."""
+        """The number of keys with blocked clients that are also woken by deletion."""
         return sum([1 for room in self.waiting for line in room.values() if line.group_readers > 0])
 
     def record_modified(self, key: bytes, db_index: i64) -> None:
-        """A key changed. If a client waits for it, serve_ready() will run its command again."""
+        """Mark a changed key as ready if a client is blocked on it; serve_ready() then reruns its command."""
         if self.waiting_keys == 0 or key not in self.waiting[db_index]:
             return
         mark = (int(db_index), key)
@@ -160,7 +158,7 @@ class BlockedKeys:
             self.ready.append(mark)
 
     def record_overwritten(self, key: bytes, db_index: i64) -> None:
-        """A key got another value: clients that wait for a group of the old stream must hear that it is gone."""
+        """A key was overwritten: wake the clients blocked on a consumer group of the old stream."""
         line = self.waiting[db_index].get(key)
         if line is not None and line.group_readers > 0:
             self.record_modified(key, db_index)
@@ -171,7 +169,7 @@ class BlockedKeys:
             self.record_modified(key, db_index)
 
     def drop_old_deadlines(self) -> None:
-        """Drop the deadlines of waits that have ended but stand below an earlier deadline in the heap."""
+        """Remove the stale heap entries that an earlier deadline keeps from being popped."""
         current: list[tuple[int, int]] = []
         for client_id, client in self.clients.items():
             if client.blocked_until_ms > 0:
@@ -180,7 +178,7 @@ class BlockedKeys:
         self.deadlines = current
 
     def next_deadline_ms(self) -> i64:
-        """The earliest time in ms at which a blocked client gives up, 0 where none does."""
+        """The earliest timeout of a blocked client in ms, or 0 if there is none."""
         deadlines = self.deadlines
         while deadlines:
             until, client_id = deadlines[0]
@@ -191,7 +189,7 @@ class BlockedKeys:
         return 0
 
     def pop_timed_out(self, now_ms: i64) -> Client | None:
-        """Take out a client whose time is over, or None."""
+        """Pop a client that has timed out, or return None."""
         until = self.next_deadline_ms()
         if until == 0 or until > now_ms:
             return None
@@ -204,7 +202,7 @@ class BlockedKeys:
 
 @final
 class Blocking:
-    """The waits of one server's clients."""
+    """Blocks, serves and unblocks one server's clients."""
 
     def __init__(self, keyspace: Keyspace, blocked_keys: BlockedKeys, calls: Calls, acl: Acl) -> None:
         self.keyspace: Keyspace = keyspace
@@ -213,12 +211,12 @@ class Blocking:
         self.acl: Acl = acl
         self.loop_state: LoopState = calls.loop_state
         self.acknowledgements: Acknowledgements = calls.acknowledgements
-        self.slots_moved: bool = False  # since redirect() last looked
+        self.slots_moved: bool = False  # since the last redirect()
 
     # -- the beginning of a wait --------------------------------------------------------------------------
 
     def begin(self, client: Client, command: Command, argv: list[bytes]) -> None:
-        """The command that ran has asked to wait."""
+        """Block the client: its command has called `block()`."""
         keys = client.block_keys
         client.block_keys = None
         assert keys is not None
@@ -228,17 +226,17 @@ class Blocking:
         if client.block_timeout_ms > 0:
             until_ms = self.loop_state.clock.wake_us() // 1000 + client.block_timeout_ms
         client.blocked_request = argv
-        client.commands_processed -= 1  # it counts when it ends
+        client.commands_processed -= 1  # counted when it is unblocked
         self.blocked_keys.block(client, command, again or argv, keys, until_ms)
 
     # -- service ------------------------------------------------------------------------------------------
 
     def may_serve(self) -> bool:
-        """A data set that is half loaded serves nobody: keys that changed stay noted until it is whole."""
+        """False while loading. Ready keys stay marked until the data set is complete."""
         return self.calls.server_flags.bits & SERVER_LOADING == 0
 
     def serve_ready(self) -> None:
-        """Run again, in order of arrival, the commands that wait for keys which changed."""
+        """Rerun the commands blocked on ready keys, in order of arrival."""
         blocked_keys = self.blocked_keys
         while blocked_keys.ready and self.may_serve():
             ready = blocked_keys.ready
@@ -250,14 +248,14 @@ class Blocking:
                     self.serve_queue(line, db_index, key)
 
     def poll(self, writes_too: bool) -> None:
-        """Run again the commands that the passing of time may serve, such as the write XREADGROUP with CLAIM."""
+        """Rerun the blocked commands that can become ready with time alone, such as XREADGROUP with CLAIM (a write)."""
         for client in list(self.blocked_keys.polling.values()):
             command = client.blocked_command
             if command is not None and (writes_too or not command.flags & WRITE):
                 self.run_again(client)
 
     def serve_queue(self, line: KeyQueue, db_index: i64, key: bytes) -> None:
-        """Let those who wait for a key try in turn; nobody else is asked once nothing is left for them."""
+        """Serve the clients blocked on a key in order, until the key has nothing left for them."""
         found = self.type_of(db_index, key)
         stayed: i64 = 0
         count: i64 = 1
@@ -271,7 +269,7 @@ class Blocking:
                 if command is None:
                     continue
                 if client.is_dropped:
-                    pass  # it would never get what it took
+                    pass  # it would never receive what it popped
                 elif found == awaited_type(command):
                     client.ready_key = key if not client.limits.compat.since_72 else None
                     self.run_again(client)
@@ -287,7 +285,7 @@ class Blocking:
                     return
 
     def type_of(self, db_index: i64, key: bytes) -> bytes:
-        """The name of a key's type; empty where there is no such key."""
+        """The key's type name; empty if the key does not exist."""
         db = self.keyspace.databases[db_index]
         state = db.state
         if not state.limits.compat.since_72:
@@ -297,14 +295,14 @@ class Blocking:
         return db.found_type_name(key)
 
     def end_group_read(self, client: Client) -> None:
-        """The stream for whose group a client waited is gone: an error ends the wait, the command's own since 7.2."""
+        """Unblock an XREADGROUP client whose stream is gone with an error; since 7.2, the command's own error."""
         if not client.limits.compat.since_72:
             self.end(client, b"UNBLOCKED the stream key no longer exists")
         else:
             self.run_again(client)
 
     def run_again(self, client: Client) -> None:
-        """Run a blocked client's command once more; it stays where it is if it still cannot be served."""
+        """Rerun a blocked client's command. The client keeps its place if it still cannot be served."""
         command = client.blocked_command
         argv = client.blocked_argv
         assert command is not None and argv is not None
@@ -335,7 +333,7 @@ class Blocking:
         self.unblock(client)
 
     def run_function(self, client: Client, command: Command, argv: list[bytes], mark: i64) -> None:
-        """The command's function, if its client may still run it; `mark`: where its reply begins."""
+        """Call the command's function if the client may still run it. Its reply starts at `mark`."""
         function = command.function
         assert function is not None
         outer = self.loop_state.running
@@ -349,7 +347,7 @@ class Blocking:
                 self.calls.statistics.record_error(client.reply.out, mark)
                 command.rejected_calls += 1
                 if command.calls > 0:
-                    command.calls -= 1  # it was counted when it began to wait
+                    command.calls -= 1  # already counted when it blocked
         except CommandError as error:
             client.reply.out.truncate(mark)
             client.reply.error(error.message)
@@ -361,7 +359,7 @@ class Blocking:
         self.loop_state.running = outer
 
     def refusal(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
-        """Why a request that waited may not run here any more."""
+        """The error if a blocked request may no longer run on this server, else None."""
         if client.flags & CLIENT_ACL_RESTRICTED:
             denied = refusal_text(self.acl, client, command, argv)
             if denied is not None:
@@ -370,7 +368,8 @@ class Blocking:
         return None if cluster is None else cluster.refusal_of_woken(client, command, argv)
 
     def serve_acknowledged(self) -> bool:
-        """End the waits for replicas and the disk that have what they wait for; whether a held command has run."""
+        """Unblock the clients whose replica or AOF acknowledgements have arrived; returns whether a held command
+        ran."""
         ran = False
         for client, error, was_held in self.acknowledgements.pop_served():
             self.end(client, error)
@@ -380,7 +379,7 @@ class Blocking:
     # -- the end of a wait without service ----------------------------------------------------------------
 
     def end(self, client: Client, error: bytes | None) -> None:
-        """End a wait without service: by its timeout (error None) or by CLIENT UNBLOCK ... ERROR."""
+        """Unblock a client without serving it: on timeout (`error` is None) or by CLIENT UNBLOCK ... ERROR."""
         command = client.blocked_command
         if command is None:
             return
@@ -405,13 +404,13 @@ class Blocking:
         self.unblock(client)
 
     def unblock(self, client: Client) -> None:
-        """The client has its reply and may go on."""
+        """Resume a client whose reply has been written."""
         client.commands_processed += 1
         client.mark_pending()
         self.loop_state.resumed.append(client)
 
     def time_out(self) -> None:
-        """Give up the waits whose time is over."""
+        """Unblock the clients that have timed out."""
         while True:
             client = self.blocked_keys.pop_timed_out(self.loop_state.now_us // 1000)
             if client is None:
@@ -419,7 +418,7 @@ class Blocking:
             self.end(client, None)
 
     def redirect(self) -> None:
-        """Slots moved, or the cluster went down: whoever waits in vain now hears where to go."""
+        """After slots moved or the cluster went down, unblock the affected clients with a redirection or error."""
         self.slots_moved = False
         cluster = self.calls.backends.cluster
         if cluster is None:
@@ -430,9 +429,9 @@ class Blocking:
                 self.end(client, refusal)
 
     def unblock_all_on_role_change(self, primary: tuple[bytes, int] | None) -> None:
-        """Another server decides what is written from now on: who waited here has to ask there.
+        """This server became a replica: unblock its clients, which must retry on the new primary.
 
-        Given its address, readers that said READONLY stay, and clients that follow redirections get one.
+        If `primary` is given, READONLY readers stay blocked, and clients that support redirection get one.
         """
         for client in list(self.blocked_keys.clients.values()):
             command = client.blocked_command

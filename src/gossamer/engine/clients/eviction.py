@@ -1,11 +1,11 @@
-"""The memory of clients' buffers: its part of `used_memory`, and `maxmemory-clients`.
+"""Memory used by client buffers: its share of `used_memory`, and `maxmemory-clients`.
 
-Owns both sums. Must not know: sockets; ClientTransport says how much a connection holds. While either limit is set,
-code that fills or empties a buffer calls note(); without one, whoever reads the figure calls recount().
+Owns both totals. Must not know: sockets; ClientTransport reports a connection's buffer sizes. While either limit is
+set, code that fills or empties a buffer calls update(); otherwise readers of the totals call recount().
 
-Invariants: `held_bytes` is the sum of `Client.held_bytes`, which is 0 for a client that is closed or dropped, so no key
-is evicted for it. `total_bytes` is the sum of `Client.accounted_bytes`, which is 0 for those as well, without
-`maxmemory-clients`, and for a client that said CLIENT NO-EVICT ON.
+Invariants: `held_bytes` is the sum of `Client.held_bytes`, which is 0 for a client that is closed or dropped, so no
+key is evicted for it. `total_bytes` is the sum of `Client.accounted_bytes`, which is 0 for those as well, without
+`maxmemory-clients`, and for a client with CLIENT NO-EVICT ON.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from gossamer.engine.interfaces import Backends
 from gossamer.engine.observation.statistics import Statistics
 
 CLIENT_BYTES: Final = 2200  # a Client, its parser, writer, connection and socket objects, as measured
-ENTRY_BYTES: Final = 100  # a watched key, a subscription, a prefix: its object and its place in two tables
-SMALL_CLIENT_BYTES: Final = 1 << 17  # up to two reads of input, counted again only when they have run
+ENTRY_BYTES: Final = 100  # per watched key, subscription or prefix: the object and two table entries
+SMALL_CLIENT_BYTES: Final = 1 << 17  # two reads of input; recounted only after its requests have run
 
 
 def client_bytes(client: Client) -> i64:
     """Memory of one client with its buffers, its transaction and its subscriptions.
 
-    A large argument counts as a whole once its length is known, as in the real servers.
+    As in Redis, a large argument counts in full as soon as its length is known.
     """
     backend = client.transport
     size: i64 = CLIENT_BYTES + backend.input_bytes() + backend.unsent_bytes() + i64(len(client.reply.out))
@@ -40,7 +40,7 @@ def client_bytes(client: Client) -> i64:
 
 
 def request_bytes(argv: list[bytes]) -> i64:
-    """The arguments of a request."""
+    """Total size of a request's arguments."""
     size: i64 = 0
     for word in argv:
         size += i64(len(word))
@@ -49,22 +49,22 @@ def request_bytes(argv: list[bytes]) -> i64:
 
 @final
 class ClientMemory:
-    """The clients of one engine."""
+    """Memory accounting for one engine's clients."""
 
     def __init__(
         self, clients: dict[i64, Client], loop_state: LoopState, backends: Backends, statistics: Statistics
     ) -> None:
-        self.clients: dict[i64, Client] = clients  # of the server, by id
+        self.clients: dict[i64, Client] = clients  # all clients, by id
         self.loop_state: LoopState = loop_state
         self.backends: Backends = backends
         self.statistics: Statistics = statistics
         self.limit_bytes: i64 = 0  # 0: none
         self.total_bytes: i64 = 0
         self.held_bytes: i64 = 0
-        self.is_counting: bool = False  # a limit depends on the sums
+        self.is_counting: bool = False  # a limit depends on the totals
 
     def configure(self, limit_bytes: i64, has_maxmemory: bool) -> None:
-        """Set the limit that follows from maxmemory-clients; 0: none."""
+        """Set the limit derived from maxmemory-clients; 0: none."""
         self.limit_bytes = limit_bytes
         self.is_counting = has_maxmemory or limit_bytes > 0
         self.recount()
@@ -74,19 +74,19 @@ class ClientMemory:
             self.update(client)
 
     def update(self, client: Client) -> None:
-        """The client's buffers may have changed."""
+        """Recount a client whose buffers may have changed."""
         if client.closed or client.is_dropped or client.client_id == 0:
             self.forget(client)
             return
         size: i64 = client_bytes(client)
-        # An argument that is only announced takes no memory yet. Evictions would add to a replica's output.
+        # An announced argument uses no memory yet. Replica output is not counted: evictions would add to it.
         held: i64 = i64(CLIENT_BYTES) if client.is_replica else size - client.transport.announced_bytes()
         self.held_bytes += held - client.held_bytes
         client.held_bytes = held
         self.account(client, size if self.is_evictable(client) else i64(0))
 
     def before_eviction(self, client: Client) -> None:
-        """A request is about to run. The requests before it may have turned the client's buffers into data."""
+        """Recount a large client before a request: earlier requests may have moved its input into the data set."""
         if client.held_bytes > SMALL_CLIENT_BYTES:
             self.update(client)
 
@@ -98,13 +98,13 @@ class ClientMemory:
         client.accounted_bytes = size
 
     def forget(self, client: Client) -> None:
-        """The client is gone, or as good as gone."""
+        """Stop counting a client that is closed or about to be."""
         self.account(client, 0)
         self.held_bytes -= client.held_bytes
         client.held_bytes = 0
 
     def record_growth(self, client: Client, more_bytes: i64) -> None:
-        """Inside a command, a client's output is about to grow: drop the largest clients, perhaps this one."""
+        """A command is about to grow a client's output: drop the largest clients if needed, possibly this one."""
         if not self.is_evictable(client):
             return
         self.account(client, client_bytes(client) + more_bytes)
@@ -114,13 +114,13 @@ class ClientMemory:
                     victim.mark_pending()
 
     def evict(self) -> None:
-        """Close the largest clients until the others keep to the limit; never the one whose command runs."""
+        """Close the largest clients until the total is within the limit, except the one that is running a command."""
         if self.total_bytes > self.limit_bytes:
             for victim in self.choose_victims(self.loop_state.served()):
                 victim.transport.close()
 
     def choose_victims(self, spared: Client | None) -> list[Client]:
-        """Drop the largest clients until the others keep to the limit, and return them."""
+        """Drop the largest clients until the total is within the limit, and return them."""
         sizes: list[tuple[int, int]] = []
         for client in self.clients.values():
             if client.accounted_bytes > 0 and client is not spared:

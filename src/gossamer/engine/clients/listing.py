@@ -7,11 +7,11 @@ from mypy_extensions import i64
 from gossamer.engine.client import CLIENT_CAPA_REDIRECT, CLIENT_NO_TOUCH, Client
 from gossamer.engine.clients.eviction import client_bytes, request_bytes
 
-QUEUED_BYTES: Final = 24  # of a queued command beside its arguments, as the real servers count it
+QUEUED_BYTES: Final = 24  # overhead per queued command, as Redis counts it
 
 
 def closing_text(client: Client, why: str) -> str:
-    """The line of the log that says why a client is closed."""
+    """The log line that explains why a client is being closed."""
     return f"Client id={client.client_id} addr={client.address.decode()} {why}"
 
 
@@ -88,7 +88,7 @@ def buffer_fields(client: Client) -> list[tuple[bytes, bytes | int]]:
 
 
 def client_line(client: Client, now_us: i64) -> bytes:
-    """The fields of one client, in the order of the version that is answered as."""
+    """A client's fields, in the order of the emulated release."""
     compat = client.limits.compat
     command = b"NULL" if client.last_command is None else client.last_command.full_name
     queued = client.queued

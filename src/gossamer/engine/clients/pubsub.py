@@ -1,7 +1,7 @@
 """Publish and subscribe: the subscribers of each channel and pattern, and the messages they get.
 
-Invariants: a channel or pattern stands in a table exactly while somebody subscribes to it; the client's own sets
-and these tables say the same.
+Invariants: a channel or pattern is in a table exactly while it has subscribers; each client's own sets agree with
+these tables.
 """
 
 from typing import final
@@ -57,7 +57,7 @@ class PubSub:
         update_subscribed_flag(client)
 
     def forget(self, client: Client) -> None:
-        """End every subscription of a client, silently."""
+        """Remove all of a client's subscriptions without notifying it."""
         for channel in list(client.channels):
             remove_subscriber(self.channels, client.channels, channel, client)
         for pattern in list(client.patterns):
@@ -95,7 +95,7 @@ class PubSub:
         return receivers
 
     def leave_slots(self, slots: frozenset[int]) -> None:
-        """End the subscriptions to shard channels of slots that another node serves now, and tell the clients."""
+        """Unsubscribe and notify the clients of shard channels whose slots moved to another node."""
         for channel in [channel for channel in self.shard_channels if int(key_slot(channel)) in slots]:
             for client in list(self.shard_channels[channel]):
                 self.unsubscribe_shard(client, channel)
@@ -107,14 +107,14 @@ class PubSub:
                 client.mark_pending()
 
     def keyspace_event(self, mask: i64, event: bytes, key: bytes, db_index: i64) -> None:
-        """Publish a keyspace event in the forms that the mask asks for."""
+        """Publish a keyspace event on the channels that the mask selects."""
         if mask & NOTIFY_KEYSPACE:
             self.publish(b"__keyspace@%d__:" % db_index + key, event)
         if mask & NOTIFY_KEYEVENT:
             self.publish(b"__keyevent@%d__:" % db_index + event, key)
 
     def subkey_event(self, mask: i64, event: bytes, key: bytes, fields: list[bytes], db_index: i64) -> None:
-        """Publish an event with the hash fields that it touched. Names carry their length, as in `4:name`."""
+        """Publish an event with the hash fields that it touched. Names are length-prefixed, as in `4:name`."""
         listed = b",".join([b"%d:" % len(field) + field for field in fields])
         if mask & NOTIFY_SUBKEYSPACE:
             self.publish(b"__subkeyspace@%d__:" % db_index + key, event + b"|" + listed)
@@ -157,7 +157,7 @@ def update_subscribed_flag(client: Client) -> None:
 
 
 def send_message(subscribers: dict[Client, None], kind: bytes, channel: bytes, message: bytes) -> i64:
-    """It is encoded once: the protocols differ in the first byte only."""
+    """Send a message to subscribers. It is encoded once: RESP2 and RESP3 differ only in the first byte."""
     encoded = request_bytes([kind, channel, message])
     for client in subscribers:
         reply = client.push_writer(True)

@@ -1,14 +1,14 @@
-"""Client-side caching: which clients may have which keys in their caches, and must hear when these change.
+"""Client-side caching: tracks which clients may have cached which keys, and sends them invalidations.
 
-Owns the table of tracked keys, the prefixes of clients in broadcasting mode, and the messages. Must not know: how the
-CLIENT commands spell any of it (engine/commands/tracking.py).
+Owns the tracking table, the BCAST prefixes and the invalidation messages. Must not know: the syntax of the CLIENT
+subcommands (engine/commands/tracking.py).
 
-    CLIENT TRACKING on                 GET k -> table[k] has the client; k changes -> one message, the entry goes
+    CLIENT TRACKING on                 GET k -> table[k] has the client; k changes -> one message, entry removed
     CLIENT TRACKING on BCAST PREFIX p  a key that begins with p changes -> a message at the end of the iteration
 
-Invariants: `active` is false exactly while neither a key nor a prefix is tracked, so that writes cost one test then; a
-client has CLIENT_TRACKING exactly while it tracks. An entry may name a client that tracks no longer: it is passed over.
-`by_slot` holds the keys of `table`, each in its slot.
+Invariants: `active` is false exactly while no key or prefix is tracked, so that a write then costs one test;
+CLIENT_TRACKING is set exactly while a client has tracking on. An entry may name a client that has turned tracking
+off: it is skipped. `by_slot` holds the keys of `table`, grouped by slot.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from gossamer.resp.writer import ReplyWriter
 
 OLDEST_KEYS: Final = 1000
 CHANNEL: Final = b"__redis__:invalidate"
-# What a script reads is tracked command by command.
+# A script's reads are tracked through the commands that it calls.
 SCRIPTS: Final = (b"eval_ro", b"evalsha_ro", b"fcall_ro")
 
 
@@ -39,24 +39,24 @@ class Tracking:
     def __init__(
         self, clients: dict[i64, Client], loop_state: LoopState, commands: CommandTable, settings: Settings
     ) -> None:
-        self.clients: dict[i64, Client] = clients  # of the server, by id
+        self.clients: dict[i64, Client] = clients  # all clients, by id
         self.loop_state: LoopState = loop_state
         self.commands: CommandTable = commands
         self.settings: Settings = settings
         self.active: bool = False
         self.table: dict[bytes, dict[i64, None]] = {}  # key -> ids of clients, in order
-        self.items: i64 = 0  # ids in the table
+        self.items: i64 = 0  # total client ids in the table
         self.by_slot: dict[int, dict[bytes, None]] | None = (
-            None  # its keys, where slots may leave this server
+            None  # the table's keys by slot, in cluster mode
         )
         self.oldest: list[
             bytes
-        ] = []  # keys that stood first in the table when it was last too long, latest first
+        ] = []  # next keys to evict from the table, oldest last
         self.tracking_clients: i64 = 0
         self.prefixes: dict[bytes, dict[Client, None]] = {}
-        self.prefix_lengths: dict[int, int] = {}  # length -> how many of the prefixes have it
-        self.changed: dict[bytes, dict[bytes, Client | None]] = {}  # prefix -> key -> who changed it last
-        self.flush_due: bool = False  # a database was emptied
+        self.prefix_lengths: dict[int, int] = {}  # length -> number of prefixes of that length
+        self.changed: dict[bytes, dict[bytes, Client | None]] = {}  # prefix -> key -> last writer
+        self.flush_due: bool = False  # a database was flushed
 
     def update_active(self) -> None:
         self.active = bool(self.table) or bool(self.prefixes)
@@ -64,7 +64,7 @@ class Tracking:
     # -- who tracks ---------------------------------------------------------------------------------------
 
     def enable(self, client: Client, state: TrackingState) -> None:
-        """Let a client track, or change how it does; prefixes add to those that it has."""
+        """Turn tracking on or change its options; prefixes are added to the client's existing ones."""
         known = client.tracking
         if state.broadcasting and not state.prefixes:
             state.prefixes = [b""]
@@ -84,7 +84,7 @@ class Tracking:
         self.update_active()
 
     def disable(self, client: Client) -> None:
-        """The client tracks no longer. Its entries in the table are dropped when their keys change."""
+        """Turn tracking off. The client's table entries are removed lazily, when their keys change."""
         state = client.tracking
         if state is None:
             return
@@ -106,7 +106,7 @@ class Tracking:
     # -- what is tracked ----------------------------------------------------------------------------------
 
     def after_call(self, client: Client, command: Command, argv: list[bytes]) -> None:
-        """Remember the keys that a command of a tracking client read."""
+        """Record the keys that a tracking client's command read."""
         asked = argv
         caller = client.caller
         if caller is not None:
@@ -118,7 +118,8 @@ class Tracking:
         if command.flags & READONLY and not state.broadcasting and command.name not in SCRIPTS:
             if state.caching_requested if state.opts_in else not (state.opts_out and state.caching_requested):
                 if caller is not None and not client.limits.compat.since_72:
-                    script_command = self.commands.find(asked)  # it counts as the reader of its keys
+                    # The script counts as reading its declared keys.
+                    script_command = self.commands.find(asked)
                     command = script_command if script_command is not None else command
                     argv = asked
                 self.remember(client.client_id, command, argv)
@@ -143,11 +144,11 @@ class Tracking:
         self.limit()
 
     def limit(self) -> None:
-        """tracking-table-max-keys: drop the oldest keys, and tell their readers that these changed."""
+        """Enforce tracking-table-max-keys by invalidating the oldest keys."""
         most = self.settings.tracking_table_max_keys
         while most > 0 and len(self.table) > most:
             if not self.oldest:
-                # Many at once: what was removed leaves gaps, which each search for the first key has to cross.
+                # Fetch a batch: deleted dict entries leave gaps that every search for the first key has to skip.
                 self.oldest = list(islice(self.table, OLDEST_KEYS))
                 self.oldest.reverse()
             key = self.oldest.pop()
@@ -157,9 +158,9 @@ class Tracking:
     # -- what changes -------------------------------------------------------------------------------------
 
     def invalidate(self, key: bytes) -> None:
-        """A key changed or is gone."""
+        """Send or queue invalidations for a modified or deleted key."""
         if self.prefixes:
-            # with BCAST and NOLOOP a client still hears what its script writes
+            # With BCAST and NOLOOP, a client is still notified of its scripts' writes.
             current = self.loop_state.running
             for length in self.prefix_lengths:
                 prefix = key[:length]
@@ -169,7 +170,7 @@ class Tracking:
             self.invalidate_readers(key, self.loop_state.served())
 
     def invalidate_readers(self, key: bytes, current: Client | None) -> None:
-        """Tell the clients that read a key, once. With NOLOOP the client that changed it hears nothing."""
+        """Notify the clients that read a key, once. With NOLOOP, the client that changed it is skipped."""
         readers = self.table.pop(key)
         if self.by_slot is not None:
             slot = int(key_slot(key))
@@ -189,7 +190,8 @@ class Tracking:
             self.send(client, state, [key], False)
 
     def invalidate_slots(self, slots: list[int]) -> None:
-        """Another server may change the keys of these slots from now on, and create those that were not found here."""
+        """Invalidate the keys of slots that moved: another server may now change them, or create those that were
+        missing."""
         by_slot = self.by_slot
         if by_slot:
             for slot in slots:
@@ -197,7 +199,7 @@ class Tracking:
                     self.invalidate_readers(key, None)
 
     def send_flush(self) -> None:
-        """A database was emptied: every cache is void."""
+        """A database was flushed: invalidate every client's entire cache."""
         self.flush_due = False
         self.table = {}
         if self.by_slot is not None:
@@ -210,7 +212,7 @@ class Tracking:
                 self.send(client, state, [], True)
 
     def broadcast(self) -> None:
-        """Tell the clients in broadcasting mode what changed since the last time."""
+        """Send BCAST clients the keys that changed since the last call."""
         changed = self.changed
         self.changed = {}
         for prefix in sorted(changed):
@@ -255,7 +257,7 @@ class Tracking:
         receiver.mark_pending()
 
     def notify_redirect_broken(self, client: Client, state: TrackingState) -> None:
-        """Tell a client that the client it redirects to is gone."""
+        """Notify a client that its redirect target has disconnected."""
         if client.reply.protocol > 2:
             reply = self.writer_to(client)
             reply.push(2)
@@ -264,5 +266,5 @@ class Tracking:
             client.mark_pending()
 
     def writer_to(self, receiver: Client) -> ReplyWriter:
-        """The writer for a message to a client. For the client whose command runs, the message follows the reply."""
+        """The writer for a message to a client. For the running client, the message follows the command's reply."""
         return receiver.later_writer() if receiver is self.loop_state.served() else receiver.reply

@@ -1,6 +1,6 @@
 """WATCH: the keys that clients watch, and the clients whose next EXEC must fail.
 
-Invariant: `count` is the number of watches in `blocked_keys`; each stands in its client's `watches` too.
+Invariant: `count` is the number of watches in `blocked_keys`; each is also in its client's `watches`.
 """
 
 from typing import final
@@ -21,7 +21,7 @@ class Watches:
         self.count: i64 = 0
 
     def add(self, client: Client, key: bytes) -> None:
-        """Let the client's next EXEC fail if the key changes before."""
+        """Watch a key: the client's next EXEC fails if the key changes first."""
         db_index: i64 = client.db.index
         room = self.blocked_keys[db_index]
         watching = room.get(key)
@@ -36,14 +36,14 @@ class Watches:
         self.count += 1
 
     def is_stale(self, db_index: i64, key: bytes) -> bool:
-        """Whether a key is still there although its time is over."""
+        """Whether a key has expired but is not deleted yet."""
         database = self.keyspace.databases[db_index]
         if not database.locate(key):
             return False
         return 0 < database.found_expire(key) < self.keyspace.state.now_ms
 
     def forget(self, client: Client) -> None:
-        """Forget every key that the client watches."""
+        """Unwatch all of the client's keys."""
         for watch in client.watches:
             room = self.blocked_keys[watch.db_index]
             watching = room[watch.key]
@@ -61,7 +61,7 @@ class Watches:
             return
         for watch in list(watching.values()):
             if watch.was_expired and not self.keyspace.databases[db_index].locate(key):
-                # It was expired already when it was watched: that it is removed now changes nothing.
+                # The key had already expired when it was watched, so its deletion is not a change.
                 watch.was_expired = False
                 continue
             self.mark_dirty(watch.client)
@@ -73,9 +73,9 @@ class Watches:
         client.give_up_queue()
 
     def touch_all(self, db_index: i64, other: i64) -> None:
-        """A database is about to be emptied (other < 0) or exchanged with another: watched keys change.
+        """Touch the watched keys of a database that is about to be flushed (`other` < 0) or swapped.
 
-        An expired key counts as absent: its removal is no change for the clients that watch it.
+        An expired key counts as absent: removing it does not fail a transaction.
         """
         databases = self.keyspace.databases
         for key, watching in self.blocked_keys[db_index].items():

@@ -74,7 +74,7 @@ def client_setinfo(client: Caller, argv: list[bytes]) -> None:
     what = argv[2].lower()
     if what not in (b"lib-name", b"lib-ver"):
         raise CommandError(b"ERR Unrecognized option '" + quoted(argv[2]) + b"'")
-    # Valkey looks no further than a NUL.
+    # Valkey stops checking at a NUL.
     checked_client_name(argv[3], argv[2], client.limits.compat)
     if what == b"lib-name":
         client.library_name = argv[3]
@@ -109,11 +109,11 @@ def client_no_touch(client: Caller, argv: list[bytes]) -> None:
 
 
 def client_import_source(client: Caller, argv: list[bytes]) -> None:
-    """CLIENT IMPORT-SOURCE ON|OFF: in import mode, this client sees expired keys, as a primary's link does."""
+    """CLIENT IMPORT-SOURCE ON|OFF: in import mode, this client sees expired keys, like a primary's replication link."""
     if not client.engine.config.settings.import_mode and argv[2].lower() != b"off":
         raise CommandError(b"ERR Server is not in import mode")
     client.is_import_source = parse_switch(argv[2])
-    client.engine.follow_client_modes(client)  # for the rest of a transaction
+    client.engine.follow_client_modes(client)  # applies to the rest of a transaction
     client.reply.ok()
 
 
@@ -137,7 +137,7 @@ def client_pause(client: Caller, argv: list[bytes]) -> None:
     until_ms: i64 = parse_integer_timeout_ms(argv[2], client.limits.compat, client.state.now_ms)
     now_ms: i64 = engine.clock.wake_us() // 1000
     if until_ms + client.state.now_ms == FAR_FUTURE_MS:
-        until_ms = 0  # only Redis 7.0 lets that pass, and then does not pause
+        until_ms = 0  # only Redis 7.0 accepts this, and it does not pause
     until_ms += now_ms
     engine.pausing.begin(until_ms, writes_only, now_ms)
     client.reply.ok()
@@ -188,7 +188,7 @@ def client_kill(client: Caller, argv: list[bytes]) -> None:
 
 
 def client_capa(client: Caller, argv: list[bytes]) -> None:
-    """CLIENT CAPA capability [capability ...]: what the client can do; a word that is not known means nothing."""
+    """CLIENT CAPA capability [capability ...]. Unknown capabilities are ignored."""
     for word in argv[2:]:
         if word.lower() == b"redirect":
             client.set_flag(CLIENT_CAPA_REDIRECT, True)

@@ -54,7 +54,7 @@ class ClientFilter:
         return compat.client_filters and (name == b"idle" or name.removeprefix(b"not-") in _NEGATABLE)
 
     def checked(self, name: bytes, value: bytes) -> bytes:
-        """A filter's value in the spelling of property_of(); raises CommandError."""
+        """Validate a filter's value and normalize it to the form of property_of(); raises CommandError."""
         caller = self.caller
         kind = name.removeprefix(b"not-")
         if kind == b"id" and not (is_int64(value) and int(value) > 0):

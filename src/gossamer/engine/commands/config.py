@@ -1,4 +1,4 @@
-"""CONFIG GET, SET, REWRITE, RESETSTAT and HELP, and what the engine itself takes from the configuration.
+"""CONFIG GET, SET, REWRITE, RESETSTAT and HELP, and the callbacks that apply settings to the engine.
 
 Must not know: how directives are parsed or files written (config/config.py, config/file.py).
 """
@@ -78,7 +78,7 @@ def config_resetstat(client: Caller, argv: list[bytes]) -> None:
 
 
 def reset_statistics(engine: Engine) -> None:
-    """Start every counter of INFO's stats, commandstats, errorstats and latencystats from zero."""
+    """Reset the counters of INFO stats, commandstats, errorstats and latencystats."""
     engine.statistics.reset()
     engine.scripts.evicted = 0
     engine.logs.slow_totals.clear()
@@ -123,14 +123,14 @@ LOG_DIRECTIVES: Final = (
 
 
 class EngineSettings:
-    """Sets what the engine takes from the configuration, now and whenever a directive changes."""
+    """Applies the configuration to the engine, at startup and whenever a directive changes."""
 
     def __init__(self, engine: Engine, config: Config) -> None:
         self.engine: Engine = engine
         self.config: Config = config
 
     def connect(self) -> None:
-        """Take over all values and listen for changes."""
+        """Apply all current values and register the change callbacks."""
         config = self.config
         self.engine.use_config(config)
         config.attach(self.engine.limits)
@@ -219,12 +219,12 @@ class EngineSettings:
 
 
 def connect_config(engine: Engine, config: Config) -> None:
-    """Let the engine work by `config` from now on."""
+    """Attach `config` to the engine."""
     EngineSettings(engine, config).connect()
 
 
 def rename_commands(engine: Engine, config: Config) -> None:
-    """Rename commands as `rename-command` says; an empty name removes the command. Raises FileError."""
+    """Apply the `rename-command` directives; an empty name removes the command. Raises FileError."""
     for number, line, words in config.renamed_commands:
         command = engine.commands.by_name.get(words[1].lower())
         if command is None:

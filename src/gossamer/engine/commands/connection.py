@@ -1,4 +1,4 @@
-"""Commands about the connection: PING, ECHO, AUTH, HELLO, SELECT, QUIT, RESET; those for a cluster are refused."""
+"""Connection commands: PING, ECHO, AUTH, HELLO, SELECT, QUIT, RESET. Cluster-only ones return an error here."""
 
 from typing import Final
 
@@ -52,7 +52,7 @@ def select(client: Caller, argv: list[bytes]) -> None:
 
 
 def refuses_databases(client: Caller) -> bool:
-    """Whether this is a node of a cluster that has one database, as most have."""
+    """Whether this is a cluster node with a single database (the usual case)."""
     return client.engine.backends.cluster is not None and len(client.keyspace.databases) == 1
 
 
@@ -79,7 +79,7 @@ def auth(client: Caller, argv: list[bytes]) -> None:
 
 
 def checked_client_name(name: bytes, what: bytes, compat: Compat) -> None:
-    """Refuse blanks and anything beyond printable ASCII. Since 7.2 the check ends at a NUL."""
+    """Reject spaces and anything but printable ASCII. Since 7.2 the check stops at a NUL."""
     for c in quoted(name) if compat.since_72 else name:
         if c < 33 or c > 126:
             raise CommandError(b"ERR " + what + b" cannot contain spaces, newlines or special characters.")
@@ -114,7 +114,7 @@ def hello(client: Caller, argv: list[bytes]) -> None:
             name = argv[i + 1]
             checked_client_name(name, b"Client names", client.limits.compat)
             i += 2
-            if not client.limits.compat.since_72:  # 7.0 does each thing as it reads it
+            if not client.limits.compat.since_72:  # 7.0 applies each option as it parses it
                 client.name = name
         else:
             raise CommandError(b"ERR Syntax error in HELLO option '" + quoted(argv[i]) + b"'")
@@ -134,7 +134,7 @@ def hello(client: Caller, argv: list[bytes]) -> None:
 
 
 def write_hello(client: Caller, compat: Compat) -> None:
-    """The server's side of HELLO."""
+    """Write the HELLO reply."""
     reply = client.reply
     mode = client.engine.mode
     zone = client.engine.config.settings.availability_zone if compat.hello_availability_zone else b""

@@ -1,11 +1,11 @@
-"""MIGRATE: keys move to another server, each of them at once.
+"""MIGRATE: moves keys to another server, each atomically.
 
-Owns: the options, the requests that the target gets, what its replies mean for the keys here, and when a lost
-connection is tried once more. Must not know: sockets (interfaces.py), what a payload looks like (rdb/payload.py).
+Owns: the options, the requests sent to the target, the handling of its replies, and the retry after a lost
+connection. Must not know: sockets (interfaces.py), the payload format (rdb/payload.py).
 
-Invariants: a key is removed here only after the target has confirmed it. AOF and replicas get one DEL for all removed
-keys, even where a later key failed. The server does nothing else meanwhile, and no wait for the target is longer than
-the timeout.
+Invariants: a key is removed here only after the target has confirmed it. AOF and replicas get one DEL for all
+removed keys, even if a later key failed. The server does nothing else meanwhile, and no single wait for the target
+exceeds the timeout.
 """
 
 from typing import Final, final
@@ -45,14 +45,14 @@ CHUNK_BYTES: Final = 64 * 1024
 
 @final
 class Migration:
-    """One request after parsing; `keys` are those that it names, later only those that exist here."""
+    """A parsed MIGRATE request. `keys` is later narrowed to the keys that exist here."""
 
     def __init__(self, argv: list[bytes]) -> None:
         self.host: bytes = argv[1]
         self.port: bytes = argv[2]
         self.copy: bool = False
         self.replace: bool = False
-        self.login: list[bytes] = []  # AUTH and what follows it
+        self.login: list[bytes] = []  # the AUTH request
         self.keys: list[bytes] = [argv[3]]
         self.read_options(argv)
         self.timeout_ms: i64 = integer_argument(argv[5])
@@ -88,7 +88,7 @@ class Migration:
 
 @final
 class Transfer:
-    """One attempt: the requests that went out, and what the target answered to them."""
+    """One attempt: the requests sent and the target's replies."""
 
     def __init__(self, client: Caller, migration: Migration, target: MigrationTarget) -> None:
         self.client: Caller = client
@@ -99,9 +99,9 @@ class Transfer:
         self.unsent: list[bytes] = []
         self.unsent_bytes: i64 = 0
         self.sent_keys: list[bytes] = []
-        self.other_versions: dict[bytes, int] = {}  # by key, where a second RDB version could hold its value
+        self.other_versions: dict[bytes, int] = {}  # key -> alternative RDB version for its value
         self.to_repeat: list[bytes] = []
-        self.replied: i64 = 0  # of the keys
+        self.replied: i64 = 0  # number of keys with a reply
         self.moved: list[bytes] = [b"DEL"]
         self.refusal: bytes | None = None  # the first error that the target sent
         self.back_lengths: i64 = LONG
@@ -119,7 +119,7 @@ class Transfer:
             self.repeat_in_other_format()
 
     def ask_release(self) -> None:
-        """Find the target's form of back-lengths: it would accept the other one, and crash later."""
+        """Detect the target's listpack back-length encoding: it would accept the other one, and crash later."""
         timeout_ms = self.migration.timeout_ms
         login = self.migration.login
         if login:
@@ -146,7 +146,8 @@ class Transfer:
         self.writing = True
 
     def repeat_in_other_format(self) -> None:
-        """Redis and Valkey each refuse the other's form of expiring fields, and a target does not say which it is."""
+        """Resend rejected keys in the other format. Redis and Valkey reject each other's encoding of field TTLs,
+        and the target's kind is unknown."""
         self.writing = True
         self.sent_keys = []
         for key in self.to_repeat:
@@ -159,7 +160,7 @@ class Transfer:
     # -- sending ------------------------------------------------------------------------------------------
 
     def send_requests(self) -> None:
-        """Keys are dumped as they go, so that no more than a piece of them waits in memory."""
+        """Dump and send the keys one by one, so that at most one chunk is buffered."""
         migration = self.migration
         if migration.login:
             self.request(migration.login)
@@ -180,7 +181,7 @@ class Transfer:
         if expire_ms >= 0:
             ttl_ms = expire_ms - client.engine.clock.unix_us() // 1000
             if ttl_ms < 0:
-                return  # due while others were sent
+                return  # expired while earlier keys were being sent
             ttl_ms = max(ttl_ms, 1)
         limits = client.limits
         payload = dump(
@@ -198,7 +199,7 @@ class Transfer:
         self.sent_keys.append(key)
 
     def request(self, words: list[bytes]) -> None:
-        """Add a request to those that wait; they are sent when they make a piece that is large enough."""
+        """Buffer a request, and flush once the buffer reaches CHUNK_BYTES."""
         data = request_bytes(words)
         self.unsent.append(data)
         self.unsent_bytes += i64(len(data))
@@ -219,7 +220,7 @@ class Transfer:
     # -- replies ------------------------------------------------------------------------------------------
 
     def read_replies(self) -> None:
-        """Login and SELECT first: where one of them was refused, no key counts as moved."""
+        """Read the AUTH and SELECT replies first: if either failed, no key counts as moved."""
         timeout_ms = self.migration.timeout_ms
         refusal = b""
         if self.migration.login:
@@ -250,7 +251,7 @@ class Transfer:
                 self.remove(key)
 
     def remove(self, key: bytes) -> None:
-        """The target has the key: remove it here."""
+        """Delete a key that the target has confirmed."""
         self.client.db.delete(key)
         self.client.changed(key, NOTIFY_GENERIC, b"del")
         self.moved.append(key)

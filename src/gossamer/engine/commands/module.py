@@ -1,4 +1,4 @@
-"""MODULE: it lists the built-in modules. No other can be loaded, which fails as a missing file does."""
+"""MODULE: lists the built-in modules. Loading any other fails as if its file were missing."""
 
 from typing import Final
 

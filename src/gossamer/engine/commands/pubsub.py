@@ -1,4 +1,4 @@
-"""SUBSCRIBE and its kin, PUBLISH, SPUBLISH, PUBSUB."""
+"""The SUBSCRIBE and UNSUBSCRIBE families, PUBLISH, SPUBLISH and PUBSUB."""
 
 from collections.abc import Callable
 from typing import Final
@@ -14,7 +14,7 @@ from gossamer.resp.errors import not_subscribed, wrong_shape
 
 
 def confirm(client: Caller, kind: bytes, name: bytes | None, count: i64) -> None:
-    """The message that confirms one subscription or its end."""
+    """Write the confirmation of one subscribe or unsubscribe."""
     reply = client.push_writer(False)
     reply.push(3)
     reply.bulk(kind)
@@ -23,7 +23,7 @@ def confirm(client: Caller, kind: bytes, name: bytes | None, count: i64) -> None
 
 
 def check_subscribed(client: Caller, name: bytes) -> None:
-    """Valkey 8 refuses to unsubscribe a client that subscribes to nothing."""
+    """Valkey 8 refuses to unsubscribe a client without subscriptions."""
     if client.limits.compat.refuses_idle_unsubscribe and not client.flags & CLIENT_PUBSUB:
         raise CommandError(not_subscribed(name))
 
@@ -67,7 +67,7 @@ def give_up(
     held: dict[bytes, None],
     end: Callable[[Client, bytes], object],
 ) -> None:
-    """End the subscriptions that argv names, or all of a kind, and confirm each; without any, confirm that."""
+    """Unsubscribe from the names in argv, or from all of this kind, and confirm each. With none, confirm once."""
     check_subscribed(client, kind)
     is_shard = kind == b"sunsubscribe"
     names = argv[1:] if len(argv) > 1 else list(held)
@@ -85,7 +85,7 @@ def publish(client: Caller, argv: list[bytes]) -> None:
 
 
 def propagate_message(client: Caller, argv: list[bytes], is_sharded: bool) -> None:
-    """Pass a message on to the subscribers of other servers: the nodes of the cluster, or the replicas."""
+    """Forward a published message to the other cluster nodes, or to the replicas."""
     engine = client.engine
     if engine.backends.cluster is not None:
         engine.backends.cluster.publish(argv[1], argv[2], is_sharded)

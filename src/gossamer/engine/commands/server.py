@@ -28,7 +28,7 @@ def monitor(client: Caller, argv: list[bytes]) -> None:
 
 
 def may_shut_down_safely(engine: Engine) -> bool:
-    """The option SAFE: a cluster primary that owns slots must stay up. Logs a refusal."""
+    """SHUTDOWN SAFE: a cluster primary that owns slots must stay up. Logs a refusal."""
     cluster = engine.backends.cluster
     if cluster is None or not cluster.owns_slots():
         return True
@@ -56,7 +56,7 @@ def shutdown(client: Caller, argv: list[bytes]) -> None:
         elif option == b"safe" and client.limits.compat.shutdown_safe:
             safe = True
         elif option == b"failover" and client.limits.compat.shutdown_safe:
-            if client.engine.backends.cluster is None:  # a cluster primary hands over without being asked
+            if client.engine.backends.cluster is None:  # a cluster primary fails over by default
                 raise CommandError(b"ERR SHUTDOWN FAILOVER is only supported in cluster mode.")
         else:
             raise CommandError(SYNTAX)
@@ -84,7 +84,7 @@ BRAILLE_DOTS: Final = (0x01, 0x08, 0x02, 0x10, 0x04, 0x20, 0x40, 0x80)
 
 
 class Canvas:
-    """Black and white dots, eight to a character."""
+    """A monochrome bitmap, eight dots per character."""
 
     def __init__(self, width: int, height: int) -> None:
         self.width = width

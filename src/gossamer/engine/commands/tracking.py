@@ -1,4 +1,4 @@
-"""CLIENT TRACKING, CACHING, TRACKINGINFO and GETREDIR; they stand in the table of engine/commands/client.py."""
+"""CLIENT TRACKING, CACHING, TRACKINGINFO and GETREDIR; they are registered in engine/commands/client.py."""
 
 from typing import Final
 
@@ -15,7 +15,7 @@ _MUST_NOT: Final = b"'. Prefixes for a single client must not overlap."
 
 
 def parse_options(client: Caller, argv: list[bytes]) -> TrackingState:
-    """What stands behind ON or OFF; raises CommandError."""
+    """Parse the options after ON or OFF; raises CommandError."""
     state = TrackingState()
     n: i64 = len(argv)
     i: i64 = 3
@@ -49,7 +49,7 @@ def parse_options(client: Caller, argv: list[bytes]) -> TrackingState:
 
 
 def check_modes(known: TrackingState | None, state: TrackingState) -> None:
-    """Check that the options agree with each other and with how the client tracks already; raises CommandError."""
+    """Raise CommandError if the options conflict with each other or with the client's current tracking mode."""
     if state.prefixes and not state.broadcasting:
         raise CommandError(b"ERR PREFIX option requires BCAST mode to be enabled")
     if known is not None and known.broadcasting != state.broadcasting:
@@ -63,12 +63,12 @@ def check_modes(known: TrackingState | None, state: TrackingState) -> None:
 
 
 def check_prefixes(known: TrackingState | None, prefixes: list[bytes]) -> None:
-    """Check that no prefix of a client begins another one of it; raises CommandError for the first that does."""
+    """Raise CommandError for the first of a client's prefixes that overlaps another."""
     had = known.prefixes if known is not None else []
     overlapping = find_overlapping(had + prefixes)
     if not overlapping:
         return
-    had = sorted(had)  # the real servers name the first one in this order
+    had = sorted(had)  # Redis reports the first in sorted order
     for position, prefix in enumerate(prefixes):
         if prefix in overlapping:
             for others, whose in ((had, b"an existing"), (prefixes[position + 1 :], b"another provided")):
@@ -79,7 +79,7 @@ def check_prefixes(known: TrackingState | None, prefixes: list[bytes]) -> None:
 
 
 def find_overlapping(words: list[bytes]) -> set[bytes]:
-    """The words that begin another one, or begin with it. In order, all that begin with a word follow it at once."""
+    """The strings that are a prefix of another or have another as a prefix. Sorting makes them adjacent."""
     found: set[bytes] = set()
     first: bytes | None = None
     for word in sorted(words):
@@ -131,7 +131,7 @@ def client_caching(client: Caller, argv: list[bytes]) -> None:
 
 
 def redirection(client: Caller) -> i64:
-    """-1 where the client does not track, 0 where the messages are its own."""
+    """The redirect target's id; 0 without redirection, -1 if tracking is off."""
     return -1 if client.tracking is None else client.tracking.redirect
 
 

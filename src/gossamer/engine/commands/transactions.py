@@ -85,12 +85,12 @@ def exec_command(client: Caller, argv: list[bytes]) -> None:
         client.executing = 0
         client.last_command = itself
     if denied and itself is not None:
-        itself.failed_calls += 1  # it is EXEC that failed: the command was admitted when it was queued
-    client.propagate_nothing()  # the effects of its commands go out instead
+        itself.failed_calls += 1  # counted for EXEC: the command was accepted when it was queued
+    client.propagate_nothing()  # its commands are propagated instead
 
 
 def watched_key_expired(client: Caller) -> bool:
-    """Whether a watched key was alive when it was watched and its time is over now."""
+    """Whether a watched key has expired since it was watched."""
     watches = client.engine.watches
     for watched in client.watches:
         if not watched.was_expired and watches.is_stale(watched.db_index, watched.key):

@@ -1,4 +1,4 @@
-"""DEBUG, as far as test suites of clients and servers use it. `enable-debug-command` allows it."""
+"""DEBUG: the subcommands that client and server test suites use. Requires `enable-debug-command`."""
 
 from typing import Final
 
@@ -109,7 +109,7 @@ def debug_aof_flush_sleep(client: Caller, argv: list[bytes]) -> None:
 
 def debug_config_rewrite(client: Caller, argv: list[bytes]) -> None:
     config = client.engine.config
-    reason = "Bad address"  # the real server's reason for a missing file
+    reason = "Bad address"  # what Redis reports for a missing file
     if config.config_file:
         try:
             rewrite(config, True)
@@ -132,19 +132,19 @@ def debug_set_skip_checksum_validation(client: Caller, argv: list[bytes]) -> Non
 
 
 def debug_leak(client: Caller, argv: list[bytes]) -> None:
-    """The memory of the argument is never given back."""
+    """Leak the argument's memory."""
     client.engine.debug.leaked.append(argv[2])
     client.reply.ok()
 
 
 def debug_replicate(client: Caller, argv: list[bytes]) -> None:
-    """Replicas are to run what this server did not."""
+    """Propagate a command to replicas without running it here."""
     client.engine.effects.add_message(client.db.index, argv[2:])
     client.reply.ok()
 
 
 def debug_quicklist_packed_threshold(client: Caller, argv: list[bytes]) -> None:
-    """From which size an element of a large list has a node of its own; 0: what `list-max-listpack-size` says."""
+    """Set the size from which a list element gets its own node; 0: follow `list-max-listpack-size`."""
     try:
         size = parse_memory(argv[2])
     except ValueError:
@@ -156,7 +156,7 @@ def debug_quicklist_packed_threshold(client: Caller, argv: list[bytes]) -> None:
 
 
 def debug_replybuffer(client: Caller, argv: list[bytes]) -> None:
-    """Reply buffers here shrink whenever they are sent: checked, and without an effect."""
+    """Validated but without effect: reply buffers here shrink whenever they are sent."""
     what = argv[2].lower()
     if len(argv) != 4 or what not in (b"peak-reset-time", b"resizing"):
         raise unknown(argv)
@@ -190,7 +190,7 @@ def debug_close_link_on_drop(client: Caller, argv: list[bytes]) -> None:
 
 
 def debug_stringmatch_test(client: Caller, argv: list[bytes]) -> None:
-    """Match random patterns against random strings; whatever comes of it must come."""
+    """Fuzz the glob matcher with random patterns and strings; the results are ignored."""
     alphabet = b"ab*?[]^-\\\x00"
     for _ in range(MATCHES_TRIED):
         words = [
@@ -214,7 +214,7 @@ def positive(word: bytes) -> i64:
 
 
 def debug_populate(client: Caller, argv: list[bytes]) -> None:
-    """Replicas and the append only file do not hear of these keys."""
+    """These keys are not propagated to replicas or the AOF."""
     client.propagate_nothing()
     count = positive(argv[2])
     prefix = argv[3] if len(argv) > 3 else b"key"
@@ -291,7 +291,7 @@ def debug_protocol(client: Caller, argv: list[bytes]) -> None:
 
 
 def write_numbers(client: Caller, head: "object") -> None:
-    """Three integers behind a head of the given kind."""
+    """Write three integers after an aggregate header of the given kind."""
     assert callable(head)
     head(3)
     for number in range(3):
@@ -303,7 +303,7 @@ def debug_stringmatch_len(client: Caller, argv: list[bytes]) -> None:
 
 
 def debug_accept(client: Caller, argv: list[bytes]) -> None:
-    """Settings of structures that Gossamer does not have: taken, without an effect."""
+    """Accept and ignore settings for structures that Gossamer does not have."""
     client.reply.ok()
 
 
@@ -413,7 +413,7 @@ def debug_help(client: Caller, argv: list[bytes]) -> None:
 
 
 class Subcommand:
-    """A subcommand of DEBUG, which COMMAND does not tell of; lengths of argv."""
+    """A DEBUG subcommand (COMMAND does not list these) and its allowed argv lengths."""
 
     def __init__(
         self,
@@ -426,7 +426,7 @@ class Subcommand:
         self.handler = function
         self.fewest = fewest
         self.most = most
-        self.most_elsewhere = most_elsewhere  # in releases without the marks `extended`
+        self.most_elsewhere = most_elsewhere  # maximum in releases without the `extended` mark
         self.extended = extended
 
     def function(self, client: Caller, argv: list[bytes]) -> None:

@@ -1,8 +1,8 @@
-"""DEBUG DIGEST: one number for a whole data set, equal on two servers exactly when the data is.
+"""DEBUG DIGEST: a checksum of a whole data set, equal on two servers exactly when the data is.
 
-As the real servers compute it: SHA-1 values are mixed in order (`Digest.mix`) where order matters and combined by XOR
-(`Digest.combine`) where it does not. Scores count as text, which versions spell in different ways. That a key expires
-counts, not when.
+As in Redis, SHA-1 values are mixed in sequence (`Digest.mix`) where order matters and XORed (`Digest.combine`)
+where it does not. Scores are hashed as text, whose format varies by release. Whether a key has a TTL is hashed, but
+not the TTL itself.
 """
 
 from gossamer.base.compat import REDIS_72, Compat
@@ -13,7 +13,7 @@ from gossamer.rdb.registry import type_of
 
 
 def add_value(digest: Digest, value: bytes | Value, expire_ms: int, compat: Compat) -> None:
-    """Mix a value and that it expires into the digest of its key."""
+    """Mix a value, and whether it has a TTL, into its key's digest."""
     if isinstance(value, bytes):
         digest.mix(bytes(4))
         digest.mix(value)

@@ -1,4 +1,4 @@
-"""What DEBUG changes in how a server runs, for tests; every part reads its own setting here."""
+"""Test switches set by DEBUG; each subsystem reads its own."""
 
 from typing import final
 
@@ -7,7 +7,7 @@ from mypy_extensions import i64
 
 @final
 class DebugSettings:
-    """All at rest unless a test says otherwise."""
+    """The defaults give normal behavior."""
 
     def __init__(self) -> None:
         self.active_expire: bool = True  # SET-ACTIVE-EXPIRE

@@ -1,6 +1,6 @@
-"""The subcommands of DEBUG that look into values, tables and buffers: OBJECT, SDSLEN, LISTPACK, QUICKLIST, HTSTATS ...
+"""DEBUG subcommands that inspect values, tables and buffers: OBJECT, SDSLEN, LISTPACK, QUICKLIST, HTSTATS ...
 
-Where Gossamer has no such structure, they show the one that it has in its place.
+Where Gossamer lacks Redis's structure, they describe its own equivalent.
 """
 
 from typing import Final
@@ -24,7 +24,7 @@ from gossamer.rdb.payload import dump
 from gossamer.resp.errors import NO_SUCH_KEY
 
 PAYLOAD_ENVELOPE_BYTES: Final = 11  # type byte, version and checksum of a DUMP payload
-STRING_HEADER_BYTES: Final = 33  # what CPython puts around the bytes of a string
+STRING_HEADER_BYTES: Final = 33  # CPython's overhead per bytes object
 FIRST_POOL_BYTES: Final = 1 << 15
 LAST_POOL_BYTES: Final = 1 << 32
 
@@ -37,7 +37,7 @@ def value_of(client: Caller, key: bytes) -> bytes | Value:
 
 
 def debug_object(client: Caller, argv: list[bytes]) -> None:
-    """DEBUG OBJECT key; `fast`, since Valkey 8.0, leaves out what takes time. A key that is due is shown as it is."""
+    """DEBUG OBJECT key [FAST]. FAST (Valkey 8.0) omits the expensive fields. An expired key is shown, not deleted."""
     state = client.state
     before = (state.expires_now, state.hides_expired, state.expiry_paused)
     state.expires_now = state.hides_expired = state.expiry_paused = False
@@ -69,7 +69,7 @@ def describe_object(client: Caller, argv: list[bytes]) -> None:
 
 
 def quicklist_words(value: List, fast: bool) -> str:
-    """The nodes of a list."""
+    """The ql_* fields that describe a list's nodes."""
     quick = value.quick
     if quick is None:
         nodes, size = 1, len(value.lp)
@@ -115,7 +115,7 @@ def debug_quicklist(client: Caller, argv: list[bytes]) -> None:
 
 
 def table_text(table: TableStatistics, number: int, full: bool) -> str:
-    """How full the buckets of a table are."""
+    """A table's bucket occupancy statistics."""
     if table.entries == 0:
         return f"Hash table {number} stats (main hash table):\nNo stats available for empty dictionaries\n"
     lines = [f"Hash table {number} stats (main hash table):", f" table size: {table.buckets}"]
@@ -128,7 +128,7 @@ def table_text(table: TableStatistics, number: int, full: bool) -> str:
 
 
 def wants_full(client: Caller, argv: list[bytes]) -> bool:
-    """Valkey is brief unless asked; Redis 7.0 never is."""
+    """Whether to print full statistics: always in Redis 7.0, later only with FULL."""
     return not client.limits.compat.since_72 or (len(argv) > 3 and argv[3].lower() == b"full")
 
 

@@ -1,13 +1,13 @@
-"""The flags: may this request run now, and what is the client told if not?
+"""Admission: decides whether a request may run now, and which error the client gets if not.
 
-Owns the order in which the reasons are looked at, which is that of the real servers. `server_flags.py` has the
-reasons that lie with the server, `client.py` those of a client; with none of them set nobody comes here.
+Owns the order of the checks, which matches Redis. The conditions are the server flags (`server_flags.py`) and the
+client flags (`client.py`); if no flag is set, admission is skipped.
 
-Admission answers, and the engine acts on the answer. It changes two things only: memory is freed where it must be, and
-ASKING is used up.
+Admission returns a verdict, and the engine acts on it. It has only two side effects: it evicts keys when needed,
+and it consumes ASKING.
 
-Invariant: no state of the server refuses what the primary sends. That is counted as run whatever the reply is; where it
-cannot run now, it is held before the engine hears of it.
+Invariant: no server state rejects a command from the primary, because the replication offset advances whatever the
+reply is. A command that cannot run now is held back before it reaches the engine.
 """
 
 from typing import Final, final
@@ -64,10 +64,10 @@ from gossamer.resp.errors import (
 from gossamer.resp.errors import LOADING as LOADING_ERROR
 from gossamer.resp.errors import NO_AUTH as NO_AUTH_ERROR
 
-# Answers that are no errors.
-QUEUED: Final = b"QUEUED"  # it belongs to a transaction
-PAUSED: Final = b"PAUSED"  # it has to wait for the end of a pause
-IGNORED: Final = b""  # its client is as good as gone
+# Verdicts that are not errors.
+QUEUED: Final = b"QUEUED"  # queue it in the transaction
+PAUSED: Final = b"PAUSED"  # hold it until the pause ends
+IGNORED: Final = b""  # its client is closing
 
 PUBSUB_CONTEXT: Final = frozenset(
     (
@@ -101,7 +101,7 @@ MULTI_CONTEXT: Final = frozenset((b"exec", b"discard", b"multi", b"watch", b"qui
 
 @final
 class Admission:
-    """The gatekeeper of one server."""
+    """One server's admission checks."""
 
     def __init__(
         self,
@@ -124,7 +124,7 @@ class Admission:
         self.reply_hold: ReplyHold = reply_hold
 
     def answer(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
-        """None where the command may be called now; else QUEUED, PAUSED, IGNORED or the error for the client."""
+        """None if the command may run now; otherwise QUEUED, PAUSED, IGNORED or the error for the client."""
         if client.flags & CLIENT_CLOSING:
             return IGNORED
         if not client.brings_own_data:
@@ -184,7 +184,7 @@ class Admission:
         if cluster is not None:
             redirection = cluster.refusal(client, command, argv)
             if redirection is not None and redirection.startswith(b"MOVED "):
-                return redirection  # but not ASK, which says that a key is missing here
+                return redirection  # but not ASK, which would reveal that a key is missing here
         refusal = hold.refusal
         return PAUSED if refusal is None else for_command(command, refusal)
 
@@ -207,7 +207,7 @@ class Admission:
     def refusal_of_client(
         self, client: Client, command: Command, argv: list[bytes], flags: i64
     ) -> bytes | None:
-        """Why this client may not ask for this, whatever state the server is in."""
+        """The error if this client may not run the request, regardless of server state."""
         needs_login: bool = (
             client.flags & CLIENT_NEEDS_AUTH != 0 and not flags & NO_AUTH and self.acl.default_needs_login()
         )
@@ -225,7 +225,7 @@ class Admission:
         return None
 
     def redirection(self, client: Client, command: Command, argv: list[bytes]) -> bytes | None:
-        """Where else in the cluster the request is served, or why nowhere; None where it is served here."""
+        """The cluster redirection or error for the request; None if this node serves it."""
         cluster = self.backends.cluster
         assert cluster is not None
         refusal = cluster.refusal(client, command, argv)
@@ -236,7 +236,7 @@ class Admission:
         return refusal
 
     def redirection_to_primary(self, client: Client, flags: i64) -> bytes | None:
-        """A standalone replica redirects writes, and reads unless the client said READONLY."""
+        """A standalone replica redirects writes, and reads unless the client sent READONLY."""
         primary = self.config.primary()
         if primary is None or not flags & (WRITE if client.reads_replica else WRITE | READONLY):
             return None
@@ -245,13 +245,13 @@ class Admission:
         return b"REDIRECT " + primary[0] + b":%d" % primary[1]
 
     def refusal_by_state(self, client: Client, command: Command, flags: i64) -> bytes | None:
-        """Why the state of the server, or what the client is to it, does not let the request run."""
+        """The error if the server's state or the client's role prevents the request from running."""
         if (client.is_replica or client.monitor) and not may_ask(command):
             return NO_KEYSPACE
         if self.server_flags.bits & SERVER_MAXMEMORY and not self.has_memory(client, command, flags):
             return OUT_OF_MEMORY
         against: i64 = self.server_flags.refusing(flags)
-        if command.name == b"ping":  # it tells that writes would fail
+        if command.name == b"ping":  # so that health checks see that writes would fail
             against |= self.server_flags.bits & (SERVER_DISK_ERROR | GATE_OUTDATED)
         if against & SERVER_DISK_ERROR:
             refusal = self.backends.hooks.disk_error()
@@ -278,7 +278,7 @@ class Admission:
         return None
 
     def has_memory(self, client: Client, command: Command, flags: i64) -> bool:
-        """Evict before the command; False where memory stays over the limit and the command would add to it."""
+        """Evict before the command. False if memory is still over the limit and the command could increase it."""
         within: bool = self.backends.hooks.free_memory()
         if within:
             return True
@@ -286,11 +286,11 @@ class Admission:
             return False
         if client.queued is None or command.name == b"exec":
             return True
-        # Before Redis 7.4 a queue could not grow then, whatever was queued.
+        # Before Redis 7.4, no command could be queued while out of memory.
         return client.limits.compat.queues_reads_without_memory or command.name in LEAVING_MULTI
 
     def must_wait(self, client: Client, command: Command, argv: list[bytes]) -> bool:
-        """Whether a request has to wait for the end of the pause: where only writes do, one that writes, or may."""
+        """Whether the current pause applies to a request. A write pause applies to commands that write or may write."""
         if client.is_replica or client.quorum_member:
             return False
         if self.pausing.stops_everything():
@@ -308,14 +308,14 @@ class Admission:
 
 
 def for_command(command: Command, refusal: bytes) -> bytes:
-    """The error as the client hears it: EXEC that is refused says why it aborts."""
+    """The error as sent to the client: a rejected EXEC wraps it in EXECABORT."""
     if command.name == b"exec":
         return b"EXECABORT Transaction discarded because of: " + refusal.removeprefix(b"ERR ")
     return refusal
 
 
 def unknown_command(commands: CommandTable, argv: list[bytes], compat: Compat) -> bytes:
-    """The error for a name that is no command, or no subcommand of its container."""
+    """The error for an unknown command or subcommand."""
     container = commands.by_name.get(argv[0].lower())
     if container is not None:
         return b"ERR unknown subcommand '" + quoted(argv[1][:128]) + b"'. Try " + argv[0].upper() + b" HELP."

@@ -1,10 +1,9 @@
-"""Effects on their way to AOF and replicas: in order, as one unit or each alone, each to the feeds that it is for.
+"""Propagation: sends effects to the AOF and replica feeds in order, as a transaction or one by one.
 
-Owns the feeds, and the effects of the command or transaction under way. An effect is an argument list and a number.
-The number holds the database, and above it the kinds of feeds that may hear of the effect (redis.set_repl); for a
-message to subscribers it is ~database.
+Owns the feeds and the effects of the running command or transaction. An effect is an argument list plus an integer:
+the database in the low bits and the target feeds (redis.set_repl) above them, or ~database for a pub/sub message.
 
-Invariant: nothing is `waiting` between two requests.
+Invariant: `waiting` is empty between requests.
 """
 
 from typing import Final, final
@@ -15,38 +14,38 @@ from gossamer.base.compat import Compat
 from gossamer.base.limits import Limits
 from gossamer.engine.interfaces import WriteFeed
 
-TARGETS_SHIFT: Final = 40  # above the database: which kinds of feed hear of it; 0: all
+TARGETS_SHIFT: Final = 40  # target mask, above the database number; 0: all feeds
 DATABASE_MASK: Final = 0xFFFFFFFFFF
 
 
 @final
 class Effects:
-    """What one server tells its append only file and its replicas."""
+    """The commands that one server propagates to its AOF and replicas."""
 
     def __init__(self, limits: Limits) -> None:
         self.limits: Limits = limits
         self.feeds: list[WriteFeed] = []
         self.waiting: list[list[bytes]] = []
-        self.databases: list[i64] = []  # of each of them
+        self.databases: list[i64] = []  # one per effect
         self.differ: bool = False  # some effects are not for all feeds
 
     def switch_feed(self, feed: WriteFeed, on: bool) -> None:
-        """Add or remove a feed. The list is replaced, since it may be being iterated."""
+        """Add or remove a feed. The list is replaced, because a caller may be iterating over it."""
         if on != (feed in self.feeds):
             self.feeds = [*self.feeds, feed] if on else [other for other in self.feeds if other is not feed]
 
     def add(self, db_index: i64, argv: list[bytes]) -> None:
-        """Remember an effect until flush()."""
+        """Queue an effect until flush()."""
         self.waiting.append(argv)
         self.databases.append(db_index)
 
     def add_message(self, db_index: i64, argv: list[bytes]) -> None:
-        """Remember an effect for replicas alone: a message to subscribers, a slot on its way."""
+        """Queue an effect for replicas only, such as a pub/sub message or a slot migration command."""
         if self.feeds:
             self.add(~db_index, argv)
 
     def restrict(self, mark: i64, hearers: i64) -> None:
-        """Let only some kinds of feeds (0: none) hear of the effects from number `mark` on (redis.set_repl)."""
+        """Restrict the effects from index `mark` on to the feeds in a target mask (0: none), for redis.set_repl."""
         if hearers == 0:
             del self.waiting[mark:]
             del self.databases[mark:]
@@ -60,7 +59,7 @@ class Effects:
                 self.differ = True
 
     def flush(self, as_unit: bool) -> None:
-        """Hand the effects that wait to the feeds, as one unit or each alone."""
+        """Send the queued effects to the feeds, as one transaction or individually."""
         effects = self.waiting
         if not effects:
             return
@@ -81,7 +80,7 @@ class Effects:
 def feed_effects(
     feed: WriteFeed, effects: list[list[bytes]], databases: list[i64], as_unit: bool, compat: Compat
 ) -> None:
-    """Hand effects to one feed."""
+    """Send effects to one feed."""
     n: i64 = len(effects)
     if as_unit and n > 0:
         if not compat.since_72:
@@ -100,7 +99,7 @@ def feed_effects(
 def effects_for(
     feed: i64, effects: list[list[bytes]], databases: list[i64]
 ) -> tuple[list[list[bytes]], list[i64]]:
-    """The effects, and their databases, that one kind of feed may hear."""
+    """The effects, with their databases, whose target mask includes this feed."""
     own: list[list[bytes]] = []
     own_databases: list[i64] = []
     for i in range(len(effects)):

@@ -1,8 +1,8 @@
-"""The commands that a server has, and how the name in a request finds its command.
+"""The command table: finds the command that a request names.
 
-Owns the table by lower-case name (`rename-command` changes it before the first request) and what speeds the search up.
+Owns the table by lower-case name (`rename-command` changes it before the first request) and the look-up caches.
 
-Invariant: a name that was found once leads to the same command for as long as the server runs.
+Invariant: once found, a name maps to the same command for the server's lifetime.
 """
 
 from typing import Final, final
@@ -21,17 +21,17 @@ class CommandTable:
 
     def __init__(self) -> None:
         self.by_name: dict[bytes, Command] = {}
-        self.spelled: dict[bytes, Command] = {}  # by the name as clients wrote it: GET, get, Get
-        # Recent names and their commands, by name_place(): quicker than a dictionary.
+        self.spelled: dict[bytes, Command] = {}  # by the name as clients spelled it: GET, get, Get
+        # Cache of recent names and their commands, indexed by name_place(): faster than a dict.
         self.recent_names: list[bytes] = [b""] * RECENT_NAMES
         self.recent: list[Command | None] = [None] * RECENT_NAMES
 
     def add(self, commands: tuple[Command, ...], compat: Compat) -> None:
-        """Add those commands of a group that the version in `compat` has."""
+        """Add those commands of a group that the emulated release has."""
         self.by_name.update(build_table((commands,), compat))
 
     def find(self, argv: list[bytes]) -> Command | None:
-        """The command or subcommand that a request names, in any case of letters; None where there is none."""
+        """The command or subcommand that a request names (case-insensitive), or None."""
         name = argv[0]
         place = name_place(name, 0, len(name)) & (RECENT_NAMES - 1)
         if name == self.recent_names[place]:

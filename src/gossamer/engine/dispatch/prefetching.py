@@ -1,6 +1,6 @@
-"""Which keys requests are likely to use, so that their memory is fetched before the first of them runs.
+"""Guesses the keys of a batch of requests and prefetches their memory before the first one runs.
 
-Only speed depends on this: a wrong guess does no harm.
+This only affects speed: a wrong guess is harmless.
 """
 
 from typing import Final
@@ -9,7 +9,7 @@ from librt.strings import read_i32_le
 
 from gossamer.keyspace.database import Database
 
-# The first four letters of EVAL, FCALL and their kin, as one number.
+# The first four letters of the EVAL and FCALL families, as an integer.
 _EVAL: Final = 0x6C617665
 _FCAL: Final = 0x6C616366
 _LOWER_CASE: Final = 0x20202020
@@ -24,7 +24,7 @@ def runs_script_on_key(argv: list[bytes]) -> bool:
 
 
 def prefetch_keys(db: Database, first: list[bytes], requests: list[list[bytes]]) -> None:
-    """The database takes the first argument of each request for a key; the keys of scripts stand further back."""
+    """Prefetch each request's first argument as a key, and the first key of each script."""
     db.prefetch_requests(first, requests)
     keys = [argv[_FIRST_SCRIPT_KEY] for argv in requests if runs_script_on_key(argv)]
     if runs_script_on_key(first):

@@ -1,4 +1,4 @@
-"""DEBUG and MODULE are refused unless the configuration allows them, to all clients or to those on this machine."""
+"""Protected commands: DEBUG and MODULE must be enabled by the configuration, for all clients or for local ones."""
 
 from gossamer.base.errors import CommandError
 from gossamer.config.config import Config
@@ -6,7 +6,7 @@ from gossamer.engine.client import Client
 
 
 def disabled_reason(config: Config, client: Client, name: bytes) -> bytes | None:
-    """The error that refuses `debug` or `module`; None where this client may use it."""
+    """The error that rejects `debug` or `module`; None if this client may use it."""
     option = b"enable-" + name + b"-command"
     if config.allows(option.decode(), client.is_local()):
         return None
@@ -18,7 +18,7 @@ def disabled_reason(config: Config, client: Client, name: bytes) -> bytes | None
 
 
 def check_open(config: Config, client: Client, name: bytes) -> None:
-    """Raise the refusal, for a command that no flag was asked about."""
+    """Raise that error, for a command that admission did not check."""
     refusal = disabled_reason(config, client, name)
     if refusal is not None:
         raise CommandError(refusal)

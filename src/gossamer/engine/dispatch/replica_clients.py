@@ -1,7 +1,7 @@
-"""Requests of replicas: what goes to them is the stream of writes, and nothing may stand between its bytes.
+"""Requests from replicas. A replica's output is the replication stream, so a reply would corrupt it.
 
-Owns what happens to a replica that asks for something with a reply: it is told to the log and disconnected, as Redis
-does. What replicas say of themselves (REPLCONF ACK) has none.
+As in Redis, a replica whose request generates a reply is logged and disconnected. Its normal requests (REPLCONF
+ACK) have no reply.
 """
 
 from mypy_extensions import i64
@@ -16,12 +16,12 @@ NO_KEYSPACE = b"ERR Replica can't interact with the keyspace"
 
 
 def may_ask(command: Command) -> bool:
-    """Whether a request of a replica or a monitor may run at all: it may not touch keys, nor wait or listen."""
+    """Whether a replica or monitor may run a command: it may not access keys, block or subscribe."""
     return command.flags & (READONLY | WRITE | BLOCKING | PUBSUB) == 0 and command.name not in MAY_REPLICATE
 
 
 def drop_reply(log: EventLog, client: Client, command: Command | None, mark: i64) -> None:
-    """After a request of a replica whose reply, if any, begins at `mark`."""
+    """Discard any reply to a replica's request (it starts at `mark`), and disconnect the replica if there was one."""
     if i64(len(client.reply.out)) == mark:
         return
     reply = client.reply.out.getvalue()[mark:]

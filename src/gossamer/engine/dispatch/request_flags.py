@@ -1,9 +1,9 @@
-"""What a request does, as flags of commands. A script names its own flags, and EXEC does what is queued.
+"""A request's effective command flags: a script declares its own, and EXEC has those of its queued commands.
 
-Owns the translation into these flags, by which `admission.py` decides whether the request may run.
+`admission.py` uses these flags to decide whether the request may run.
 
-Invariant: the flags are compared with the state of the server at the moment in which a request runs; for EXEC too, not
-when its commands were queued.
+Invariant: the flags are checked against the server's state when the request runs; for a transaction, at EXEC rather
+than when its commands were queued.
 """
 
 from typing import Final
@@ -16,15 +16,15 @@ from gossamer.engine.client import Client
 from gossamer.engine.scripts.functions import Functions
 from gossamer.engine.scripts.run import COMPATIBLE, NO_WRITES, RUNNING_SCRIPTS, command_flags, read_first_line
 
-ONE_IS_ENOUGH: Final = WRITE | DENYOOM | NO_ASYNC_LOADING  # for a transaction to have the flag
+ONE_IS_ENOUGH: Final = WRITE | DENYOOM | NO_ASYNC_LOADING  # a transaction has these if any command does
 ALL_MUST: Final = STALE | LOADING
 MAY_REPLICATE: Final = frozenset((b"publish", b"spublish", b"pfcount", b"eval", b"evalsha", b"fcall"))
 
 
 def request_flags(functions: Functions, client: Client, command: Command, argv: list[bytes]) -> i64:
-    """The flags of the command as this request uses it."""
+    """The effective flags of a command for this request."""
     flags: i64 = command.flags
-    if not flags & NOSCRIPT:  # which scripts and EXEC have
+    if not flags & NOSCRIPT:  # scripts and EXEC have this flag
         return flags
     if command.name in RUNNING_SCRIPTS:
         said: i64 = script_flags(functions, command, argv)
@@ -37,7 +37,7 @@ def request_flags(functions: Functions, client: Client, command: Command, argv: 
 
 
 def script_flags(functions: Functions, command: Command, argv: list[bytes]) -> i64:
-    """The flags that a script names in its first line; COMPATIBLE for a script without any, and for an unknown one."""
+    """The flags in a script's shebang line; COMPATIBLE if it has none or the script is unknown."""
     if command.name in (b"fcall", b"fcall_ro"):
         function = functions.functions.get(argv[1].lower())
         return i64(COMPATIBLE) if function is None else function.flags
@@ -47,11 +47,11 @@ def script_flags(functions: Functions, command: Command, argv: list[bytes]) -> i
     try:
         return read_first_line(argv[1], functions.scripts.limits.compat)[0]
     except CommandError:
-        return COMPATIBLE  # it will say so when it runs
+        return COMPATIBLE  # the error is reported when it runs
 
 
 def may_write(functions: Functions, command: Command, argv: list[bytes]) -> bool:
-    """Whether a request may write, or send something to replicas. A script may, unless it has the flag `no-writes`."""
+    """Whether a request may write, or propagate anything. A script may, unless it has the flag `no-writes`."""
     if command.flags & WRITE:
         return True
     if command.name not in RUNNING_SCRIPTS:

@@ -1,8 +1,7 @@
-"""COMMAND: what the server tells clients about its own commands.
+"""COMMAND: describes the server's commands to clients.
 
-Owns: the reply shapes of COMMAND and its subcommands. Everything in them follows from the declarations in the
-command table; the documentation behind COMMAND DOCS stands in command_docs.
-Must not know: what any command does.
+Owns: the reply formats of COMMAND and its subcommands. Their content comes from the command table, and for COMMAND
+DOCS from command_docs.py. Must not know: what any command does.
 """
 
 from typing import Final
@@ -23,7 +22,7 @@ from gossamer.engine.observation.command_docs import help_lines, write_docs
 from gossamer.resp.errors import SYNTAX
 from gossamer.resp.writer import ReplyWriter
 
-# Flags that the server keeps to itself.
+# Internal flags that COMMAND does not show.
 HIDDEN_FLAGS: Final = frozenset(
     ("may_replicate", "touches_arbitrary_keys", "protected", "sentinel", "only_sentinel")
 )
@@ -43,7 +42,7 @@ def command_count(client: Caller, argv: list[bytes]) -> None:
 
 
 def command_info(client: Caller, argv: list[bytes]) -> None:
-    """COMMAND INFO [name ...]: in the order asked for, a null for what does not exist."""
+    """COMMAND INFO [name ...]: in request order, with null for unknown commands."""
     if len(argv) == 2:
         command(client, argv)
         return
@@ -57,7 +56,7 @@ def command_info(client: Caller, argv: list[bytes]) -> None:
 
 
 def command_docs(client: Caller, argv: list[bytes]) -> None:
-    """COMMAND DOCS [name ...]: what does not exist is left out."""
+    """COMMAND DOCS [name ...]: unknown commands are omitted."""
     table = client.engine.commands.by_name
     if len(argv) == 2:
         entries = list(table.values())
@@ -133,7 +132,7 @@ def keys_of_request(client: Caller, request: list[bytes]) -> list[KeyReference]:
 
 
 def command_by_full_name(table: dict[bytes, Command], name: bytes) -> Command | None:
-    """A command by `name` or `container|subcommand`, in any case of letters."""
+    """A command by `name` or `container|subcommand`, case-insensitively."""
     head, bar, tail = name.lower().partition(b"|")
     entry = table.get(head)
     if entry is None or not bar:
@@ -216,7 +215,7 @@ def write_key_spec(reply: ReplyWriter, spec: KeySpec) -> None:
 def write_search(
     reply: ReplyWriter, name: bytes, kind: bytes, fields: tuple[tuple[bytes, bytes], ...]
 ) -> None:
-    """One half of a specification: its type and its numbers (only `keyword` has a text)."""
+    """Write a key specification's begin_search or find_keys: its type and fields (only `keyword` is a string)."""
     reply.bulk(name)
     reply.map(2)
     reply.bulk(b"type")

@@ -1,9 +1,9 @@
-"""What COMMAND DOCS says: summary, age, group, cost, history and the tree of arguments of every command.
+"""COMMAND DOCS: each command's summary, first release, group, complexity, history and argument tree.
 
-Owns: the reading of command_docs.json, at the first question and not before, and the shape of the reply.
-Must not know: the command table; it is asked about one command by its full name.
+Owns: loading command_docs.json on first use, and the reply format. Must not know: the command table; commands are
+looked up by full name.
 
-A record of the file, by full name (`config|get`); all but the first three are optional:
+The file has one record per full name (`config|get`); all but the first three fields are optional:
 
     {"summary": ..., "since": "2.6.12", "group": "string", "complexity": ..., "doc_flags": ["deprecated"],
      "deprecated_since": ..., "replaced_by": ..., "history": [[version, change], ...],
@@ -11,8 +11,8 @@ A record of the file, by full name (`config|get`); all but the first three are o
                     "flags", "arguments"}, ...],
      "variants": {"before_72": {field: value or null}, "valkey": ...}}
 
-It describes 7.2; what is younger than the server's version is left out, and a variant replaces the fields in
-which another version differs. `display_text` stands only where it is not the argument's name.
+Records describe 7.2. Anything newer than the emulated release is omitted, and a variant overrides the fields that
+differ in another release. `display_text` is present only if it differs from the argument's name.
 """
 
 from collections.abc import Sequence
@@ -35,7 +35,7 @@ class CommandDocs:
         self.records: dict[str, dict[str, Any]] | None = None
 
     def record(self, full_name: bytes, compat: Compat) -> dict[str, Any]:
-        """A command's record as the version `compat` has it; empty for a command without documentation."""
+        """A command's record for the emulated release; empty if it is undocumented."""
         if self.records is None:
             import json
             import pkgutil
@@ -85,7 +85,7 @@ def write_docs(reply: ReplyWriter, full_name: bytes, subcommands: list[bytes], c
 
 
 def known_arguments(arguments: list[dict[str, Any]], compat: Compat) -> list[dict[str, Any]]:
-    """The arguments that the version has."""
+    """The arguments that exist in the emulated release."""
     return [entry for entry in arguments if "since" not in entry or compat.includes(entry["since"])]
 
 
@@ -136,7 +136,7 @@ def write_arguments(reply: ReplyWriter, arguments: list[dict[str, Any]], compat:
 
 
 def write_argument(reply: ReplyWriter, argument: dict[str, Any], compat: Compat) -> None:
-    """One argument, with those inside it."""
+    """Write one argument, including nested ones."""
     inner = known_arguments(argument.get("arguments", []), compat)
     texts = [field for field in ARGUMENT_FIELDS if field in argument]
     shows_text = compat.since_72 and argument["type"] not in BRANCHES

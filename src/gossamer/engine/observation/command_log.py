@@ -1,6 +1,6 @@
-"""Logs of commands that cost much: time (the slow log), the bytes of a request, the bytes of a reply.
+"""Logs of expensive commands: slow ones, large requests and large replies.
 
-Owns the entries and the thresholds. Must not know: how COMMANDLOG and SLOWLOG ask for them.
+Owns the entries and the thresholds. Must not know: the COMMANDLOG and SLOWLOG commands.
 """
 
 import marshal
@@ -9,13 +9,13 @@ from typing import Final, final
 from mypy_extensions import i64
 
 NEVER: Final = 1 << 62
-# An entry is kept as one block too large for CPython's own allocator. As small objects, made among the data, it
-# would keep arenas of 1 MiB from going back to the system when that data is deleted.
+# Each entry is stored as one block too large for CPython's small-object allocator. Small objects allocated among
+# the data would pin 1 MiB arenas after that data is deleted.
 RECORD_MIN_BYTES: Final = 512
 
 
 class LogEntry:
-    """One command; arguments are shortened as SLOWLOG GET shows them. The cost is in us or in bytes."""
+    """One command, with its arguments truncated as SLOWLOG GET shows them. The cost is in microseconds or bytes."""
 
     def __init__(
         self, number: i64, at_s: i64, cost: i64, argv: list[bytes], peer: bytes, name: bytes
@@ -29,7 +29,7 @@ class LogEntry:
 
 
 def shortened(argv: list[bytes], max_arguments: int, max_bytes: int) -> list[bytes]:
-    """The first bytes of the first arguments, with a note of what was left out."""
+    """Truncate the argument list and each argument, noting how much was omitted."""
     count = len(argv)
     kept: list[bytes] = []
     for i in range(min(count, max_arguments)):
@@ -55,7 +55,7 @@ def wire_bytes(argv: list[bytes]) -> i64:
 
 @final
 class CommandLog:
-    """Newest first in `records`; `watch_above` is the least cost that interests it, or a monitor beside it."""
+    """`records` is newest first. `watch_above` is the lowest cost that this log or the latency monitor records."""
 
     def __init__(self, threshold: i64) -> None:
         self.threshold: i64 = threshold  # negative: off
@@ -67,16 +67,16 @@ class CommandLog:
         self.watch_above: i64 = threshold
 
     def configure(self, threshold: i64, max_len: i64, monitor_above: i64 = NEVER) -> None:
-        """Set the threshold of the log, and that of the latency monitor, which looks at the same cost.
+        """Set the log's threshold, and that of the latency monitor, which uses the same measurement.
 
-        A smaller length counts when the next command is noted, as in the real servers.
+        As in Redis, a smaller `max_len` takes effect when the next command is recorded.
         """
         self.threshold = threshold
         self.max_len = max_len
         self.watch_above = min(threshold if threshold >= 0 else NEVER, monitor_above)
 
     def record(self, argv: list[bytes], cost: i64, now_us: i64, peer: bytes, name: bytes) -> None:
-        """Remember a command if it cost enough."""
+        """Record a command if its cost reaches the threshold."""
         if self.threshold < 0 or cost < self.threshold or self.max_len <= 0:
             return
         kept = shortened(argv, self.max_arguments, self.max_argument_bytes)

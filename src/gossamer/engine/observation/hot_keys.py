@@ -1,4 +1,4 @@
-"""One session of HOTKEYS: the CPU time and network bytes that commands cost, by key.
+"""A HOTKEYS session: the CPU time and network bytes that commands cost, by key.
 
 Memory is bounded: a table that grows past KEYS_MAX keeps only its most expensive keys. Costs are exact until then and
 lower bounds afterwards.
@@ -17,7 +17,7 @@ KEYS_MAX: Final = 4096
 
 @final
 class Metric:
-    """One kind of cost: in total, in the selected slots, of the sampled commands there, and by key."""
+    """One cost metric: in total, for the selected slots, for the sampled commands in those slots, and by key."""
 
     def __init__(self) -> None:
         self.is_tracked: bool = False
@@ -56,14 +56,14 @@ class HotKeys:
         self.started_ms: int = started_ms
         self.duration_ms: int = 0  # 0: until HOTKEYS STOP
         self.stopped_ms: int = 0  # 0 while it runs
-        self.cpu_at_start_ms: list[int] = []  # of the process: user and system
+        self.cpu_at_start_ms: list[int] = []  # process CPU time: user and system
         self.cpu_at_stop_ms: list[int] = []
         self.overhead_us: int = 0
 
     def record(
         self, client: Client, command: Command, argv: list[bytes], elapsed_us: int, replied: int
     ) -> None:
-        """Count a command that has run. Those of a script are part of the script's cost."""
+        """Count a finished command. Commands called by a script are part of the script's cost."""
         if client.caller is not None:
             return
         keys = [argv[reference.position] for reference in find_keys(command, argv)]

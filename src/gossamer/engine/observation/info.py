@@ -1,4 +1,4 @@
-"""INFO: the fields of all parts of the server, in Redis's sections and order."""
+"""INFO: the fields of all subsystems, in Redis's sections and order."""
 
 from typing import Final
 
@@ -26,11 +26,11 @@ from gossamer.engine.observation.info_fields import (
 from gossamer.engine.observation.statistics import histogram_of, percentile_us
 
 ACTIVE_CLIENT_US: Final = 512_000
-SAFE_IN_INFO: Final = bytes.maketrans(b"#:\n\r", b"____")  # for words that scripts make up
+SAFE_IN_INFO: Final = bytes.maketrans(b"#:\n\r", b"____")  # for error codes invented by scripts
 
 
 def human_bytes(amount: int) -> bytes:
-    """A size as INFO writes it for people: 1.50M."""
+    """A size in INFO's human-readable format: 1.50M."""
     if amount < 1024:
         return b"%dB" % amount
     value = float(amount)
@@ -46,13 +46,13 @@ def ratio(part: float, whole: float) -> bytes:
 
 
 class EngineInfo:
-    """The fields that the engine itself knows."""
+    """The INFO fields that the engine provides."""
 
     def __init__(self, engine: Engine) -> None:
         self.engine = engine
 
     def add_scripting(self, info_fields: InfoFields) -> None:
-        """Scripts and functions: how many, the runtimes in which they live, and what is kept of their sources."""
+        """Add the number of scripts and functions, and the memory of their runtimes and sources."""
         scripts, functions = self.engine.scripts, self.engine.functions
         eval_bytes = scripts.memory_bytes()
         functions_bytes = functions.memory_bytes()
@@ -125,7 +125,7 @@ class EngineInfo:
             info_fields[b"hotkeys-cmd-cpu-time"] = session.overhead_us // 1000
 
     def add_loop(self, info_fields: InfoFields) -> None:
-        """How busy the event loop is."""
+        """Add the event loop statistics."""
         statistics = self.engine.statistics
         commands_us = sum(
             [int(command.total_us) for command in called_commands(self.engine.commands.by_name)]
@@ -266,7 +266,7 @@ class EngineInfo:
 
 
 def command_lines(engine: Engine) -> list[bytes]:
-    """The section commandstats."""
+    """The commandstats section."""
     lines: list[bytes] = []
     for command in called_commands(engine.commands.by_name):
         each = f"{int(command.total_us) / int(command.calls):.2f}" if command.calls else "0.00"
@@ -283,7 +283,7 @@ def command_lines(engine: Engine) -> list[bytes]:
 
 
 def called_commands(commands: dict[bytes, Command]) -> list[Command]:
-    """Commands and subcommands that were called or refused at least once."""
+    """Commands and subcommands that were called or rejected at least once."""
     found: list[Command] = []
     for command in commands.values():
         for each in (command, *command.subcommands.values()):
@@ -293,7 +293,7 @@ def called_commands(commands: dict[bytes, Command]) -> list[Command]:
 
 
 def command_lines_wanted(commands: dict[bytes, Command], names: list[bytes]) -> list[Command]:
-    """The called commands that `names` name (a container stands for its subcommands); all where it is empty."""
+    """The called commands among `names` (a container includes its subcommands); all of them if `names` is empty."""
     found = [command for command in called_commands(commands) if len(command.histogram) > 0]
     if not names:
         return found
@@ -301,7 +301,7 @@ def command_lines_wanted(commands: dict[bytes, Command], names: list[bytes]) -> 
 
 
 def latency_lines(commands: dict[bytes, Command], percentiles: list[float]) -> list[bytes]:
-    """The section latencystats."""
+    """The latencystats section."""
     lines: list[bytes] = []
     for command in called_commands(commands):
         histogram = histogram_of(command)
@@ -315,7 +315,7 @@ def latency_lines(commands: dict[bytes, Command], percentiles: list[float]) -> l
 
 
 def keyspace_lines(engine: Engine) -> list[bytes]:
-    """The section keyspace: databases that have keys."""
+    """The keyspace section: one line per non-empty database."""
     lines: list[bytes] = []
     for database in engine.keyspace.databases:
         if database.size() > 0:
@@ -332,7 +332,7 @@ def keyspace_lines(engine: Engine) -> list[bytes]:
 
 
 def section_lines(engine: Engine, section: bytes, info_fields: InfoFields) -> list[bytes]:
-    """The lines of one section, without its headline."""
+    """The lines of one section, without its header."""
     if section == b"commandstats":
         return command_lines(engine)
     if section == b"latencystats":
@@ -376,13 +376,13 @@ def numbered_lines(info_fields: InfoFields, prefix: bytes) -> list[bytes]:
 
 
 def wanted_sections(words: list[bytes], compat: Compat) -> list[bytes]:
-    """The sections that the arguments of INFO name, in INFO's order; unknown names mean nothing."""
+    """The sections selected by INFO's arguments, in INFO's order; unknown names are ignored."""
     wanted: set[bytes] = set()
     for word in words or [b"default"]:
         lower = word.lower()
         if lower == b"default":
             wanted.update(DEFAULT)
-        elif lower in (b"all", b"everything"):  # they differ only in what modules say
+        elif lower in (b"all", b"everything"):  # they differ only in module sections
             wanted.update([name for name in SECTIONS if name not in NOT_IN_ALL])
         else:
             wanted.add(lower)
@@ -390,7 +390,7 @@ def wanted_sections(words: list[bytes], compat: Compat) -> list[bytes]:
 
 
 def info_text(engine: Engine, words: list[bytes]) -> bytes:
-    """The whole answer of INFO."""
+    """The complete INFO reply."""
     info_fields = engine.backends.info_fields()
     parts: list[bytes] = []
     for section in wanted_sections(words, engine.limits.compat):
@@ -406,7 +406,7 @@ def module_sections(engine: Engine, words: list[bytes]) -> list[bytes]:
     if not engine.module_versions or not (wants_all or any([word not in SECTIONS for word in words])):
         return []
     modules = engine.keyspace.modules
-    fields: dict[str, int | str] = {  # the tools need these two, also before search is imported
+    fields: dict[str, int | str] = {  # the tools need these two even before search is imported
         "search_number_of_indexes": 0,
         "search_aux_types": len(modules.aux()) + len(modules.opaque_aux),
     }

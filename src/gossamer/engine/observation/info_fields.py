@@ -1,7 +1,7 @@
-"""The fields of INFO: names, order, defaults, versions. A fact of the same name replaces a default.
+"""The INFO fields: names, order, defaults and releases. A value provided by a subsystem replaces the default.
 
-One line per field: `name default [versions]`, where versions is a word of base/compat.py. A default of
-`-` means that the field is shown only where there is a fact for it.
+One line per field: `name default [versions]`, where `versions` is a name from base/compat.py. A default of `-`
+means that the field is shown only if a value is provided.
 """
 
 from typing import Final
@@ -358,7 +358,7 @@ SECTIONS: Final = {
         io_threaded_writes_pending 0 valkey_91""",
 }
 
-# What INFO shows when nothing, or `default`, is asked for; `all` adds the others but NOT_IN_ALL.
+# The sections of plain INFO and INFO default; `all` adds the rest, except NOT_IN_ALL.
 DEFAULT: Final = (
     b"server", b"clients", b"memory", b"persistence", b"stats", b"replication", b"cpu", b"modules", b"errorstats",
     b"cluster", b"keyspace", b"threads", b"hotkeys", b"keysizes",
@@ -390,7 +390,7 @@ class Field:
 
 
 def fields_of(section: bytes, compat: Compat) -> list[Field]:
-    """The fields of a section in the version `compat`, in order."""
+    """A section's fields in the emulated release, in order."""
     fields: list[Field] = []
     for line in SECTIONS[section].strip().splitlines():
         words = line.split()

@@ -1,7 +1,7 @@
 """INFO keysizes: how many values of each type fall into each power of two.
 
-Writes do not pay for it. INFO starts a scan, which is complete at once for a small data set. For a large one the cron
-continues it, and INFO shows the last complete result meanwhile.
+It adds no cost to writes. INFO starts a scan, which completes immediately for a small data set. For a large one,
+cron continues the scan and INFO shows the last complete result in the meantime.
 """
 
 from typing import Final, final
@@ -17,7 +17,7 @@ _NAMES: Final = [b"strings_sizes", b"lists_items", b"sets_items", b"zsets_items"
 
 
 def size_label(bits: int) -> bytes:
-    """The smallest size of so many bits: 0, 1, 2, 4, ... 512, 1K, 2K ..."""
+    """The label of the bucket for sizes with this bit length: 0, 1, 2, 4, ... 512, 1K, 2K ..."""
     if bits == 0:
         return b"0"
     unit, power = divmod(bits - 1, 10)
@@ -46,7 +46,7 @@ class KeySizes:
         return self.result
 
     def step(self) -> None:
-        """Continue the scan, if one is under way."""
+        """Continue the scan, if one is in progress."""
         work = 0
         while self.is_scanning and work < WORK_PER_STEP:
             database = self.keyspace.databases[self.db_index]

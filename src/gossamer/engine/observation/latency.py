@@ -8,7 +8,7 @@ SAMPLES_MAX: Final = 160
 
 
 class LatencySeries:
-    """The last 160 spikes of one event; spikes of the same second are one sample with the larger latency."""
+    """The last 160 spikes of one event; only the largest spike of each second is kept."""
 
     def __init__(self) -> None:
         self.times_s: list[int] = []
@@ -50,5 +50,5 @@ class LatencyMonitor:
         series.add(int(now_s), int(latency_ms))
 
     def record_span(self, event: bytes, since_us: i64, now_us: i64) -> None:
-        """Record how long something took that has just ended."""
+        """Record the duration of an event that has just ended."""
         self.record(event, (now_us - since_us) // 1000, now_us // 1_000_000)

@@ -1,4 +1,4 @@
-"""The LATENCY family: which events took long, and how long commands take."""
+"""The LATENCY command: latency spikes by event, and histograms by command."""
 
 from typing import Final
 
@@ -64,7 +64,7 @@ def age_text(seconds: int) -> str:
 
 
 def graph_lines(series: LatencySeries, now_s: int) -> list[str]:
-    """The spikes as columns of characters over the age of each, written downwards."""
+    """An ASCII graph of the spikes, with each one's age written vertically below it."""
     values = series.latencies_ms[-GRAPH_COLUMNS:]
     ages = [age_text(now_s - at_s) for at_s in series.times_s[-GRAPH_COLUMNS:]]
     low, high = min(values), max(values)
@@ -114,17 +114,18 @@ def latency_histogram(client: Caller, argv: list[bytes]) -> None:
 
 
 def named(commands: list[Command], name: bytes) -> list[Command]:
-    """The commands with this name. The name of a container stands for all its subcommands."""
+    """The commands with this name. The name of a container selects all its subcommands."""
     return [each for each in commands if name in (each.full_name, each.full_name.partition(b"|")[0])]
 
 
 def bound_us(power: int) -> int:
-    """The most us in the bucket of a power of two, as the real servers' histograms have it: 1.024 us, two digits."""
+    """Upper bound in microseconds of a power-of-two bucket, as in Redis's histograms (unit 1.024 us, two
+    significant digits)."""
     return (power * 1024 + power * 1024 // 128 - 1) // 1000
 
 
 def cumulative_powers(histogram: list[int]) -> tuple[list[int], list[int]]:
-    """Calls up to each power of two in us, as far as each differs from the one before."""
+    """Cumulative call counts up to each power of two in microseconds, omitting unchanged counts."""
     bounds: list[int] = []
     counts: list[int] = []
     bound = 1

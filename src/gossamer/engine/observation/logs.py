@@ -1,6 +1,6 @@
-"""The logs of slow and of large commands, and the latency monitor.
+"""The slow log, the large request and reply logs, and the latency monitor.
 
-Owns the logs and which commands come into them. Must not know how SLOWLOG, COMMANDLOG and LATENCY ask for them.
+Owns the logs and decides which commands enter them. Must not know the SLOWLOG, COMMANDLOG and LATENCY commands.
 """
 
 from typing import final
@@ -21,7 +21,7 @@ class Logs:
 
     def __init__(self, loop_state: LoopState) -> None:
         self.loop_state: LoopState = loop_state
-        self.slow: CommandLog = CommandLog(10_000)  # us
+        self.slow: CommandLog = CommandLog(10_000)  # microseconds
         self.large_requests: CommandLog = CommandLog(1 << 20)  # bytes
         self.large_replies: CommandLog = CommandLog(1 << 20)  # bytes
         self.slow_totals: dict[bytes, tuple[int, int, int]] = {}  # by command: entries, total and longest us
@@ -30,14 +30,14 @@ class Logs:
         self.measures_commands: bool = True  # latency-tracking
 
     def record_slow(self, client: Client, command: Command, argv: list[bytes], elapsed_us: i64) -> None:
-        """Slow log and latency monitor, each by its own threshold."""
+        """Record a command in the slow log and the latency monitor, subject to their thresholds."""
         if command.flags & SKIP_SLOWLOG == 0 and client.block_keys is None:
             self.record_in(self.slow, client, command, argv, elapsed_us)
             event = b"fast-command" if command.flags & FAST else b"command"
             self.latency.record(event, elapsed_us // 1000, self.loop_state.now_us // 1_000_000)
 
     def record_served(self, client: Client, command: Command, elapsed_us: i64) -> None:
-        """Note a command that has waited, for slow log and latency monitor; its wait does not count."""
+        """Record an unblocked command in the slow log and the latency monitor; time spent blocked does not count."""
         if elapsed_us >= self.slow.watch_above:
             self.record_in(self.slow, client, command, client.blocked_request, elapsed_us)
             self.latency.record(
@@ -47,7 +47,8 @@ class Logs:
     def record_in(
         self, log: CommandLog, client: Client, command: Command, argv: list[bytes], cost: i64
     ) -> None:
-        """Offer a command to a log. One of a script counts as its caller's since Redis 7.2, before that as nobody's."""
+        """Log a command if it reaches the threshold. Since Redis 7.2, a script's commands are attributed to its
+        caller."""
         if command.flags & SKIP_SLOWLOG == 0 and client.block_keys is None:
             if log.threshold >= 0 and cost >= log.threshold:
                 if log is self.slow and log.max_len > 0:

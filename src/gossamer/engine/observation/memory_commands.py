@@ -38,7 +38,7 @@ def memory_stats(client: Caller, argv: list[bytes]) -> None:
     before = [row for row in before if engine.limits.compat.has(ROW_MARKS.get(row[0], ""))]
     leading = len(before)
     if has_hashtables:
-        # No table is ever rehashed here; the look-up tables are the lists of buckets.
+        # Tables never rehash here; the look-up table overhead is the bucket lists.
         buckets = 8 * sum([database.bucket_count() for database in databases])
         before += [(b"overhead.db.hashtable.lut", buckets), (b"overhead.db.hashtable.rehashing", 0)]
         behind.insert(1, (b"db.dict.rehashing.count", 0))
@@ -79,7 +79,7 @@ MemoryRows = list[tuple[bytes, int | float]]
 
 
 def memory_rows(info_fields: InfoFields, keys: int) -> tuple[MemoryRows, MemoryRows]:
-    """The figures of MEMORY STATS that stand before those of the databases, and those behind them."""
+    """The MEMORY STATS rows that come before and after the per-database rows."""
     used = number(info_fields, b"used_memory")
     peak = number(info_fields, b"used_memory_peak")
     startup = number(info_fields, b"used_memory_startup")

@@ -1,4 +1,4 @@
-"""MONITOR: the clients that watch, and the line for each command."""
+"""MONITOR: the monitoring clients, and the line sent for each command."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from gossamer.engine.server_flags import SERVER_MONITORED, ServerFlags
 
 @final
 class Monitors:
-    """The clients in MONITOR; SERVER_MONITORED is closed while there are any."""
+    """The clients in MONITOR; SERVER_MONITORED is set while there are any."""
 
     def __init__(self, server_flags: ServerFlags) -> None:
         self.server_flags: ServerFlags = server_flags

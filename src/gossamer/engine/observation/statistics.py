@@ -1,7 +1,7 @@
-"""Counters of INFO: what the server did since it started or since CONFIG RESETSTAT.
+"""INFO counters: what the server did since it started or since CONFIG RESETSTAT.
 
-Latency per command is kept in a histogram with two significant digits: values below 128 us have a slot each,
-above that every power of two is divided into 64 slots. 1,408 slots reach beyond an hour.
+Latency per command is kept in a histogram with two significant digits: values below 128 us get a slot each, and
+above that every power of two is divided into 64 slots. 1,408 slots cover more than an hour.
 """
 
 from typing import Final, final
@@ -16,7 +16,7 @@ HISTOGRAM_SLOTS: Final = 1408
 ERROR_KINDS_MAX: Final = 128
 LONGEST_ERROR_WORD: Final = 30
 OVERFLOW_OF_ERRORS: Final = b"ERRORSTATS_OVERFLOW"
-# The words of the server's own errors: they are counted whatever scripts have made up.
+# The server's own error codes: always counted separately, however many codes scripts invent.
 OWN_WORDS: Final = frozenset(
     b"ERR WRONGTYPE NOAUTH NOPERM WRONGPASS NOPROTO LOADING BUSY BUSYKEY BUSYGROUP NOGROUP NOSCRIPT NOTBUSY UNKILLABLE "
     b"OOM MISCONF READONLY MASTERDOWN NOREPLICAS EXECABORT UNBLOCKED INPROG NOMASTERLINK NOSUB REDIRECT GUARDED IOERR "
@@ -47,7 +47,7 @@ def slot_value_us(slot: i64) -> i64:
 
 
 def first_word(out: BytesWriter, start: i64) -> bytes:
-    """The word with which an error begins; ERR where none of a sane length does."""
+    """An error's code (its first word); ERR if it has none of a reasonable length."""
     letters: list[int] = []
     size: i64 = min(i64(len(out)), start + LONGEST_ERROR_WORD + 1)
     for position in range(start, size):
@@ -75,7 +75,7 @@ def histogram_of(command: Command) -> list[int]:
 
 
 def percentile_us(histogram: list[int], percentile: float) -> int:
-    """The duration that so many percent of the calls did not exceed."""
+    """The duration at the given percentile."""
     total = sum(histogram)
     wanted = max(1, int(total * percentile / 100.0 + 0.5))
     seen = 0
@@ -87,7 +87,7 @@ def percentile_us(histogram: list[int], percentile: float) -> int:
 
 
 class Meter:
-    """A rate over the last SAMPLES samples (instantaneous_ops_per_sec and its kin)."""
+    """A rate over the last SAMPLES samples (instantaneous_ops_per_sec and similar fields)."""
 
     def __init__(self) -> None:
         self.samples: list[int] = []
@@ -110,7 +110,7 @@ class Meter:
 
 @final
 class Statistics:
-    """The counters that no other part owns."""
+    """The counters that no other subsystem owns."""
 
     def __init__(self, now_us: i64) -> None:
         self.started_us: i64 = now_us
@@ -123,21 +123,21 @@ class Statistics:
         self.commands_processed: i64 = 0
         self.loop_cycles: i64 = 0
         self.cycles_with_commands: i64 = 0
-        self.loop_us: i64 = 0  # in which the loop did not wait
+        self.loop_us: i64 = 0  # time that the event loop was busy
         self.longest_cycle_us: i64 = 0
         self.most_commands_in_cycle: i64 = 0
         self.commands_before_cycle: i64 = 0
-        self.nested_us: i64 = 0  # of commands within transactions and scripts, which count as well
+        self.nested_us: i64 = 0  # commands inside transactions and scripts, counted twice
         self.timers_us: i64 = 0
         self.aof_us: i64 = 0
         self.input_bytes: i64 = 0
         self.output_bytes: i64 = 0
-        self.replication_input_bytes: i64 = 0  # a part of input_bytes
-        self.replication_output_bytes: i64 = 0  # a part of output_bytes
+        self.replication_input_bytes: i64 = 0  # included in input_bytes
+        self.replication_output_bytes: i64 = 0  # included in output_bytes
         self.query_buffer_limit_disconnections: i64 = 0
         self.output_buffer_limit_disconnections: i64 = 0
-        self.unexpected_error_replies: i64 = 0  # a replica's, to what its primary ran
-        self.sync_full: i64 = 0  # synchronisations that replicas were given
+        self.unexpected_error_replies: i64 = 0  # errors from commands sent by the primary
+        self.sync_full: i64 = 0  # full syncs served to replicas
         self.sync_partial: i64 = 0
         self.sync_partial_refused: i64 = 0
         self.reads_processed: i64 = 0
@@ -147,11 +147,11 @@ class Statistics:
         self.latest_fork_us: i64 = 0
         self.error_replies: i64 = 0
         self.errors: dict[bytes, i64] = {}
-        self.is_counted: bool = False  # the error reply that comes next: it arose in a command of a script
+        self.is_counted: bool = False  # the next error reply was already counted inside a script
         self.peak_bytes: i64 = 0
-        self.input_buffer_peak: i64 = 0  # the largest of any client since the second began
+        self.input_buffer_peak: i64 = 0  # largest client buffer in the current second
         self.output_buffer_peak: i64 = 0
-        self.input_buffer_peaks: list[int] = []  # of the last PEAK_SECONDS
+        self.input_buffer_peaks: list[int] = []  # for the last PEAK_SECONDS
         self.output_buffer_peaks: list[int] = []
         self.operations: Meter = Meter()
         self.input: Meter = Meter()
@@ -162,14 +162,14 @@ class Statistics:
         self.cycles_us: Meter = Meter()
 
     def end_second(self) -> None:
-        """A second is over: keep the largest buffers that it had, for a while."""
+        """Add the past second's buffer peaks to the sliding window."""
         self.input_buffer_peaks = [*self.input_buffer_peaks, int(self.input_buffer_peak)][-PEAK_SECONDS:]
         self.output_buffer_peaks = [*self.output_buffer_peaks, int(self.output_buffer_peak)][-PEAK_SECONDS:]
         self.input_buffer_peak = 0
         self.output_buffer_peak = 0
 
     def end_cycle(self, elapsed_us: i64) -> None:
-        """The loop is about to wait again, so long after it woke."""
+        """Record an event loop iteration that was busy for `elapsed_us`."""
         self.loop_us += elapsed_us
         if elapsed_us > self.longest_cycle_us:
             self.longest_cycle_us = elapsed_us
@@ -181,16 +181,16 @@ class Statistics:
             self.most_commands_in_cycle = commands
 
     def record_error(self, out: BytesWriter, mark: i64) -> None:
-        """Count the error reply that stands at `mark` of a reply buffer, by its first word."""
+        """Count the error reply at offset `mark` of a reply buffer, by its code."""
         if self.is_counted:
             self.is_counted = False
             return
         self.count_error(first_word(out, mark + 1))
 
     def count_error(self, word: bytes) -> None:
-        """Count an error by its first word.
+        """Count an error by its code.
 
-        Scripts can make up words without end: beyond a number of them new ones share a count.
+        Scripts can invent any number of codes, so beyond ERROR_KINDS_MAX new ones share a counter.
         """
         self.error_replies += 1
         known = self.errors.get(word)

@@ -1,11 +1,10 @@
-"""The debugger of scripts, as `redis-cli --ldb` speaks with it.
+"""The Lua debugger, which speaks the protocol of `redis-cli --ldb`.
 
-Owns a session: the lines of the script, where to stop, and the answers to the client's requests. Its other
-half, in Lua (lua/debugger.lua), shows variables. Must not know how its client is reached: that is the
-DebuggerBackend's.
+Owns a session: the script's lines, breakpoints, and replies to debugger commands. Variables are shown by its Lua
+half (lua/debugger.lua). Must not know how the client is reached: DebuggerBackend does that.
 
-A session is the client's EVAL after SCRIPT DEBUG YES or SYNC. Each answer is an array of status lines; the last one
-says <endsession>, and the reply of the script follows.
+A session is the client's EVAL after SCRIPT DEBUG YES or SYNC. Each reply is an array of status lines; the last
+contains <endsession> and is followed by the script's reply.
 """
 
 from __future__ import annotations
@@ -24,11 +23,11 @@ from gossamer.engine.scripts.run import read_first_line
 from gossamer.engine.scripts.scripting import Script, Scripts
 
 DEBUG_OFF: Final = 0
-DEBUG_APART: Final = 1  # SCRIPT DEBUG YES: in a process of its own
-DEBUG_SYNC: Final = 2  # in this process, while all other clients wait
+DEBUG_APART: Final = 1  # SCRIPT DEBUG YES: in a forked child
+DEBUG_SYNC: Final = 2  # SCRIPT DEBUG SYNC: in this process, blocking other clients
 
 BREAKPOINTS_MAX: Final = 64
-MAX_LEN_BYTES: Final = 256  # of a line that shows a value, until the client says maxlen
+MAX_LEN_BYTES: Final = 256  # default limit for a printed value; see `maxlen`
 LEAST_MAX_LEN_BYTES: Final = 60
 CONTEXT_LINES: Final = 5
 ALL_LINES: Final = 1_000_000
@@ -36,7 +35,7 @@ UNKNOWN: Final = b"<error> Unknown Redis Lua debugger command or wrong number of
 CALLED: Final = b"redis.breakpoint() called"
 ABORTED: Final = b"script aborted for user request"
 GONE: Final = b"timeout during Lua debugging with client closing connection"
-REDIS_WORDS: Final = (b"r", b"redis")  # before a command that is to run
+REDIS_WORDS: Final = (b"r", b"redis")  # debugger commands that run a server command
 VALKEY_WORDS: Final = (b"v", b"valkey", b"server", b"r", b"redis")
 LINE_BREAKS: Final = bytes.maketrans(b"\r\n", b"  ")
 
@@ -98,11 +97,11 @@ class ScriptDebugger(LuaDebugger):
         self.pending_lines.append(line.translate(LINE_BREAKS))
 
     def spelled(self, line: bytes) -> bytes:
-        """A text in the words of the server that this one answers as (Redis or Valkey)."""
+        """Adapt a message to the emulated server (Redis or Valkey)."""
         return VALKEY_LINES.get(line, line) if self.is_valkey else line
 
     def log_shortened(self, line: bytes) -> None:
-        """Say a line, cut off if it is too long."""
+        """Output a line, truncated if it is too long."""
         limit = int(self.max_len_bytes)
         if limit and len(line) > limit:
             self.log_line(line[:limit] + b" ...")
@@ -120,7 +119,7 @@ class ScriptDebugger(LuaDebugger):
             self.backend.write(b"".join(lines))
 
     def source_line(self, number: i64) -> bytes:
-        """A line of the script with its marks."""
+        """A source line with its current-line and breakpoint markers."""
         if not 1 <= number <= len(self.lines):
             return b"<out of range source code line>"
         mark = b"->" if number == self.current_line else b"  "
@@ -135,7 +134,8 @@ class ScriptDebugger(LuaDebugger):
     # -- stops --------------------------------------------------------------------------------------------
 
     def on_line(self, line: i64, is_count: bool) -> tuple[bytes, bytes] | None:
-        """The script is about to run a line, or has long been at one. None: go on; else a request to Lua."""
+        """Hook called before each line, or periodically within a long one. Returns None to continue, or a request
+        for Lua."""
         self.current_line = line
         is_breakpoint: bool = self.stops_by_script or line in self.breakpoints
         reason = b"step over"
@@ -156,13 +156,13 @@ class ScriptDebugger(LuaDebugger):
         return self.serve(is_count)
 
     def on_answer(self, text: bytes) -> tuple[bytes, bytes] | None:
-        """Lua has answered a request: send its lines (a zero byte between them), and serve the next."""
+        """Send the NUL-separated lines of Lua's response, and serve the next debugger command."""
         for line in text.split(b"\0"):
             self.log_shortened(line)
         return self.serve(False)
 
     def serve(self, is_endless: bool) -> tuple[bytes, bytes] | None:
-        """Answer requests until one lets the script run on, or needs Lua."""
+        """Serve debugger commands until one resumes the script or needs Lua."""
         while True:
             self.send()
             argv = self.backend.read()
@@ -187,7 +187,7 @@ class ScriptDebugger(LuaDebugger):
             self.answer(word, argv)
 
     def answer(self, word: bytes, argv: list[bytes]) -> None:
-        """Answer a request that does not need Lua."""
+        """Serve a debugger command that does not need Lua."""
         if word in (b"h", b"help"):
             for line in HELP:
                 self.log_line(self.spelled(line))
@@ -260,17 +260,17 @@ class ScriptDebugger(LuaDebugger):
         return True
 
     def record_call(self, argv: list[bytes]) -> None:
-        """A command of the script begins."""
+        """The script is about to run a command."""
         if self.stops_next:
             self.log_line((b"<command> " if self.is_valkey else b"<redis> ") + b" ".join(argv))
 
     def record_refusal(self, reply: bytes) -> None:
-        """A command of the script was refused."""
+        """A command called by the script was rejected."""
         if self.stops_next:
             self.log_line(b"<error> " + reply[1:-2].removeprefix(b"ERR "))
 
     def record_reply(self, reply: bytes) -> None:
-        """A command of the script has replied."""
+        """A command called by the script has replied."""
         if self.stops_next:
             if reply[:1] == b"-":
                 self.log_line(b"<error> " + reply[:-2])
@@ -278,7 +278,7 @@ class ScriptDebugger(LuaDebugger):
 
 
 def shown_reply(reply: bytes, at: int) -> tuple[bytes, int]:
-    """A reply as the debugger shows it, and where the next one begins."""
+    """Format a reply for the debugger; also returns the offset of the next one."""
     end = reply.index(b"\r\n", at)
     mark = reply[at : at + 1]
     line = reply[at + 1 : end]
@@ -319,7 +319,7 @@ def shown_items(reply: bytes, mark: bytes, count: int, at: int) -> tuple[bytes, 
 def debug_script(
     scripts: Scripts, caller: Client, argv: list[bytes], keys_count: i64, read_only: bool
 ) -> None:
-    """Scripts.run() as a session of the debugger."""
+    """Scripts.run() under the debugger."""
     backend = scripts.backends.debugger
     if not backend.begin(caller, caller.debug_mode == DEBUG_APART):
         caller.propagate_nothing()
@@ -332,7 +332,7 @@ def debug_script(
         scripts.debugger = debugger
         function = scripts.world().compile(
             read_first_line(script.body, scripts.limits.compat)[1]
-        )  # as it was written
+        )  # the source as written
         script = Script(script.body, script.digest, function, script.flags, True)
         scripts.world().debug(debugger)
         scripts.run(caller, argv, keys_count, script, read_only)

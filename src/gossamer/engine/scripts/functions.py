@@ -1,10 +1,10 @@
-"""Function libraries: code that the server keeps, with the functions that it registered.
+"""Function libraries: stored code and the functions that it registers.
 
-Owns the libraries and their functions by name, and the runtime in which they live (apart from that of scripts).
-`scripting.py` owns how a function runs.
+Owns the libraries and functions by name, and their runtime (separate from EVAL's). `scripting.py` owns how a
+function runs.
 
-Invariants: a name belongs to one function of one library; a load that fails changes nothing; `codes` holds the code
-of every library, in the order in which a snapshot writes it.
+Invariants: a name belongs to one function of one library; a failed load changes nothing; `codes` holds the code of
+every library, in the order in which a snapshot writes it.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class Library:
 
 
 class LibraryRegistrar(Registrar):
-    """Gives the functions that register themselves to the library that is being loaded."""
+    """Adds registered functions to the library being loaded."""
 
     def __init__(self) -> None:
         self.library: Library | None = None
@@ -82,7 +82,7 @@ class LibraryRegistrar(Registrar):
 
 
 def load_error(text: bytes, compat: Compat) -> bytes:
-    """With pluggable engines the server checks the names of functions, so those errors do not come through Lua."""
+    """Adapt a load error: releases with pluggable script engines check function names outside Lua."""
     if compat.pluggable_script_engines and text.endswith(BAD_NAME):
         return BAD_NAME.replace(b"Library", b"Function")
     return DUPLICATE if compat.pluggable_script_engines and text.endswith(DUPLICATE) else text
@@ -99,7 +99,7 @@ def is_name(name: bytes) -> bool:
 
 
 def lowered(library: Library) -> set[bytes]:
-    """The names of a library's functions in lower case: names that differ only in case are the same."""
+    """A library's function names in lower case; function names are case-insensitive."""
     return {name.lower() for name in library.functions}
 
 
@@ -137,7 +137,7 @@ class Functions:
     def __init__(self, scripts: Scripts) -> None:
         self.scripts: Scripts = scripts
         self.libraries: dict[bytes, Library] = {}
-        self.functions: dict[bytes, Function] = {}  # by name in lower case
+        self.functions: dict[bytes, Function] = {}  # by lower-case name
         self.codes: list[bytes] = []
         self.registrar: LibraryRegistrar = LibraryRegistrar()
         self.made: LuaWorld | None = None
@@ -156,7 +156,7 @@ class Functions:
         return 0 if self.made is None else self.made.memory_bytes()
 
     def collect(self) -> None:
-        """Free what functions have left behind."""
+        """Collect garbage in the functions' runtime."""
         if self.made is not None:
             self.made.collect()
 
@@ -216,7 +216,7 @@ class Functions:
         self.codes.remove(library.code)
 
     def clear(self) -> None:
-        """Forget every library, and the runtime with what they left in it."""
+        """Delete all libraries and discard the runtime."""
         self.libraries = {}
         self.functions = {}
         self.codes.clear()
@@ -225,7 +225,7 @@ class Functions:
             self.made = None
 
     def load_all(self, codes: list[bytes]) -> None:
-        """Replace all libraries by those of a snapshot, or none if one is unsound: then CommandError."""
+        """Replace all libraries with a snapshot's. If one is invalid, change nothing and raise CommandError."""
         libraries, functions, made = self.libraries, self.functions, self.made
         known = self.codes.copy()
         self.clear()
@@ -240,7 +240,7 @@ class Functions:
     # -- payloads -----------------------------------------------------------------------------------------
 
     def dump(self) -> bytes:
-        """The payload of FUNCTION DUMP: every library, in the format of the version that is answered as."""
+        """The payload of FUNCTION DUMP: every library, in the format of the emulated release."""
         return dump_functions(self.codes, self.scripts.limits.compat.dump_version)
 
     def restore(self, payload: bytes, policy: bytes) -> None:
@@ -277,7 +277,7 @@ class Functions:
     # -- running ------------------------------------------------------------------------------------------
 
     def call(self, caller: Client, argv: list[bytes], keys_count: i64, read_only: bool) -> None:
-        """Run a function for a client and write its reply; argv: FCALL, its name, number of keys, keys, arguments."""
+        """Run a function for a client and write its reply; `argv` is the FCALL request."""
         function = self.functions[argv[1].lower()]
         name = function.name
         if read_only and function.flags & NO_WRITES == 0:

@@ -1,13 +1,13 @@
-"""The Lua runtime in which scripts run: made once, sealed, and reached by four calls.
+"""The Lua runtime for scripts: created once, sandboxed, and used through four calls.
 
-Owns lupa and the Lua sources beside it (lua/sandbox.lua says what a script sees). Must not know what a script's
-commands do: they go to a LuaHost.
+Owns lupa and the Lua sources (lua/sandbox.lua defines what a script sees). Must not know what a script's commands
+do: they go to a LuaHost.
 
-Invariants: no Python object is reachable from a script (the host's functions live in upvalues of the sandbox, answer
-bytes, and never raise; attribute access is denied to all of Lua); memory of the runtime has a limit, and whatever the
-host puts on Lua's stack fits into a reserve beyond it, because an error of Lua's there would end the process;
-byte code is never loaded. The runtime is LuaJIT, which is faster, or Lua 5.1 where lupa lacks it. In both cases
-Lua 5.1 decides which scripts are valid and what they mean (`lua_source.py`).
+Invariants: no Python object is reachable from a script (host functions live in upvalues of the sandbox, return
+bytes and never raise; attribute access is denied to all Lua code); the runtime's memory is limited, and whatever
+the host pushes onto Lua's stack fits in a reserve above the limit, because a Lua error there would abort the
+process; bytecode is never loaded. The runtime is LuaJIT, which is faster, or Lua 5.1 if lupa lacks it. Either way,
+Lua 5.1 defines which scripts are valid and what they mean (`lua_source.py`).
 """
 
 from typing import Any, Final, final
@@ -21,19 +21,19 @@ from gossamer.engine.scripts.lupa_modules import load_luajit, load_lupa
 from gossamer.resp.errors import quoted
 from gossamer.resp.writer import ReplyWriter
 
-MEMORY_MAX_BYTES: Final = 1 << 30  # of a runtime: a script beyond it ends with an error
-RESERVE_BYTES: Final = 64 << 20  # beyond that limit, for what the host hands over
-LARGE_BYTES: Final = 1 << 20  # a longer reply is handed over only if there is room for it
-FIRST_WORD: Final = 3  # of a command that runs a script: where keys and arguments begin
-WORDS_MAX: Final = 4000  # more keys and arguments are handed over as a table: Lua's stack for C holds 8000
+MEMORY_MAX_BYTES: Final = 1 << 30  # per runtime: a script that exceeds it fails
+RESERVE_BYTES: Final = 64 << 20  # above that limit, for values pushed by the host
+LARGE_BYTES: Final = 1 << 20  # a larger reply is pushed only after a memory check
+FIRST_WORD: Final = 3  # index of the first key or argument in EVAL and FCALL
+WORDS_MAX: Final = 4000  # more keys and arguments are passed in a table: Lua's C stack holds 8000
 NO_ROOM: Final = b"-ERR not enough memory\r\n"
 COLLECTIONS_MAX: Final = 12
-RUN_SCRIPT: Final = 1  # runners of lua_bridge.c
+RUN_SCRIPT: Final = 1  # runner indexes of lua_bridge.c
 RUN_FUNCTION: Final = 2
 LOAD_BRIDGE: Final = b"return package.loadlib(..., 'gossamer_lua_bridge')"
 LIBRARIES: Final = ("bit", "cjson", "cmsgpack", "math", "struct")
 
-# What LuaHost.tick answers: 0, or the number of the text in VERDICTS with which the script ends.
+# Results of LuaHost.tick: 0 to continue, or the index in VERDICTS of the error that aborts the script.
 KILLED: Final = 1
 FUNCTION_KILLED: Final = 2
 LOAD_TIMEOUT: Final = 3
@@ -45,13 +45,13 @@ VERDICTS: Final = (
 
 
 def lua_constants(compat: Compat) -> bytes:
-    """The constants of a script's `redis` table, as NAME=value words; Valkey says that it is Redis 7.2.4."""
+    """The constants of a script's `redis` table, as NAME=value pairs; Valkey reports itself as Redis 7.2.4."""
     redis_version = compat.redis_version()
     words = [b"REDIS_VERSION=" + redis_version, b"REDIS_VERSION_NUM=" + version_number(redis_version)]
     if compat.lua_server_api:
         words += [b"SERVER_NAME=valkey", b"VALKEY_VERSION=" + compat.version]
         words += [b"VALKEY_VERSION_NUM=" + version_number(compat.version)]
-    words.append(b"level_word:log" if compat.shows_log_level else b"level_word:debug")  # for error texts
+    words.append(b"level_word:log" if compat.shows_log_level else b"level_word:debug")  # for error messages
     words.append(b"set_repl_wants:one" if compat.since_72 else b"set_repl_wants:two")
     return b" ".join(words)
 
@@ -63,12 +63,12 @@ def version_number(version: bytes) -> bytes:
 
 
 class ScriptError(GossamerError):
-    """A script cannot be compiled; the text is Lua's."""
+    """A script failed to compile; the message is Lua's."""
 
 
 @final
 class LuaFunction:
-    """A function in a runtime: what a script was compiled to, or what a library registered."""
+    """A Lua function: a compiled script, or a function registered by a library."""
 
     def __init__(self, made: Any) -> None:
         self.made: Any = made  # lupa's object, which keeps it alive
@@ -76,7 +76,7 @@ class LuaFunction:
 
 
 class LuaHost:
-    """What scripts ask of the server. Every method answers RESP bytes, errors included, and raises nothing."""
+    """The server's interface for scripts. Every method returns RESP bytes, errors included, and never raises."""
 
     def command(self, argv: list[bytes]) -> bytes:
         """Run a command of the script; return its reply in the protocol that the script chose."""
@@ -87,7 +87,7 @@ class LuaHost:
         return False
 
     def accepts(self, size: object) -> bool:
-        """Whether the script's reply may have so many bytes."""
+        """Whether the script's reply may have `size` bytes."""
         return True
 
     def command_of(self, arguments: tuple[object, ...]) -> bytes:
@@ -95,7 +95,7 @@ class LuaHost:
         raise NotImplementedError
 
     def call(self, *arguments: object) -> object:
-        """command_of() for calls through lupa: the most common replies are the value that the script sees.
+        """command_of() for calls through lupa: the most common replies are returned as ready Lua values.
 
         Any other reply is a tuple: the text of a status and True, or RESP in the protocol that the script
         chose and False.
@@ -103,28 +103,28 @@ class LuaHost:
         raise NotImplementedError
 
     def call_many(self, arguments: Any) -> object:
-        """call() with the arguments in a table of Lua's."""
+        """call() with the arguments in a Lua table."""
         return self.call(*[arguments[i] for i in range(1, len(arguments) + 1)])
 
     def call_joined(self, text: bytes, count: int) -> object:
-        """call() with the arguments in one text, a zero byte between them; None if one has such a byte."""
+        """call() with the arguments joined by NUL bytes; None if an argument contains one."""
         words = text.split(b"\0")
         return self.call(*words) if len(words) == count else None
 
     def source(self, text: bytes, name: bytes, is_main: bool) -> object:
         """Called before a text is compiled: False if it can be compiled as it is, else the text to compile.
 
-        (False, problem) if the text is wrong; (text, False, head, libraries) for the main function of a
-        script, as lua_source.opening() says.
+        Returns (False, error) for invalid source, and (text, False, head, libraries) for a script's main function;
+        see lua_source.opening().
         """
         raise NotImplementedError
 
     def may_use_signals(self) -> bool:
-        """Whether a signal handler may be installed to watch scripts: not in another program's process."""
+        """Whether the watchdog may install a signal handler: not inside another program's process."""
         return True
 
     def release_runtime(self) -> None:
-        """Forget the runtime. It refers to this host, and such a cycle is never found to be garbage."""
+        """Drop the reference to the runtime. It refers back to this host, and that cycle would never be collected."""
 
     def check_acl(self, *arguments: object) -> bytes:
         """:1 if the user may run the command, :0 if not."""
@@ -137,7 +137,7 @@ class LuaHost:
         raise NotImplementedError
 
     def tick(self) -> int:
-        """Called now and then while a script runs: 0, or which of VERDICTS ends the script now."""
+        """Called periodically while a script runs. Returns 0, or the index in VERDICTS of the error that aborts it."""
         raise NotImplementedError
 
     def set_protocol(self, version: int) -> None:
@@ -149,19 +149,19 @@ class LuaHost:
         raise NotImplementedError
 
     def register(self, name: bytes, callback: object, description: object, flags: bytes) -> bytes | None:
-        """redis.register_function while a library is loaded: what is wrong with it, or None."""
+        """redis.register_function during a library load: returns the error, or None."""
         raise NotImplementedError
 
 
 class LuaDebugger:
-    """What lua/debugger.lua asks the debugger, and what that hears of commands. No method raises."""
+    """The debugger's callbacks, for lua/debugger.lua and for the script's commands. No method raises."""
 
     def lua_line(self, line: int, is_count: bool) -> object:
-        """Called before each line of the script: None to run on, or a request and its argument."""
+        """Called before each line of the script: returns None to continue, or a request and its argument."""
         raise NotImplementedError
 
     def on_lua_answer(self, text: bytes) -> object:
-        """Take Lua's answer to a request; return the next request."""
+        """Receive Lua's response to a request; return the next request."""
         raise NotImplementedError
 
     def lua_source_line(self, line: int) -> bytes:
@@ -176,15 +176,15 @@ class LuaDebugger:
         raise NotImplementedError
 
     def record_call(self, argv: list[bytes]) -> None:
-        """A command of the script begins."""
+        """The script is about to run a command."""
         raise NotImplementedError
 
     def record_refusal(self, reply: bytes) -> None:
-        """A command of the script was refused."""
+        """A command called by the script was rejected."""
         raise NotImplementedError
 
     def record_reply(self, reply: bytes) -> None:
-        """A command of the script has replied."""
+        """A command called by the script has replied."""
         raise NotImplementedError
 
 
@@ -195,7 +195,7 @@ def deny_attributes(value: object, name: object, is_setting: bool) -> str:
 class LuaWorld:
     """One runtime, for scripts or for functions.
 
-    `constants` are further fields of the server's table, as `NAME=value` words.
+    `constants` are extra fields of the `redis` table, as `NAME=value` pairs.
     """
 
     def __init__(self, host: LuaHost, constants: bytes, for_functions: bool = False) -> None:
@@ -259,7 +259,7 @@ class LuaWorld:
         return self.runtime.execute(source_of(name), *arguments, name=b"@gossamer")
 
     def build_bridge(self, luajit: Any) -> Any:
-        """Open the fast path in C, if it was built and lupa's library fits; return what the sandbox gets."""
+        """Open the C fast path if it was built and lupa's library is compatible; return the sandbox's arguments."""
         nothing = (False, False, False, False, False)
         try:
             from gossamer.engine.scripts import lua_bridge
@@ -281,7 +281,7 @@ class LuaWorld:
         return self.bridge.open(opener)
 
     def compile(self, body: bytes) -> LuaFunction:
-        """The function of a script; raises ScriptError with Lua's text."""
+        """Compile a script; raises ScriptError with Lua's message."""
         if not self.has_room(len(body)):
             raise ScriptError("not enough memory")
         try:
@@ -293,7 +293,7 @@ class LuaWorld:
         return LuaFunction(made)
 
     def has_room(self, wanted_bytes: i64) -> bool:
-        """Whether the host may put so many bytes on Lua's stack; garbage is collected for it if needed."""
+        """Whether the host may push `wanted_bytes` onto Lua's stack, collecting garbage if needed."""
         if self.memory_bytes() + wanted_bytes <= MEMORY_MAX_BYTES:
             return True
         self.runtime.gccollect()
@@ -318,14 +318,14 @@ class LuaWorld:
     ) -> bool:
         """Run a compiled script and write its result, or its error. Keys and arguments begin at argv[3].
 
-        Returns whether the result is an error of one of the script's commands, which was counted already.
+        Returns whether the result is an already counted error from one of the script's commands.
         """
         return self.run_by(RUN_SCRIPT, function, name, keys_count, argv, reply)
 
     def run_registered(
         self, function: LuaFunction, name: bytes, keys_count: i64, argv: list[bytes], reply: ReplyWriter
     ) -> bool:
-        """Run a function of a library, as run() does a script."""
+        """Like run(), for a library function."""
         return self.run_by(RUN_FUNCTION, function, name, keys_count, argv, reply)
 
     def run_by(
@@ -348,7 +348,7 @@ class LuaWorld:
                 if function.number is None:
                     function.number = self.number_of(function.made)
                 result = self.bridge.run(runner, function.number, reply.protocol, keys_count, argv)
-        except self.error_type as error:  # no error of the script: memory, or the C stack
+        except self.error_type as error:  # not a script error: out of memory or C stack
             text = str(error) or "not enough memory"
             reply.error(b"ERR " + text.encode("utf-8", "replace"))
             return False
@@ -381,7 +381,7 @@ class LuaWorld:
         return run(function.made, int(protocol), int(-1 - keys_count), listed)
 
     def debug(self, session: LuaDebugger | None) -> None:
-        """Let a session see every line from now on; None: end that, and watch the clock again."""
+        """Attach a debugger session, or with None detach it and restore the watchdog."""
         if session is None:
             self.open_debugger(None)
             self.watch_again()
@@ -397,11 +397,11 @@ class LuaWorld:
         self.open_debugger(chunk, *backends)
 
     def close(self) -> None:
-        """Let the runtime end as soon as nothing refers to a function of it."""
+        """Allow the runtime to be freed once none of its functions is referenced."""
         self.host.release_runtime()
 
     def collect(self) -> None:
-        """Free what scripts have left behind. A long string leaves a buffer too, which each collection halves."""
+        """Collect Lua garbage repeatedly: a long string also leaves a buffer, which each collection only halves."""
         before: i64 = self.memory_bytes()
         for _ in range(COLLECTIONS_MAX):
             self.runtime.gccollect()
@@ -411,7 +411,7 @@ class LuaWorld:
             before = now
 
     def watch_again(self) -> None:
-        """Watch the clock again after a script that was killed."""
+        """Restore the watchdog after a script was killed."""
         self.watch()
 
     def memory_bytes(self) -> i64:
@@ -429,7 +429,7 @@ def error_text(name: bytes, text: bytes, source: Any, line: Any, compat: Compat)
 
 
 def integer_of(number: Any) -> i64:
-    """A Lua number as an integer reply: without its fraction; the lowest integer if it does not fit."""
+    """A Lua number as an integer reply: truncated, or INT64_MIN if it does not fit."""
     if isinstance(number, float):
         if not -9223372036854775808.0 <= number < 9223372036854775808.0:  # true for NaN, too
             return INT64_MIN
@@ -445,7 +445,7 @@ _SOURCES: Final[dict[str, bytes]] = {}
 
 def source_of(name: str) -> bytes:
     """The text of one of the Lua sources of this package."""
-    if not _SOURCES:  # all at once: an upgrade may replace the files under a running server
+    if not _SOURCES:  # read all: an upgrade may replace the files under a running server
         from importlib.resources import files
 
         folder = files("gossamer.engine.scripts").joinpath("lua")

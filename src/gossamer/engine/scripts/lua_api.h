@@ -1,4 +1,5 @@
-/* What lua_bridge.c and lua_watch.h use of Lua's C API. lupa ships no header; the names are looked up in its library. */
+/* The part of Lua's C API used by lua_bridge.c and lua_watch.h. lupa ships no header, so the symbols are looked up
+   in its shared library. */
 #ifndef LUA_API_H
 #define LUA_API_H
 
@@ -12,7 +13,7 @@ enum { REGISTRY = -10000, FIRST_UPVALUE = -10003, SECOND_UPVALUE = -10004 };
 enum { TYPE_NIL = 0, TYPE_BOOLEAN = 1, TYPE_NUMBER = 3, TYPE_STRING = 4, TYPE_TABLE = 5 };
 enum { GC_COLLECT = 2, GC_COUNT = 3, HOOK_COUNT = 8, ALL_RESULTS = -1 };
 
-/* Of Lua 5.1's C API, as LuaJIT keeps it. */
+/* Lua 5.1's C API, which LuaJIT also provides. */
 #define LUA_FUNCTIONS(API) \
     API(int, checkstack, (lua_State *, int)) \
     API(int, cpcall, (lua_State *, lua_CFunction, void *)) \

@@ -1,12 +1,11 @@
-/* The quick way between scripts and the engine: commands and their replies, scripts and their results.
+/* The fast path between scripts and the engine: runs scripts, and passes their commands, replies and results.
  *
- * Beside this way there is lupa's, which does the same with any Python that has lupa; the runtime is lupa's either
- * way, and what stands here uses the functions of Lua's C API that lupa's shared library exports. lua.py chooses;
- * lua/sandbox.lua is what both lead into.
+ * The fallback goes through lupa and works on any Python that has it. The runtime is lupa's either way; this file
+ * calls the Lua C API that lupa's shared library exports. lua.py chooses the path; both lead into lua/sandbox.lua.
  *
- * Invariants: whatever may end with an error of Lua's runs inside a call that Lua protects, and holds nothing then that
- * would be lost (replies belong to the bridge until they are copied, and the GIL is given back before); no Python object
- * gets into Lua; no error of Lua's passes a frame of Python's.
+ * Invariants: anything that may raise a Lua error runs inside a protected call and holds nothing that would leak
+ * (the bridge owns replies until they are copied, and the GIL is released first); no Python object enters Lua; no
+ * Lua error unwinds through a Python frame.
  */
 #define _GNU_SOURCE
 #define PY_SSIZE_T_CLEAN
@@ -21,26 +20,26 @@ enum { FIRST_WORD = 3, NESTED_MAX = 50, KNOWN = 64, WORD_MAX = 40, SLOTS = 10 };
 
 typedef struct {
     PyObject_HEAD
-    PyObject *runtime;      /* lupa's, which keeps `state` alive */
-    PyObject *command;      /* asked with a list of bytes, answers RESP */
-    PyObject *other;        /* the same for a tuple of anything */
-    PyObject *error_type;   /* for what is no error of a script's: memory */
-    PyObject *reply;        /* that a script is being given */
-    PyObject *words;        /* the list of the last command, for the next one if nobody kept it */
-    char *text;             /* of a script's result */
+    PyObject *runtime;      /* lupa's runtime, which keeps `state` alive */
+    PyObject *command;      /* callback: list of bytes -> RESP */
+    PyObject *other;        /* callback: tuple of any values -> RESP */
+    PyObject *error_type;   /* raised for non-script errors (out of memory) */
+    PyObject *reply;        /* the reply being passed to a script */
+    PyObject *words;        /* the last command's argv, reused if unreferenced */
+    char *text;             /* buffer for a script's result */
     size_t size, room;
-    const char *null;       /* as the caller's protocol has it */
-    PyObject *known[KNOWN]; /* words that came first of late */
+    const char *null;       /* null reply in the caller's protocol */
+    PyObject *known[KNOWN]; /* cache of recent command names and keys */
     lua_State *state;       /* NULL until the bridge is open */
-    void **box;             /* the way back for redis.call; empty when the bridge is gone */
-    int table;              /* the reference to what sandbox.lua hands over */
-    int may_signal;         /* the watch may install its signal handler */
-    int most_kb;            /* of memory that Lua may use */
-    int running;            /* so many of its scripts, one within another: the GIL is held */
+    void **box;             /* redis.call's pointer to this bridge; cleared when it is freed */
+    int table;              /* registry reference to the table filled by sandbox.lua */
+    int may_signal;         /* the watchdog may install its signal handler */
+    int most_kb;            /* Lua's memory limit */
+    int running;            /* nesting depth of its scripts; the GIL is held if > 0 */
 } Bridge;
 
 static Bridge *opening; /* while open_bridge() runs */
-static Bridge *latest;  /* that ran a script: the one of a command, mostly */
+static Bridge *latest;  /* the last to run a script: usually the caller of a command */
 
 /* -- from Lua to the engine ------------------------------------------------------------------------------------- */
 
@@ -55,7 +54,7 @@ static void make_room(lua_State *L, int most_kb)
     }
 }
 
-/* The name of a command or its key: one object for all calls, so that its hash is known. */
+/* Intern a command name or key, so that repeated calls reuse one object and its cached hash. */
 static PyObject *word_of(Bridge *bridge, const char *text, size_t size)
 {
     if (size == 0 || size > WORD_MAX)
@@ -73,7 +72,7 @@ static PyObject *word_of(Bridge *bridge, const char *text, size_t size)
 
 enum { DIGITS_MAX = 24 };
 
-/* The digits of an integer at the end of a buffer of DIGITS_MAX; answers where they begin. */
+/* Format an integer at the end of a buffer of DIGITS_MAX bytes; returns its first character. */
 static char *digits_of(long long whole, char *buffer)
 {
     char *at = buffer + DIGITS_MAX;
@@ -92,7 +91,7 @@ static int is_whole(double number)
     return number > -1e15 && number < 1e15 && number == (double)(long long)number;
 }
 
-/* The value at a place of the stack as Python has it; None for what it has no word for. */
+/* Convert the value at a stack index to Python; None for unsupported types. */
 static PyObject *value_at(lua_State *L, int place)
 {
     switch (lua.type(L, place)) {
@@ -126,7 +125,7 @@ static PyObject *values_from(lua_State *L, int first, int count)
     return values;
 }
 
-/* The reply to the command in the `count` values on the stack. */
+/* Run the command given by the `count` values on the stack, and return its reply. */
 static PyObject *ask(lua_State *L, Bridge *bridge, int count)
 {
     PyObject *words = bridge->words;
@@ -175,7 +174,7 @@ static PyObject *ask(lua_State *L, Bridge *bridge, int count)
     return reply;
 }
 
-/* The number in the line of a reply that begins at `at`; `*at` is then where the next line begins. */
+/* Parse the number on the reply line at `*at`, and advance `*at` to the next line. */
 static long long number_at(const char **at)
 {
     const char *text = *at;
@@ -187,8 +186,8 @@ static long long number_at(const char **at)
     return (long long)(is_negative ? 0ULL - number : number);
 }
 
-/* Push the value of the reply at `at`, and answer where the next one begins; NULL for one that is left to replies.lua,
- * with anything on the stack. Replies are the engine's own: they are whole. */
+/* Push the value of the reply at `at`, and return the start of the next one. Returns NULL, leaving the stack
+ * undefined, for a reply that replies.lua must decode. Replies come from the engine, so they are complete. */
 static const char *push_value(lua_State *L, const char *at, int depth)
 {
     char mark = *at++;
@@ -249,7 +248,7 @@ static int command(lua_State *L, int raises)
 {
     static const char bug[] = "-ERR internal error in a command called from script\r\n";
     Bridge *bridge = latest;
-    if (bridge == NULL || bridge->state != L || bridge->running == 0) /* another engine's, or a coroutine */
+    if (bridge == NULL || bridge->state != L || bridge->running == 0) /* another engine's state, or a coroutine */
         bridge = *(Bridge **)lua.touserdata(L, FIRST_UPVALUE);
     if (bridge == NULL)
         return 0;
@@ -317,7 +316,7 @@ static int add_string(Bridge *bridge, lua_State *L, int place)
     return add_line(bridge, '$', (long long)size) && add(bridge, text, size) && add(bridge, "\r\n", 2);
 }
 
-/* Append the reply for a table of one field, whose name and value are on top of the stack: the text of a status. */
+/* Append a status reply for a single-field table, whose key and value are on top of the stack. */
 static int add_status(Bridge *bridge, lua_State *L)
 {
     size_t size;
@@ -333,8 +332,8 @@ static int add_status(Bridge *bridge, lua_State *L)
     return !lua.next(L, -2);
 }
 
-/* Append the reply for the value on top of the stack, if it is plain: strings, numbers, false, true, and arrays of them.
- * Whatever is special is left to replies.lua. */
+/* Append the reply for the value on top of the stack, if it is plain: strings, numbers, false, true, and arrays of
+ * them. Anything else is left to replies.lua. */
 static int add_value(Bridge *bridge, lua_State *L, int depth)
 {
     switch (lua.type(L, -1)) {
@@ -367,7 +366,7 @@ static int add_value(Bridge *bridge, lua_State *L, int depth)
     return i == count;
 }
 
-/* encode(value, protocol): the reply for a plain value of a script that sees RESP 2, or nothing. */
+/* encode(value, protocol): the reply for a plain value of a script that uses RESP2, or nothing. */
 static int encode(lua_State *L)
 {
     Bridge *bridge = *(Bridge **)lua.touserdata(L, FIRST_UPVALUE);
@@ -391,7 +390,7 @@ static int encode(lua_State *L)
 
 typedef struct {
     Bridge *bridge;
-    PyObject *words; /* keys and arguments follow the first three */
+    PyObject *words; /* the request; keys and arguments start at index 3 */
     PyObject *result;
     Py_ssize_t keys_count;
     int runner, function, protocol;
@@ -407,7 +406,7 @@ static void push_words(lua_State *L, PyObject *words, Py_ssize_t first, Py_ssize
     }
 }
 
-/* Runs inside lua_cpcall, so that an error ends here. */
+/* Runs inside lua_cpcall, which catches any Lua error. */
 static int run_job(lua_State *L)
 {
     Job *job = lua.touserdata(L, 1);
@@ -471,7 +470,7 @@ static PyObject *bridge_run(Bridge *bridge, PyObject *const *arguments, Py_ssize
 
 /* -- making a bridge ---------------------------------------------------------------------------------------------- */
 
-/* Other threads of the process get their turn while a script runs. */
+/* Let the process's other threads run during a script. */
 static int breathe(lua_State *L)
 {
     PyGILState_STATE gil = PyGILState_Ensure();
@@ -487,7 +486,7 @@ static void push_function(lua_State *L, lua_CFunction function)
     lua.pushcclosure(L, function, 2);
 }
 
-/* What Lua's package.loadlib finds here: answers the functions for sandbox.lua, and the table that it is to fill. */
+/* Entry point for package.loadlib: returns the functions for sandbox.lua, and the table that it must fill. */
 __attribute__((visibility("default"))) int gossamer_lua_bridge(lua_State *L)
 {
     Bridge *bridge = opening;

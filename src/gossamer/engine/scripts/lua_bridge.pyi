@@ -4,10 +4,10 @@ from collections.abc import Callable
 from typing import Any
 
 def find_api(path: str) -> bool:
-    """Take the C API of Lua from a shared library that is loaded; whether it is there."""
+    """Resolve Lua's C API from a loaded shared library; returns whether it was found."""
 
 class Bridge:
-    """Between one runtime and the engine."""
+    """Connects one Lua runtime to the engine."""
 
     def __init__(
         self,
@@ -19,7 +19,7 @@ class Bridge:
         may_signal: bool,
     ) -> None: ...
     def open(self, opener: Callable[[], Any]) -> Any:
-        """Call the opener, which is `gossamer_lua_bridge` of this file as the runtime loaded it."""
+        """Call `opener`, which is this library's `gossamer_lua_bridge` as loaded by the runtime."""
 
     def run(self, runner: int, function: int, protocol: int, keys_count: int, argv: list[bytes]) -> Any:
-        """Run a function with the keys and arguments that begin at argv[3]: what its runner answers."""
+        """Run a function with the keys and arguments that begin at argv[3]; returns its runner's result."""

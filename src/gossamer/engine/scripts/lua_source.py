@@ -1,11 +1,9 @@
-"""The text of scripts before it is compiled: Lua 5.1 checks it, and what LuaJIT would read differently is
-respelled.
+"""Script preprocessing: Lua 5.1 checks the syntax, and constructs that LuaJIT would read differently are rewritten.
 
-Owns: a bare runtime of Lua 5.1 that only parses (it runs nothing), and the respelling. Must not know its
-callers.
+Owns: a bare Lua 5.1 runtime that only parses (it runs nothing), and the rewriting. Must not know its callers.
 
-Invariants: what Lua 5.1 refuses is refused, with its message; lines stay where they are, since errors name
-them.
+Invariants: whatever Lua 5.1 rejects is rejected, with its message; line numbers are preserved, because errors
+report them.
 """
 
 import re
@@ -21,7 +19,7 @@ _PARSE: Final = b"""
     end
 """
 
-# A comment, a long string, a string, a word, a number, three dots, or any other sign.
+# A comment, a long string, a string, a name, a number, three dots, or any other character.
 _TOKEN: Final = re.compile(
     rb"(--\[(=*)\[.*?\]\2\]|--[^\n]*)"
     rb"|\[(=*)\[.*?\]\3\]"
@@ -29,9 +27,9 @@ _TOKEN: Final = re.compile(
     rb"|[A-Za-z_][A-Za-z0-9_]*|([0-9][0-9.]*(?:[eE][+-]?)?[A-Za-z0-9_]*)|\.\.\.|[^\s]",
     re.DOTALL,
 )
-# In Lua 5.1 any other character after a backslash means itself. LuaJIT knows more escapes and refuses others.
+# In Lua 5.1 any other character after a backslash is literal. LuaJIT has more escapes and rejects unknown ones.
 _OTHER_ESCAPE: Final = re.compile(rb"\\[^abfnrtv\\\"'\r\n0-9]")
-_NUMBER_AND_DOTS: Final = re.compile(rb"[0-9][A-Za-z0-9_]*\.\.")  # LuaJIT reads the dots as the number's
+_NUMBER_AND_DOTS: Final = re.compile(rb"[0-9][A-Za-z0-9_]*\.\.")  # LuaJIT lexes the dots into the number
 _ARGUMENTS: Final = b" local arg = {n = select('#', ...), ...}"
 _ESCAPE: Final = re.compile(rb"\\(.)", re.DOTALL)
 _KNOWN_ESCAPES: Final = b"abfnrtv\\\"'\r\n0123456789"
@@ -40,14 +38,14 @@ _BLOCK_ENDS: Final = frozenset((b"end", b"until"))
 _RETURN_ENDS: Final = frozenset((b"end", b"until", b"else", b"elseif", b";"))
 
 
-# Globals that scripts only read. For each name: all uses, and those that read a field or the length, or pass
-# the value on. Calls and sums do not count, since their errors would name the global; nor do assignments.
+# Detect globals that a script only reads. Per name: all uses, and those that read a field or the length, or pass
+# the value on. Calls and arithmetic do not count, because their errors would name the global; nor do assignments.
 _USES: Final = rb"(?<![A-Za-z0-9_.])%b(?![A-Za-z0-9_])"
 _READS: Final = (
     rb"(?<![A-Za-z0-9_.])%b\s*(?:\[|\.\s*[A-Za-z_])|(?<=#)%b(?![A-Za-z0-9_])|(?<=[A-Za-z0-9_]\()%b(?=\))"
 )
 _WORDS: Final = (b"KEYS", b"ARGV")
-# Libraries. For each name: all places, and those that call one of its functions and do nothing else with it.
+# Detect libraries that a script only calls. Per name: all occurrences, and those that just call one of its functions.
 _PLACES: Final = rb"(?<![A-Za-z0-9_])%b(?![A-Za-z0-9_])"
 _CALLS: Final = rb"(?<![A-Za-z0-9_])%b\s*\.\s*[A-Za-z_][A-Za-z0-9_]*\s*[({\"']"
 _LIBRARIES: Final = (b"redis", b"string", b"table", b"cjson", b"cmsgpack", b"math", b"bit", b"struct")
@@ -55,21 +53,20 @@ _REPEATED: Final = re.compile(rb"\b(?:for|while|repeat|function)\b")
 # `function string.len()` would be an assignment.
 _FUNCTION: Final = re.compile(rb"\bfunction\b")
 _PLAIN_FUNCTION: Final = re.compile(rb"\bfunction\s*(?:[A-Za-z_][A-Za-z0-9_]*\s*)?\(")
-_UNNAMED: Final = (b"\x80k", b"\x80a")  # names for LuaJIT that no script can write
+_UNNAMED: Final = (b"\x80k", b"\x80a")  # LuaJIT identifiers that no script can write
 
 
 def _count(pattern: bytes, name: bytes, text: bytes) -> int:
-    """How often the pattern for a name matches. It is compiled on first use, since all of them would slow the start."""
+    """Count the pattern's matches for a name. Patterns are compiled on first use to keep startup fast."""
     return len(re.findall(pattern.replace(b"%b", name), text))
 
 
 def opening(text: bytes) -> tuple[bytes, bytes] | None:
-    """The head of a script's main function that makes reading globals faster, and the libraries for it.
+    """A prologue for a script's main function that speeds up access to globals, and the libraries that it needs.
 
-    Scripts reach globals and libraries through tables that refuse writes, and each such look-up is slow. So
-    KEYS and ARGV become parameters if a script only reads them. If a script uses the name of a library only
-    to call functions, it gets the library's own table; else the library becomes a local if its name is read
-    repeatedly. None if the script could see the parameters (`...`).
+    Scripts reach globals and libraries through read-only proxies, which are slow. So KEYS and ARGV become
+    parameters if the script only reads them. A library that is only used to call functions is passed directly; any
+    other becomes a local if it is read repeatedly. Returns None if the script could see the parameters (`...`).
     """
     if b"..." in text:
         return None
@@ -97,7 +94,7 @@ def opening(text: bytes) -> tuple[bytes, bytes] | None:
 
 @final
 class SyntaxChecker:
-    """Says what Lua 5.1 finds wrong in a text."""
+    """Checks source text with Lua 5.1's parser."""
 
     def __init__(self, max_bytes: int) -> None:
         lupa = load_lupa("lua51")
@@ -126,11 +123,10 @@ def _plain_escape(match: re.Match[bytes]) -> bytes:
 
 
 def respelled(text: bytes, is_main: bool) -> bytes:
-    """A valid text of Lua 5.1, respelled so that LuaJIT reads it in the same way.
+    """Rewrite valid Lua 5.1 source so that LuaJIT gives it the same meaning.
 
-    In a script's main function, returned calls get brackets: `return f(x)` would leave the function before
-    the call, and an error could not name the line. Brackets keep one result, and a main function has only
-    one.
+    In a script's main function, returned calls are parenthesized: `return f(x)` is a tail call, so an error could
+    not report the line. Parentheses keep only one result, which is all that a main function returns.
     """
     has_escapes = _OTHER_ESCAPE.search(text) is not None
     has_others = _NUMBER_AND_DOTS.search(text) is not None or (b"arg" in text and b"..." in text)
@@ -147,9 +143,9 @@ def respelled(text: bytes, is_main: bool) -> bytes:
 
 
 def _changes(text: bytes, has_escapes: bool, is_main: bool) -> list[tuple[int, int, bytes]]:
-    """What to put in place of text[begin:end], in order."""
+    """The replacements for text[begin:end], in order."""
     changes: list[tuple[int, int, bytes]] = []
-    blocks: list[bytes] = []  # the words that opened the present blocks
+    blocks: list[bytes] = []  # the keywords of the open blocks
     functions: list[_Function] = []
     value = _Returned()
     before = b""
@@ -190,7 +186,7 @@ def _changes(text: bytes, has_escapes: bool, is_main: bool) -> list[tuple[int, i
 
 @final
 class _Function:
-    """A function that is being read. In Lua 5.1 it has a table `arg` if it takes `...` without using it."""
+    """A function being scanned. In Lua 5.1 it has an `arg` table if it declares `...` without using it."""
 
     def __init__(self) -> None:
         self.body_at = -1  # where the list of parameters ends
@@ -216,13 +212,13 @@ class _Function:
 
 @final
 class _Returned:
-    """What follows a `return` of the main function, while it is read."""
+    """The expression after a `return` in the main function, while it is being scanned."""
 
     def __init__(self) -> None:
-        self.begin = -1  # -1: none is read
+        self.begin = -1  # -1: not inside one
         self.end = -1
-        self.depth = 0  # of blocks around it
-        self.open = 0  # brackets
+        self.depth = 0  # enclosing blocks
+        self.open = 0  # open brackets
         self.is_one = True
         self.last = b""
 

@@ -1,8 +1,8 @@
-/* The watch over a script that runs: who calls it is lua_bridge.c, what it calls is on_watch() of sandbox.lua.
+/* The script watchdog. lua_bridge.c starts it, and it calls on_watch() in sandbox.lua.
  *
- * A hook for each so many instructions costs Lua a third of its speed, on every instruction. So there is none until a
- * script has run for some milliseconds: then a timer of the thread's CPU time sends the thread a signal, as a profiler
- * does, and the hook is set from there. Where there are no such timers, the hook stays.
+ * A count hook slows every Lua instruction by a third, so none is set until a script has run for a few
+ * milliseconds. Then a thread CPU-time timer signals the thread, as a profiler does, and the signal handler sets
+ * the hook. On systems without such timers, the hook is always set.
  */
 #ifndef LUA_WATCH_H
 #define LUA_WATCH_H
@@ -19,22 +19,22 @@
 
 #include "lua_api.h"
 
-/* What sandbox.lua hands over, by its place in the bridge's table; and the way back to the bridge. */
+/* Indexes into the bridge's table: the values provided by sandbox.lua, and the pointer back to the bridge. */
 enum { RUN_SCRIPT = 1, RUN_FUNCTION, FUNCTIONS, DECODE, LOOK, BOX };
 
 enum { LOOK_EVERY_NS = 5000000, IDLE_MAX = 20, INSTRUCTIONS = 20000 };
 
 typedef struct {
     lua_State *state; /* NULL while nothing runs */
-    int table;        /* the bridge's */
+    int table;        /* registry reference to the bridge's table */
 } Running;
 
 typedef struct {
     Running running;
-    unsigned runs, seen; /* scripts so far, and at the last signal */
+    unsigned runs, seen; /* scripts started: in total, and as of the last signal */
     int idle;            /* signals since the last script */
     int is_ticking;      /* the timer runs */
-    int forks;           /* when it was made: a child has none */
+    int forks;           /* fork count at creation: a child inherits no timer */
 #ifdef __linux__
     timer_t timer;
 #endif
@@ -74,7 +74,7 @@ static void on_signal(int number)
         watch.seen = watch.runs;
         watch.idle = 0;
     } else if (watch.running.state != NULL) {
-        /* Set again where it stands: the script may have been taking the last one away when the signal came. */
+        /* Set the hook even if it is already set: the script may have been removing it when the signal arrived. */
         if (lua.gethookmask(watch.running.state) == 0 || lua.gethook(watch.running.state) == look)
             lua.sethook(watch.running.state, look, HOOK_COUNT, 1);
     } else if (++watch.idle > IDLE_MAX && watch.is_ticking) {
@@ -90,7 +90,7 @@ static void end_timer(void *unused)
     watch.has_timer = watch.is_ticking = 0;
 }
 
-/* SIGURG, as nobody means anything by it and it is ignored where it comes unasked. */
+/* Use SIGURG: it is rarely used otherwise, and ignored by default. */
 static int make_timer(void)
 {
     struct sigaction present, wanted = {.sa_handler = on_signal, .sa_flags = SA_RESTART};
@@ -135,11 +135,11 @@ static void record_fork(void)
     watch.is_ticking = 0;
 }
 
-/* A script begins; answers what `watch.running` was and is to be again. */
+/* Start watching a script. Returns the previous `watch.running`, to be restored afterwards. */
 static Running begin_watch(lua_State *L, int table, int may_signal)
 {
     Running outer = watch.running;
-    watch.runs++; /* before the timer is looked at: from here on no signal stops it */
+    watch.runs++; /* before checking the timer, so that no signal stops it from now on */
     watch.running.table = table;
     atomic_signal_fence(memory_order_seq_cst);
     if (!watch.is_ticking && may_signal)
@@ -151,7 +151,7 @@ static Running begin_watch(lua_State *L, int table, int may_signal)
     return outer;
 }
 
-/* When the module is loaded; whether it went well. */
+/* Called at module load; returns whether it succeeded. */
 static int prepare_watch(void)
 {
     return pthread_key_create(&at_thread_end, end_timer) == 0 && pthread_atfork(NULL, NULL, record_fork) == 0;

@@ -1,14 +1,14 @@
-"""lupa's Lua libraries, each loaded so that it finds its own functions.
+"""Loads lupa's Lua libraries so that each binds to its own symbols.
 
-All of them export the same names. If a program has loaded one of them with global symbols, as fakeredis does,
-ours would call the functions of that one, with a Lua state of another kind.
+They all export the same names. If a program has loaded one with global symbols, as fakeredis does, ours would call
+that library's functions with an incompatible Lua state.
 """
 
 import sys
 from importlib import import_module
 from typing import Any, Final
 
-OWN_SYMBOLS_FIRST: Final = 8  # RTLD_DEEPBIND, which the linker of glibc has
+OWN_SYMBOLS_FIRST: Final = 8  # RTLD_DEEPBIND (glibc)
 
 
 def load_lupa(name: str) -> Any:

@@ -1,7 +1,7 @@
-"""The script that runs, and the flags that scripts declare in their first line.
+"""The state of the running script, and the flags that scripts declare in their shebang line.
 
-Owns the flags of scripts, and their translation into flags of commands. By those the server checks whether
-its state allows a script. Must not know how a script runs.
+Owns the script flags and their translation into command flags, which the server checks against its state. Must not
+know how a script runs.
 """
 
 from typing import Final, final
@@ -17,13 +17,13 @@ from gossamer.resp.errors import quoted
 
 RUNNING_SCRIPTS: Final = frozenset((b"eval", b"eval_ro", b"evalsha", b"evalsha_ro", b"fcall", b"fcall_ro"))
 
-# Flags of a script, from its first line.
+# Script flags, from the shebang line.
 NO_WRITES: Final = 1 << 0
 ALLOW_OOM: Final = 1 << 1
 ALLOW_STALE: Final = 1 << 2
 NO_CLUSTER: Final = 1 << 3
 ALLOW_CROSS_SLOT_KEYS: Final = 1 << 4
-COMPATIBLE: Final = 1 << 5  # a script without such a line: the rules of each command hold
+COMPATIBLE: Final = 1 << 5  # no shebang line: each command is checked on its own
 FLAG_NAMES: Final = {
     b"no-writes": NO_WRITES,
     b"allow-oom": ALLOW_OOM,
@@ -50,8 +50,8 @@ class ScriptRun:
         is_function: bool,
     ) -> None:
         self.caller: Client = caller
-        self.command: list[bytes] = command  # with which the client called it
-        self.name: bytes = name  # of the function, or the SHA-1
+        self.command: list[bytes] = command  # the request that started it
+        self.name: bytes = name  # function name, or the script's SHA-1
         self.flags: i64 = flags
         self.started_us: i64 = started_us
         self.is_function: bool = is_function
@@ -60,15 +60,15 @@ class ScriptRun:
         self.is_slow: bool = False  # past busy-reply-threshold
         self.out_of_memory: bool = False  # memory was over the limit when it began
         self.replication: i64 = REPLICATE_ALL
-        self.slot: i64 = SLOT_UNKNOWN  # in a cluster: of its declared keys, or of the first key used
+        self.slot: i64 = SLOT_UNKNOWN  # cluster slot of its declared keys, or of the first key used
 
     def may_cross_slots(self) -> bool:
-        """Whether its commands may use keys of different slots, each command those of one."""
+        """Whether different commands of the script may use different slots."""
         return self.flags & (COMPATIBLE | ALLOW_CROSS_SLOT_KEYS) != 0
 
 
 def command_flags(said: i64) -> i64:
-    """The flags of a script as flags of commands; none for a script without a first line."""
+    """Translate script flags into command flags; none for a script without a shebang line."""
     flags: i64 = 0
     if said & ALLOW_STALE:
         flags |= STALE
@@ -80,7 +80,7 @@ def command_flags(said: i64) -> i64:
 
 
 def read_first_line(body: bytes, compat: Compat) -> tuple[i64, bytes]:
-    """The flags in `#!lua flags=...`, and the text to compile. That line's end stays, so that lines count."""
+    """The flags in `#!lua flags=...`, and the text to compile. The newline is kept, to preserve line numbers."""
     if not body.startswith(b"#!"):
         return COMPATIBLE, body
     end = quoted(body).find(b"\n")

@@ -92,7 +92,7 @@ def script_show(client: Caller, argv: list[bytes]) -> None:
 
 
 def script_debug(client: Caller, argv: list[bytes]) -> None:
-    """SCRIPT DEBUG YES|SYNC|NO: whether the client's next EVAL is a session of the debugger."""
+    """SCRIPT DEBUG YES|SYNC|NO: whether the client's next EVAL runs under the debugger."""
     if len(argv) > 4:
         raise CommandError(wrong_shape(argv[1], b"SCRIPT"))
     if len(argv) == 4 and argv[3].lower() != b"lua":

@@ -1,11 +1,10 @@
-"""Scripts: which are known, which one runs, and how it reaches the server.
+"""Script execution: the script cache, the running script, and its calls to the server.
 
-Owns the cache of EVAL's scripts, the client through which a script's commands run, and the watch over a script that
-takes too long. `lua.py` owns the runtime; `script_commands.py` has the commands.
+Owns the EVAL cache, the client that runs a script's commands, and the handling of slow scripts. `lua.py` owns the
+runtime; `script_commands.py` has the commands.
 
-Invariants: one script at a time; for its commands, time stands still meanwhile; its effects are one unit (a
-transaction); a script that has written cannot be killed; however a script ends, the next one finds everything
-as before.
+Invariants: one script runs at a time; the time is frozen for its commands; its effects are propagated as one
+transaction; a script that has written cannot be killed; however a script ends, it leaves no state for the next one.
 """
 
 from __future__ import annotations
@@ -66,9 +65,9 @@ from gossamer.engine.server_flags import (
 )
 from gossamer.resp.errors import GUARDED, OUT_OF_MEMORY, PRIMARY_DOWN, READ_ONLY_REPLICA, TOO_FEW_REPLICAS
 
-CACHED_BY_EVAL_MAX: Final = 500  # since Valkey 8: if EVAL brought more scripts, the oldest are dropped
+CACHED_BY_EVAL_MAX: Final = 500  # since Valkey 8: beyond this, the oldest EVAL scripts are evicted
 
-# What a reply of RESP begins with.
+# RESP type bytes.
 BULK_MARK: Final = 36
 INTEGER_MARK: Final = 58
 STATUS_MARK: Final = 43
@@ -89,7 +88,7 @@ READ_ONLY_SCRIPT: Final = b"READONLY You can not run script with write flag on r
 STALE_IN_SCRIPT: Final = b"ERR Can not execute the command on a stale replica"
 WHOLE_SCRIPT_TEXTS: Final = {STALE_IN_SCRIPT: PRIMARY_DOWN, READ_ONLY_REPLICA: READ_ONLY_SCRIPT}
 READ_ONLY: Final = b"-ERR Write commands are not allowed from read-only scripts.\r\n"
-REPLICATED_READS: Final = frozenset((b"publish", b"spublish", b"pfcount"))  # they may be sent to replicas
+REPLICATED_READS: Final = frozenset((b"publish", b"spublish", b"pfcount"))  # may be propagated
 NOT_RUNNING: Final = b"NOTBUSY No scripts in execution right now."
 UNKILLABLE: Final = (
     b"UNKILLABLE Sorry the script already executed write commands against the dataset. You can either wait the "
@@ -107,7 +106,7 @@ BUSY_FUNCTION: Final = (
 
 @final
 class Script:
-    """A script that was compiled."""
+    """A compiled script."""
 
     def __init__(
         self, body: bytes, digest: bytes, function: LuaFunction, flags: i64, from_eval: bool
@@ -120,14 +119,14 @@ class Script:
 
 
 class Registrar:
-    """Takes the functions that a library registers; this one, for scripts, takes none."""
+    """Receives the functions that a library registers. This default, for EVAL, accepts none."""
 
     def register(self, name: bytes, callback: object, description: object, flags: bytes) -> bytes | None:
         return b"redis.register_function can only be called on FUNCTION LOAD command"
 
 
 class EngineLuaHost(LuaHost):
-    """The server, as scripts reach it."""
+    """The LuaHost that connects scripts to the engine."""
 
     def __init__(self, scripts: Scripts, registrar: Registrar) -> None:
         self.scripts: Scripts = scripts
@@ -248,25 +247,25 @@ class Scripts:
         self.acl: Acl = acl
         self.settings: Settings = settings
         self.debug: DebugSettings = debug
-        self.known: dict[bytes, Script] = {}  # by SHA-1 in lower case, the oldest first
+        self.known: dict[bytes, Script] = {}  # by lower-case SHA-1, oldest first
         self.by_body: dict[bytes, Script] = {}  # the same scripts, by their text
         self.may_use_signals: bool = True
-        self.real_clock: Clock | None = None  # times slow scripts where the engine's clock can be stopped
+        self.real_clock: Clock | None = None  # times slow scripts if the engine's clock can be frozen
         self.limits_replies: bool = False  # a limit applies to the output of normal clients
-        self.first_tick_us: i64 = 0  # of the running script, by that clock
-        self.from_eval: i64 = 0  # how many of them EVAL brought
+        self.first_tick_us: i64 = 0  # first tick of the running script, by that clock
+        self.from_eval: i64 = 0  # number of cached scripts added by EVAL
         self.cached_bytes: i64 = 0
         self.evicted: i64 = 0
         self.running: ScriptRun | None = None
         self.made: LuaWorld | None = None
         self.parser: SyntaxChecker | None = None
         self.debugger: LuaDebugger | None = None  # while a client debugs
-        self.load_until_us: i64 = 0  # while a library is loaded: the time at which that is given up
-        self.client: Client = client  # through which the commands of scripts run
+        self.load_until_us: i64 = 0  # deadline for the library being loaded
+        self.client: Client = client  # runs the scripts' commands
         self.client.deny_blocking = True
 
     def world(self) -> LuaWorld:
-        """The runtime, made when the first script arrives."""
+        """The runtime, created on first use."""
         world = self.made
         if world is None:
             host = EngineLuaHost(self, Registrar())
@@ -276,7 +275,7 @@ class Scripts:
         return world
 
     def syntax_checker(self) -> SyntaxChecker:
-        """The checker that tells whether a text is valid Lua 5.1, for scripts and functions."""
+        """The Lua 5.1 syntax checker, shared by scripts and functions."""
         judge = self.parser
         if judge is None:
             judge = SyntaxChecker(MEMORY_MAX_BYTES)
@@ -284,24 +283,24 @@ class Scripts:
         return judge
 
     def memory_bytes(self) -> int:
-        """The memory of the Lua runtime, and of the one that only parses."""
+        """The memory of the Lua runtime and of the syntax checker's."""
         parser = self.parser
         parsing: int = 0 if parser is None else parser.memory_bytes()
         return parsing if self.made is None else parsing + int(self.made.memory_bytes())
 
     def collect(self) -> None:
-        """Free what scripts have left behind."""
+        """Collect Lua garbage."""
         if self.made is not None:
             self.made.collect()
 
     # -- the cache ----------------------------------------------------------------------------------------
 
     def load(self, body: bytes, from_eval: bool) -> Script:
-        """Compile a script and keep it. Raises CommandError."""
+        """Compile a script and cache it. Raises CommandError."""
         script = self.by_body.get(body)
         if script is not None:
             if script.from_eval and not from_eval:
-                script.from_eval = False  # SCRIPT LOAD keeps it for good
+                script.from_eval = False  # SCRIPT LOAD exempts it from eviction
                 self.from_eval -= 1
             return script
         flags, text = read_first_line(body, self.limits.compat)
@@ -321,7 +320,7 @@ class Scripts:
         return script
 
     def make_room(self) -> None:
-        """Forget the oldest script that EVAL brought, if there are too many."""
+        """Evict the oldest script added by EVAL if there are too many."""
         if self.from_eval < CACHED_BY_EVAL_MAX:
             return
         for digest, script in self.known.items():
@@ -334,7 +333,7 @@ class Scripts:
                 return
 
     def flush(self) -> None:
-        """SCRIPT FLUSH: forget every script, and the runtime with what they left in it."""
+        """SCRIPT FLUSH: empty the cache and discard the runtime."""
         self.known = {}
         self.by_body = {}
         self.from_eval = 0
@@ -368,7 +367,7 @@ class Scripts:
     def begin(self, caller: Client, argv: list[bytes], name: bytes, flags: i64, is_function: bool) -> None:
         """Prepare to run a script; raises CommandError if it may not run now."""
         running = ScriptRun(caller, argv, name, flags, self.loop_state.now_us, is_function)
-        if not caller.brings_own_data:  # what the primary ran must run here, whatever this server's state
+        if not caller.brings_own_data:  # a script from the primary must run, whatever this server's state
             self.look_at_state(running)
         client = self.client
         client.caller = caller
@@ -383,7 +382,7 @@ class Scripts:
         self.loop_state.enter_unit()
 
     def look_at_state(self, running: ScriptRun) -> None:
-        """Raise CommandError if the state of the server does not let a client run such a script."""
+        """Raise CommandError if the server's state does not allow a script with these flags."""
         flags = running.flags
         if self.backends.cluster is not None and flags & NO_CLUSTER:
             raise CommandError(b"ERR Can not run script on cluster, 'no-cluster' flag is set.")
@@ -411,7 +410,7 @@ class Scripts:
         return running.killed
 
     def words_of(self, arguments: tuple[object, ...]) -> list[bytes] | bytes:
-        """The arguments of redis.call as a command; the error reply if they are none."""
+        """Convert redis.call's arguments to a request; returns the error reply if they are invalid."""
         if not arguments:
             return self.refused(self.spelled(NO_COMMAND))
         argv: list[bytes] = []
@@ -460,14 +459,14 @@ class Scripts:
         return reply
 
     def refused(self, reply: bytes) -> bytes:
-        """Count an error that comes from no command, even if the script catches it. Returns the reply."""
+        """Count an error raised outside any command, even if the script catches it. Returns the reply."""
         self.calls.statistics.count_error(reply[1:].split(maxsplit=1)[0])
         if self.debugger is not None:
             self.debugger.record_refusal(reply)
         return reply
 
     def refusal_of(self, running: ScriptRun, command: Command, argv: list[bytes]) -> bytes:
-        """The error reply to a command that a script may not call now; empty if it may."""
+        """The error reply if a script may not call this command now; empty if it may."""
         arity: i64 = command.arity
         n: i64 = len(argv)
         if n != arity and (arity > 0 or n < -arity):
@@ -503,7 +502,7 @@ class Scripts:
         return b""
 
     def refusal_by_state(self, running: ScriptRun, flags: i64) -> bytes | None:
-        """The error if the server's state refuses a script, or its command, with these flags of commands."""
+        """The error if the server's state rejects a script or script command with these command flags."""
         against: i64 = self.server_flags.refusing(flags)
         if against & SERVER_STALE:
             return STALE_IN_SCRIPT
@@ -520,7 +519,7 @@ class Scripts:
         return None
 
     def spelled(self, message: bytes) -> bytes:
-        """An error text in the words of the server that we answer as."""
+        """Adapt an error message to the emulated server."""
         if self.limits.compat.valkey_wording:
             return VALKEY_TEXTS.get(message, message)
         return message
@@ -544,7 +543,8 @@ class Scripts:
     # -- scripts that take too long -----------------------------------------------------------------------
 
     def tick(self) -> i64:
-        """Called while a script runs: serve other clients if it is slow; 0, or which of VERDICTS ends it."""
+        """Called while a script runs: serve other clients if it is slow. Returns 0, or the VERDICTS index that
+        aborts it."""
         running = self.running
         if running is None:
             if self.load_until_us and self.loop_state.clock.now_us() > self.load_until_us:
@@ -592,7 +592,7 @@ class Scripts:
 
 
 def plain_value(reply: bytes) -> object:
-    """A bulk string, an integer, a null or a status as LuaHost.call() says; any other reply with False."""
+    """Decode a bulk string, integer, null or status for LuaHost.call(); any other reply is returned with False."""
     mark: i64 = reply[0]
     if mark == BULK_MARK:
         begin: i64 = 2
@@ -609,7 +609,7 @@ def plain_value(reply: bytes) -> object:
 
 
 def keys_of(argv: list[bytes]) -> i64:
-    """The number of keys, which stands at argv[2] before them; raises CommandError."""
+    """Parse numkeys (argv[2]); raises CommandError."""
     count: i64 = integer_argument(argv[2])
     if count > len(argv) - 3:
         raise CommandError(b"ERR Number of keys can't be greater than number of args")

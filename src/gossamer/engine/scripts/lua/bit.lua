@@ -1,5 +1,5 @@
--- The library `bit`: operations on 32-bit integers (results are signed). LuaJIT has it built in; `tohex` alone is bounded
--- to eight digits, as in the library for Lua 5.1.
+-- The `bit` library: operations on 32-bit integers (results are signed). LuaJIT has it built in; only `tohex` is
+-- replaced, to limit it to eight digits as in the library for Lua 5.1.
 
 local error, format, select, sub, tonumber, type, upper =
   error, string.format, select, string.sub, tonumber, type, string.upper

@@ -1,9 +1,9 @@
--- The functions of Lua's own libraries that could harm the process or hold it for long, held to bounds.
+-- Bounded versions of the Lua library functions that could crash the process or block it for a long time.
 --
--- Lua looks at the clock between instructions of a script, so whatever takes long inside one call of the library
--- cannot be ended: patterns that backtrack, strings of nothing repeated without end, an order chosen to be slow. And
--- a few calls of Lua 5.1 are unsound for numbers near 2^31 or patterns of great length. Ordinary calls go to the
--- library as they are. `bounds.check` is called between pieces of long work; the sandbox sets it.
+-- The time limit is checked only between a script's instructions, so one long library call cannot be interrupted: a
+-- backtracking pattern, an empty string repeated endlessly, a worst-case sort. Some Lua 5.1 functions are also
+-- unsafe for numbers near 2^31 or very long patterns. Ordinary calls go straight to the library. Long work calls
+-- `bounds.check` periodically; the sandbox sets it.
 
 jit.off(true, true)
 local analyse, matcher, is_plain, conversions = ...
@@ -13,17 +13,17 @@ local error, pcall, select, tonumber, tostring, type, unpack = error, pcall, sel
 local concat, floor, insert, sort = table.concat, math.floor, table.insert, table.sort
 local collectgarbage, next = collectgarbage, next
 
-local STEPS_MAX = 3e7 -- of the library's matcher, at some nanoseconds each
+local STEPS_MAX = 3e7 -- steps of the C matcher, a few nanoseconds each
 local QUANTIFIERS_MAX = 150 -- each is a level of recursion in C
 local COMPARED_MAX = 1e9 -- bytes that a search for a plain string may compare
-local REPLACED_MAX = 1e8 -- bytes that gsub may make
+local REPLACED_MAX = 1e8 -- bytes that gsub may produce
 local REPEATED_MAX = 536870912 -- bytes
-local UNPACKED_MAX = 7997 -- what Lua's stack for C holds beside three arguments
-local WHOLE_MAX = 7999 -- and beside one
-local SORTED_MAX = 2000 -- elements, which the library orders by itself
+local UNPACKED_MAX = 7997 -- free slots of Lua's C stack with three arguments
+local WHOLE_MAX = 7999 -- the same with one argument
+local SORTED_MAX = 2000 -- elements that the C sort may handle alone
 local SHIFTED_MAX = 1e6
 
-local NESTED_MAX = 190 -- calls of a script's function by one in C: each takes a piece of the process's own stack
+local NESTED_MAX = 190 -- nested callbacks from C into a script: each uses native stack
 
 local bounds = { string = {}, table = {}, conversions = conversions }
 
@@ -65,7 +65,7 @@ local function is_text(value)
   return kind == "string" or kind == "number"
 end
 
--- Whether the library may look for this pattern in that many bytes.
+-- Whether the C matcher may search `size` bytes for this pattern.
 local function is_cheap(pattern, size)
   local known = analyse(pattern)
   if known.wrong or known.loops + known.options > QUANTIFIERS_MAX then
@@ -95,8 +95,8 @@ end
 
 local OWN = { "^malformed ", "^invalid ", "^too many captures", "^unfinished ", "^missing ", "^unbalanced " }
 
--- A problem of the call itself has no place yet: it gets that of the script. Others were thrown by a script's function.
--- Always called last, so that the script stands behind it.
+-- Rethrow a library error. An error from the call itself has no position, so it gets the script's; others were
+-- thrown by a script's callback. Always tail-called, so that the script is the next stack level.
 local function told(ok, ...)
   if ok then
     return ...
@@ -128,7 +128,7 @@ local function search(text, pattern, init, is_find)
   return nil
 end
 
--- Where a search begins: 1 .. size + 1, as the library counts.
+-- The start position of a search: 1 .. size + 1, as the library computes it.
 local function beginning(init, size)
   init = init == nil and 1 or floor(init)
   if init < 0 then
@@ -195,7 +195,7 @@ function bounds.string.gmatch(...)
     wrong(2, "gmatch", "string", select("#", ...), pattern)
   end
   text, pattern = tostring(text), tostring(pattern)
-  if byte(pattern) == 94 then -- no anchor here: `^` stands for itself
+  if byte(pattern) == 94 then -- not an anchor here: `^` is literal
     pattern = "%" .. pattern
   end
   if is_cheap(pattern, #text) then
@@ -220,7 +220,7 @@ function bounds.string.gmatch(...)
 end
 bounds.string.gfind = bounds.string.gmatch
 
--- What takes the place of a match, by a text with %0 to %9.
+-- Expand %0 to %9 in a replacement string.
 local function filled(replacement, capture, level, first, last)
   return (gsub(replacement, "%%(.?)", function(letter)
     if letter == "0" then
@@ -313,7 +313,7 @@ function bounds.string.rep(...)
     error("resulting string too large", 2)
   end
   local result = ""
-  while true do -- doubling, which copies by blocks
+  while true do -- repeated doubling copies in blocks
     if count % 2 == 1 then
       result = result .. text
     end
@@ -325,15 +325,17 @@ function bounds.string.rep(...)
   end
 end
 
--- Which values tell that a sound format can go to the library as it is: where they are texts or numbers, there are as
--- many as it takes, and none is what only LuaJIT takes for a text. Above BOTH: so many, one after another.
+-- Which arguments to check before a valid format string goes straight to the library: they must be strings or
+-- numbers (LuaJIT alone would accept other types), and there must be enough of them. Values above BOTH encode a
+-- number of consecutive arguments.
 local TEXTS = { string = true, number = true }
 local NONE, FIRST, SECOND, BOTH = 0, 1, 2, 2.5
 local sound_formats, sound_count = {}, 0
 
--- What Lua 5.1 has to say of a format and its values, which LuaJIT takes more of. Answers what `sound_formats` keeps.
+-- Check a format and its arguments by Lua 5.1's rules, which are stricter than LuaJIT's. Returns the value to cache
+-- in `sound_formats`.
 local function check_format(pattern, count, ...)
-  local at, place, first = 1, 1, nil -- the value that was used last, and how the first one is
+  local at, place, first = 1, 1, nil -- last argument used, and how the first is used
   while true do
     at = find(pattern, "%", at, true)
     if not at then
@@ -413,7 +415,7 @@ function bounds.tostring(...)
   return told(nested_call(tostring, value))
 end
 
--- The library counts in 32 bits and takes what overflows for few.
+-- The C function counts in 32 bits, and mistakes a range that overflows for a small one.
 function bounds.unpack(...)
   local t, first, last = ...
   if type(t) ~= "table" then
@@ -447,12 +449,11 @@ local function numbers_first(a, b)
   return type(a) == "number"
 end
 
--- The keys of a table, numbers and strings, in their own order, and how many they are; the list is not to be changed.
--- The runtime's order changes from one process to the next: what is written from a table must not, since scripts look
--- for it again.
+-- A table's number and string keys in sorted order, and their count; do not modify the list. Lua's iteration order
+-- varies between processes, but serialized tables must not, because scripts compare and look them up.
 --
--- Most tables look like one before. `shapes` leads from key to key, in the runtime's order, to the list that was sorted
--- then.
+-- Most tables have the same keys as an earlier one. `shapes` is a trie of keys, in iteration order, that leads to
+-- the cached sorted list.
 local SHAPES_MAX = 5000
 local SORTED = {}
 local shapes, shapes_count = {}, 0
@@ -519,7 +520,7 @@ function bounds.table.sort(...)
     wrong(2, "sort", "function", select("#", ...), order)
   end
   if order == nil and #t > SORTED_MAX then
-    order = less -- instructions, between which the clock is looked at
+    order = less -- a Lua comparator, so that the time limit is checked
   end
   return told(nested_call(sort, t, order))
 end
@@ -549,7 +550,7 @@ function bounds.table.insert(...)
   return insert(t, position)
 end
 
--- The collector belongs to all scripts: what one has set is set back behind it.
+-- The garbage collector is shared by all scripts, so its settings are restored after each one.
 local OPTIONS = { stop = true, restart = true, collect = true, count = true, step = true, setpause = true, setstepmul = true }
 bounds.is_touched = false
 
@@ -564,7 +565,8 @@ function bounds.collectgarbage(option, argument)
   return collectgarbage(option, tonumber(argument))
 end
 
--- Machine code hears nothing of the watch: a library that has some says how much it did, in steps of some nanoseconds.
+-- JIT-compiled code does not run the watchdog hook, so compiled libraries report their work here, in steps of a few
+-- nanoseconds.
 local WORK_MAX = 1e5
 local work = 0
 function bounds.worked(steps)
@@ -585,6 +587,6 @@ function bounds.restore()
 end
 
 jit.on(bounds.ordered)
-jit.on(bounds.worked) -- or whoever calls it had none either
+jit.on(bounds.worked) -- otherwise its callers could not be compiled either
 
 return bounds

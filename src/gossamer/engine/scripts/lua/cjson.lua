@@ -1,7 +1,7 @@
--- The library `cjson`: values <-> JSON, with the rules, limits and error texts of the library of that name in Redis.
--- A table whose keys are positive integers is an array (too many holes are refused), any other an object.
+-- The `cjson` library: values <-> JSON, with the rules, limits and error messages of Redis's cjson. A table whose
+-- keys are positive integers is an array (rejected if too sparse); any other is an object.
 
-local ordered, worked = ... -- of bounds.lua
+local ordered, worked = ... -- from bounds.lua
 local byte, char, concat, find, floor, format, gsub, sub =
   string.byte, string.char, table.concat, string.find, math.floor, string.format, string.gsub, string.sub
 local error, lower, next, pcall, select, tonumber, tostring, type =
@@ -10,7 +10,7 @@ local error, lower, next, pcall, select, tonumber, tostring, type =
 local new_buffer, new_table = require("string.buffer").new, require("table.new")
 
 local null = newproxy()
-local FAILED_STEPS = 1e4 -- what an encoding may have cost that came to nothing
+local FAILED_STEPS = 1e4 -- work charged for a failed encoding
 
 local ESCAPES = { ['"'] = '\\"', ["\\"] = "\\\\", ["/"] = "\\/", ["\b"] = "\\b", ["\f"] = "\\f", ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t" }
 for code = 0, 31 do
@@ -39,7 +39,7 @@ local function fail(kind, reason)
   error(format("Cannot serialise %s: %s", kind, reason), 0)
 end
 
--- Patterns have no machine code: a look at each byte is quicker for what is short.
+-- Pattern matching is not JIT-compiled, so a byte loop is faster for short strings.
 local SHORT_MAX = 64
 local function needs_escape(text)
   if #text > SHORT_MAX then
@@ -61,7 +61,7 @@ local function quoted(text)
   return '"' .. text .. '"'
 end
 
--- Names of fields come again and again: with their quotes and the colon, as far as they are few.
+-- Field names repeat, so a bounded number are cached with their quotes and colon.
 local NAMES_MAX = 1000
 local names, names_count = {}, 0
 
@@ -89,12 +89,12 @@ local function encode_number(number)
     return number ~= number and "nan" or number > 0 and "inf" or "-inf"
   end
   if settings.precision == 14 then
-    return number -- which becomes such a text when the pieces are joined
+    return number -- converted to a string when the pieces are joined
   end
   return format("%." .. settings.precision .. "g", number)
 end
 
--- How long the array is that a table stands for; -1 for an object.
+-- A table's length as an array; -1 for an object.
 local function array_length(t)
   local highest, count = 0, 0
   for key in next, t do
@@ -115,7 +115,7 @@ local function array_length(t)
   return highest
 end
 
--- What follows appends to the buffer `out`.
+-- The following functions append to the buffer `out`.
 
 local function encode_table(t, out, depth)
   depth = depth + 1
@@ -123,7 +123,7 @@ local function encode_table(t, out, depth)
     error(format("Cannot serialise, excessive nesting (%d)", depth), 0)
   end
   local length = array_length(t)
-  worked(10) -- a table may stand in others many times
+  worked(10) -- a table may be referenced many times
   if length > 0 then
     out:put("[")
     encode_value(t[1], out, depth)
@@ -198,7 +198,7 @@ local function wrong(expected, found, at)
   error(format("Expected %s but found %s at character %d", expected, found, at), 0)
 end
 
--- A string behind its opening quote. Answers it and where it ended; nil, what is wrong and where.
+-- Read a string after its opening quote. Returns it and its end position, or nil, the error and its position.
 local function read_string(text, at)
   local pieces = {}
   while true do
@@ -371,8 +371,7 @@ function read_value(text, kind, value, place, stop, depth)
   wrong("value", found(kind, value), place)
 end
 
--- The same for a text in which nothing is wrong or unusual, in a third of the time; any other is an error without a
--- message, and left to decode().
+-- Fast path for valid, ordinary JSON, three times faster. Other input raises an empty error and falls back to decode().
 local SPACES = { [32] = true, [9] = true, [10] = true, [13] = true }
 local escape_at -- where the next backslash is
 
@@ -380,7 +379,7 @@ local function find_escape(text, at)
   escape_at = find(text, "\\", at, true) or #text + 1
 end
 
--- The string that begins behind a quote at `at`.
+-- The string that starts after the quote at `at`.
 local function plain_string(text, at)
   local stop = find(text, '"', at + 1, true)
   if stop and stop < escape_at then
@@ -395,7 +394,7 @@ local function plain_string(text, at)
   return value, stop
 end
 
-local USUAL_FIELDS = 6 -- for which an object has room at once
+local USUAL_FIELDS = 6 -- fields preallocated for an object
 local plain_value
 
 local function plain_object(text, at, depth)
@@ -528,8 +527,8 @@ local function only_argument(name, ...)
   end
 end
 
-local SPARE_MAX = 65536 -- bytes that may stay behind
-local spare -- a buffer for the next call; a metamethod may call within a call
+local SPARE_MAX = 65536 -- largest buffer kept for reuse
+local spare -- reusable buffer; a metamethod may re-enter
 
 function cjson.encode(...)
   only_argument("encode", ...)
@@ -571,7 +570,7 @@ function cjson.decode(...)
   end
   local zero = find(text, "\0", 1, true)
   if zero then
-    text = sub(text, 1, zero - 1) -- where the text of the C library ends
+    text = sub(text, 1, zero - 1) -- the C library stops at a NUL
   end
   worked(#text)
   local ok, value = pcall(plain_decode, text)

@@ -1,7 +1,7 @@
--- The library `cmsgpack`: values <-> MessagePack, with the rules of the library of that name that Redis has.
--- A table whose keys are 1..n is an array, any other a map. Tables deeper than 16 become nil.
+-- The `cmsgpack` library: values <-> MessagePack, with the rules of Redis's cmsgpack. A table whose keys are 1..n
+-- is an array, any other a map. Tables nested deeper than 16 become nil.
 
-local ordered, worked = ... -- of bounds.lua
+local ordered, worked = ... -- from bounds.lua
 local byte, ceil, char, concat, floor, format, sub =
   string.byte, math.ceil, string.char, table.concat, math.floor, string.format, string.sub
 local error, ldexp, log, next, pcall, select, tonumber, tostring, type, unpack_values =
@@ -42,8 +42,8 @@ local function negative(number, size)
   return big_endian(number + 256 ^ size, size)
 end
 
--- A number as a fraction from 1 to 2 and a power of 2. The logarithm may miss the power by one; there is no machine code
--- for frexp.
+-- A number as a mantissa in [1, 2) and an exponent. The logarithm may be off by one; frexp is avoided because it is
+-- not JIT-compiled.
 local LOG2_E = 1.4426950408889634
 local function fraction_and_exponent(number)
   local power = floor(log(number) * LOG2_E)
@@ -175,7 +175,7 @@ local pack_value
 
 local function pack_table(t, out, depth)
   local count = array_length(t)
-  worked(10 + (count or 0)) -- a table may stand in itself many times
+  worked(10 + (count or 0)) -- a table may contain itself many times
   if count then
     if count <= 15 then
       out:put(char(144 + count))
@@ -219,8 +219,8 @@ function pack_value(value, out, depth)
   end
 end
 
-local SPARE_MAX = 65536 -- bytes that may stay behind
-local spare -- a buffer for the next call; a metamethod may call within a call
+local SPARE_MAX = 65536 -- largest buffer kept for reuse
+local spare -- reusable buffer; a metamethod may re-enter
 
 function cmsgpack.pack(...)
   local count = select("#", ...)
@@ -296,13 +296,13 @@ local function double_at(data, at)
 end
 
 local UNSIGNED = { [204] = 1, [205] = 2, [206] = 4 }
-local SIGNED = { [208] = 1, [209] = 2, [210] = 4, [211] = 8, [207] = 8 } -- what is above 2^63 comes out below zero
+local SIGNED = { [208] = 1, [209] = 2, [210] = 4, [211] = 8, [207] = 8 } -- values above 2^63 become negative
 local TEXTS = { [217] = 1, [218] = 2, [219] = 4 }
 local ARRAYS = { [220] = 2, [221] = 4 }
 local MAPS = { [222] = 2, [223] = 4 }
-local DEPTH_MAX = 4000 -- before the stack ends
+local DEPTH_MAX = 4000 -- stays within the stack limit
 
-local ROOM_MAX = 64 -- elements that a table has room for at once: what a text says of itself may be wrong
+local ROOM_MAX = 64 -- most elements to preallocate: a declared length may be wrong
 
 local read
 
@@ -409,7 +409,7 @@ local function integer_argument(name, place, count, value)
   return number < 0 and ceil(number) or floor(number)
 end
 
-local RESULTS_MAX = 7000 -- before the stack ends
+local RESULTS_MAX = 7000 -- stays within the stack limit
 
 local function unpack_some(data, limit, offset, wants_offset, level)
   if limit < 0 or offset < 0 then

@@ -1,4 +1,4 @@
--- Conversions between strings and values in which LuaJIT differs from Lua 5.1, as Lua 5.1 does them.
+-- Lua 5.1's behavior for the string conversions in which LuaJIT differs.
 
 jit.off(true, true)
 local error, select, tonumber, type, unpack = error, select, tonumber, type, unpack

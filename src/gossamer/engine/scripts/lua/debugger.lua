@@ -1,7 +1,7 @@
--- The debugger's half that has to be in Lua: it stops at lines, and shows variables, callers and what a text gives.
+-- The Lua half of the debugger: stops at lines, and shows variables, the call stack and evaluated code.
 --
--- The host decides where to stop and talks to the client (script_debugger.py). host_line(line, is_count) answers nil to
--- run on, or a request and its argument; host_told takes the lines of the answer and asks for the next request.
+-- The host (debugger.py) decides where to stop and talks to the client. host_line(line, is_count) returns nil to
+-- continue, or a request and its argument; host_told receives the response lines and returns the next request.
 
 local getinfo, getlocal, sethook, compile, world, ordered, host_line, host_told, host_source_line, host_note, host_break = ...
 local byte, concat, find, format, gsub = string.byte, table.concat, string.find, string.format, string.gsub
@@ -9,7 +9,7 @@ local error, next, pcall, rawget, select, tostring, type = error, next, pcall, r
 local running, setmetatable = coroutine.running, setmetatable
 
 local SCRIPT = "@user_script"
-local COUNT = 5000 -- instructions between two looks at the clock
+local COUNT = 5000 -- instructions between clock checks
 local NESTED_MAX = 9
 local TOO_DEEP = "<max recursion level reached! Nested table?>"
 local ESCAPES = { ["\\"] = "\\\\", ['"'] = '\\"', ["\n"] = "\\n", ["\r"] = "\\r", ["\t"] = "\\t", ["\a"] = "\\a", ["\b"] = "\\b" }
@@ -60,7 +60,7 @@ function show(value, depth)
   return '"' .. kind .. "@" .. gsub(tostring(value), "^%a+: ", "") .. '"'
 end
 
--- Levels count from the function that asks: 1 is itself, 2 the one that answers requests, 3 the hook, 4 the script.
+-- Stack levels: 1 is the calling function, 2 the request handler, 3 the hook, 4 the script.
 local FIRST_LEVEL = 4
 
 local function variable(name)
@@ -94,7 +94,7 @@ local function variables()
     local name, value = getlocal(FIRST_LEVEL, i)
     if not name then
       break
-    elseif byte(name) ~= 40 then -- (: the loops' own
+    elseif byte(name) ~= 40 then -- skip internal loop variables, which start with "("
       lines[#lines + 1] = "<value> " .. name .. " = " .. show(value, 0)
     end
     i = i + 1
@@ -150,8 +150,8 @@ local function answered(request, argument)
   return text
 end
 
--- LuaJIT tells of a line again when a call in it returns, Lua 5.1 does not: such an event finds the line that was the last
--- one at its depth, and comes from deeper or from another coroutine.
+-- LuaJIT reports a line again when a call on it returns; Lua 5.1 does not. Such an event repeats the last line seen
+-- at its depth, and follows an event from a deeper level or another coroutine.
 local lines = setmetatable({}, { __mode = "k" }) -- coroutine -> depth -> line
 local last_thread, last_depth = false, 0
 

@@ -1,4 +1,5 @@
--- What the other sources here use of LuaJIT, for systems where lupa has only Lua 5.1 (macOS). Runs before them.
+-- Stand-ins for the LuaJIT features that the other Lua files use, for systems where lupa has only Lua 5.1 (macOS).
+-- Runs before them.
 
 local error, getinfo, select, setmetatable, tonumber, type, xpcall =
   error, debug.getinfo, select, setmetatable, tonumber, type, xpcall
@@ -13,7 +14,7 @@ function _G.xpcall(body, handler, first, second)
   end, handler)
 end
 
--- Levels as LuaJIT counts them: a tail call leaves none.
+-- Count stack levels as LuaJIT does: a tail call adds none.
 function _G.error(problem, level)
   local left, at = level or 1, 1
   while left > 0 do
@@ -26,7 +27,7 @@ function _G.error(problem, level)
   error(problem, level == 0 and 0 or at)
 end
 
--- Scripts get Lua's own.
+-- Scripts get the original functions.
 originals = { error = error, xpcall = xpcall }
 
 package.loaded["table.new"] = function()
@@ -58,7 +59,7 @@ package.loaded["string.buffer"] = {
 -- The library `bit` -------------------------------------------------------------------------------------------
 
 local WORD = 2 ^ 32
-local ROUNDER = 2 ^ 52 + 2 ^ 51 -- a sum with it has no fraction
+local ROUNDER = 2 ^ 52 + 2 ^ 51 -- adding this rounds away the fraction
 local abs, frexp = math.abs, math.frexp
 
 -- The lowest 32 bits of the mantissa of that sum.

@@ -1,10 +1,10 @@
--- The library `math`, whose random numbers are those of every Redis with the same seed.
+-- The `math` library, with the same random numbers as Redis for the same seed.
 
 local error, floor, format, select, tonumber, type = error, math.floor, string.format, select, tonumber, type
 local log = math.log
 
--- Random numbers as Redis makes them: the 48-bit congruential generator of drand48, so that a seed gives the same
--- numbers in every server. Kept in two halves of 24 bits, which doubles multiply exactly.
+-- Like Redis, use the 48-bit congruential generator of drand48, so that a seed gives the same numbers in every
+-- server. The state is kept in two 24-bit halves, which doubles multiply exactly.
 local state_high, state_low = 0, 0x330E
 
 local function seed(number)
@@ -28,7 +28,7 @@ for name, value in next, math do
   math_library[name] = value
 end
 math_library.mod = math.fmod
-function math_library.log(...) -- of one number, whatever follows
+function math_library.log(...) -- ignores a second argument (the base)
   return log((...))
 end
 

@@ -1,13 +1,13 @@
--- Patterns in Lua itself: the rules of string.find and its kin of Lua 5.1, where the library's own could run too long.
+-- Lua 5.1 pattern matching implemented in Lua, for cases where the C matcher could run too long.
 --
---   is_plain(pattern)             whether it stands for itself alone
---   analyse(pattern)              what it is made of, and what matching it may cost; see below
---   matcher(pattern, subject)     a function (at) -> where a match that begins there ends, or nil; and one
---                                 (number, first, last) -> a capture; and one that tells how many there are
+--   is_plain(pattern)             whether it has no special characters
+--   analyse(pattern)              its parts and the potential cost of matching; see below
+--   matcher(pattern, subject)     three functions: (at) -> end of the match that starts there, or nil;
+--                                 (number, first, last) -> a capture; () -> the number of captures
 --
--- The library's matcher backtracks in C: a script that waits for it hears of no SCRIPT KILL, and one that makes it
--- recurse for each of a hundred thousand quantifiers takes the process with it. This one is watched as all of Lua.
--- A pattern ends at its first zero byte, as in Lua 5.1.
+-- The library's matcher backtracks in C: SCRIPT KILL cannot interrupt it, and a pattern with a hundred thousand
+-- quantifiers overflows the stack and crashes the process. This one can be interrupted like any Lua code. A pattern
+-- ends at its first NUL, as in Lua 5.1.
 
 jit.off(true, true)
 local byte, char, find, sub = string.byte, string.char, string.find, string.sub
@@ -19,7 +19,7 @@ local CAPTURES_MAX = 32
 local UNFINISHED, POSITION = -1, -2
 local KNOWN_MAX = 500
 
--- Which bytes a class matches: asked of the library, byte by byte, once per class.
+-- The set of bytes that a class matches, computed once per class with the C matcher.
 local function members(class)
   local set = {}
   local anchored = "^" .. class
@@ -31,7 +31,7 @@ local function members(class)
   return set
 end
 
--- Where the class ends that begins at `at`; nil and what is wrong.
+-- The end of the class that starts at `at`, or nil and the error.
 local function class_end(pattern, at)
   local letter = sub(pattern, at, at)
   at = at + 1
@@ -104,14 +104,14 @@ end
 
 local known, known_count = {}, 0
 
--- Whether nothing in a pattern has a meaning of its own, as string.find sees it.
+-- Whether a pattern has no special characters, by string.find's test.
 local function is_plain(pattern)
   local zero = find(pattern, "\0", 1, true)
   return not find(zero and sub(pattern, 1, zero - 1) or pattern, "[%^%$%*%+%?%.%(%[%%%-]")
 end
 
--- { parts; loops: quantifiers that can be taken back any number of times; options: those that can be once;
---   anchored; wrong: something in it is malformed; plain: as is_plain says }
+-- { parts; loops: quantifiers that can backtrack any number of times; options: those that can backtrack once;
+--   anchored; wrong: the pattern is malformed; plain: see is_plain }
 local function analyse(pattern)
   local result = known[pattern]
   if result then
@@ -142,7 +142,7 @@ local function analyse(pattern)
   wrong = wrong or open ~= 0 or begun > CAPTURES_MAX
   local last = parts[#parts]
   if last and last.kind == REPEAT then
-    loops = loops - 1 -- nothing behind it can make it go back
+    loops = loops - 1 -- nothing after it can cause backtracking
   end
   result = { parts = parts, loops = loops, options = options, anchored = anchored, wrong = wrong, plain = is_plain(text) }
   if #pattern < 1000 then
@@ -319,7 +319,7 @@ local function matcher(pattern, subject)
     return from(1, at)
   end
 
-  -- The capture of that number; `first` and `last` of the whole match stand for the first where there is none.
+  -- A capture by number. If the pattern has no captures, capture 1 is the whole match, `first` to `last`.
   local function capture(number, first, last)
     if number > level then
       if number ~= 1 then

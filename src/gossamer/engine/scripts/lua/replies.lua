@@ -1,4 +1,4 @@
--- Replies: RESP bytes <-> what a script sees. Pure functions, which know nothing of the world of scripts.
+-- Conversion between RESP bytes and Lua values. Pure functions, independent of the sandbox.
 --
 --   decode(bytes, at)                                        a value, and where the next reply begins
 --   encode(value, out, depth, protocol, script_protocol)     appends the reply for a value to the list `out`
@@ -8,7 +8,7 @@ jit.off(true, true)
 local byte, find, format, gsub, sub = string.byte, string.find, string.format, string.gsub, string.sub
 local floor, next, rawget, tonumber, type = math.floor, next, rawget, tonumber, type
 
--- RESP bytes -> the value that a script sees. Answers the value and where the next one begins.
+-- Decode RESP bytes into a Lua value. Returns the value and the offset of the next reply.
 local function decode(bytes, at)
   local mark = byte(bytes, at)
   local stop = find(bytes, "\r\n", at, true)
@@ -68,7 +68,7 @@ local function decode(bytes, at)
       end
     end
     return { map = map }, at
-  elseif mark == 124 then -- |, which says something of the reply behind it that scripts do not see
+  elseif mark == 124 then -- |: an attribute, which scripts do not see
     at = stop + 2
     for _ = 1, 2 * tonumber(line) do
       local _, behind = decode(bytes, at)
@@ -90,9 +90,9 @@ local function decode(bytes, at)
   return nil, stop + 2
 end
 
-local NESTED_MAX = 2660 -- where the C stack of Redis's Lua ends
+local NESTED_MAX = 2660 -- the C stack limit of Redis's Lua
 
--- One line, up to a NUL, where a string of the real servers ends.
+-- Text as a single line, cut at the first NUL like a C string in Redis.
 local function flat(text)
   local nul = find(text, "\0", 1, true)
   if nul then
@@ -123,7 +123,7 @@ end
 
 local encode
 
--- A table with one of the special fields; false where it has none.
+-- Encode a table that has one of the special fields; false if it has none.
 local function encode_special(value, out, depth, protocol, script_protocol)
   local field = rawget(value, "err")
   if type(field) == "string" then
@@ -228,10 +228,10 @@ function encode(value, out, depth, protocol, script_protocol)
 end
 
 local CHECK_BYTES = 65536
-local ITEMS_MAX = 2 ^ 25 -- a table that holds itself has no end
+local ITEMS_MAX = 2 ^ 25 -- a self-referencing table would never end
 
--- A table may hold one string, or one table, many times: its reply can be far larger than Lua's memory. The size is a
--- lower bound. Past ITEMS_MAX the answer is no, although `accepts` has not refused.
+-- A table may reference one string or table many times, so its reply can be far larger than Lua's memory. The
+-- computed size is a lower bound. Beyond ITEMS_MAX the result is false even if `accepts` agreed.
 local function fits(value, accepts)
   local size, checked, items = 0, CHECK_BYTES, 0
   local function add(item, depth)

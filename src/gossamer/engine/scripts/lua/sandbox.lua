@@ -1,27 +1,28 @@
--- The world in which scripts run: what they see, how they reach the server, how their results become replies.
+-- The script sandbox: the globals that scripts see, their calls to the server, and the conversion of their results
+-- to replies.
 --
--- Runs once per runtime, with the host's functions as arguments; answers the functions that the host calls. Those
--- functions live in upvalues of this chunk, and there is no `debug` library in the world of a script, so no script
--- can get hold of an object of the host. A host function never raises: it answers RESP bytes, where an error is an
--- error reply. The global table and the libraries are reached through proxies that nobody can write to.
+-- Runs once per runtime. It takes the host's (Python's) functions as arguments and returns the functions that the
+-- host calls. Host functions live in upvalues of this chunk, and scripts have no `debug` library, so they cannot
+-- reach a host object. A host function never raises: it returns RESP bytes, with errors as error replies. The
+-- global table and the libraries are reached through read-only proxies.
 --
--- Invariants: after a script, nothing that it did to a table that outlives it remains; every way to compile text
--- gives a function whose globals are the proxy; byte code is refused everywhere. Machine code would not hear of the
--- watch: only the libraries beside this file get any, which say how much they do (bounds.worked).
+-- Invariants: a script's changes to shared tables do not outlive it; every way to compile text yields a function
+-- whose globals are the proxy; bytecode is always rejected. JIT-compiled code would not run the watchdog hook, so
+-- only the libraries in this directory are compiled, and they report their work (bounds.worked).
 
 jit.off(true, true)
--- Values within values are functions that call themselves: the compiler is to follow them further than it would, and to
--- try each kind of value sooner.
+-- Nested values are handled recursively: make the JIT unroll deeper than by default, and compile each value type
+-- sooner.
 jit.opt.start("callunroll=12", "recunroll=3", "hotloop=30", "hotexit=4", "tryside=20", "maxsnap=1000", "maxtrace=4000")
 jit.opt.start("sizemcode=256", "maxmcode=4096") -- KB
 local no_machine_code = jit.off
-local decode, encode, fits, -- of replies.lua
-  bounds, -- of bounds.lua
-  memory_max_bytes, verdicts, -- texts by the numbers that host_tick answers
+local decode, encode, fits, -- from replies.lua
+  bounds, -- from bounds.lua
+  memory_max_bytes, verdicts, -- error messages, indexed by host_tick's result
   host_source, host_call, host_call_many, host_call_joined, host_log, host_sha1, host_tick, host_acl, host_setresp, host_set_repl, host_register,
   host_accepts,
   constants, for_functions,
-  bridge_call, bridge_pcall, bridge_encode, breathe, bridge = ... -- of lua_bridge.c; false where that was not built
+  bridge_call, bridge_pcall, bridge_encode, breathe, bridge = ... -- from lua_bridge.c; false if not built
 local error, next, pcall, rawget, rawset, select, setmetatable, tonumber, tostring, type, xpcall =
   error, next, pcall, rawget, rawset, select, setmetatable, tonumber, tostring, type, xpcall
 local setfenv, loadstring, getinfo, sethook = setfenv, loadstring, debug.getinfo, debug.sethook
@@ -30,16 +31,17 @@ local concat, floor, unpack = table.concat, math.floor, unpack
 local co_create, co_resume = coroutine.create, coroutine.resume
 local count_memory, used_kb = collectgarbage, gcinfo
 
-local is_luajit, originals = originals == nil, originals or {} -- of lua51.lua
+local is_luajit, originals = originals == nil, originals or {} -- from lua51.lua
 
-local INSTRUCTIONS = 20000 -- between two looks at the clock
+local INSTRUCTIONS = 20000 -- between clock checks
 local READ_ONLY = "Attempt to modify a readonly table"
 local ARGUMENTS = "ERR wrong number or type of arguments"
 local GLUE = "@gossamer"
 
--- The host puts values on Lua's stack where no error can be caught: it is asked only while there is memory in reserve.
+-- The host pushes values onto Lua's stack where errors cannot be caught, so it is called only while memory is in
+-- reserve.
 local memory_max_kb = memory_max_bytes / 1024
-local is_ended = false -- the script that runs is to end
+local is_ended = false -- the running script must be aborted
 local script_protocol = 2 -- what redis.setresp chose
 local function keep_reserve(more_bytes)
   local most_kb = memory_max_kb - (more_bytes or 0) / 1024
@@ -161,7 +163,8 @@ function world.pcall(...)
   return caught(pcall(...))
 end
 
--- Lua calls the handler inside the hook that ends a script, where nothing is watched: then it is not asked.
+-- Skip the error handler when a script is being aborted: Lua would call it inside the hook, where it cannot be
+-- interrupted.
 function world.xpcall(...)
   local body, handler = ...
   if select("#", ...) < 2 then
@@ -175,8 +178,8 @@ function world.xpcall(...)
   end)
 end
 
--- The main function of a script, with KEYS and ARGV as parameters and the tables of some libraries at hand, which the
--- host knows that it only calls functions of; nil where the text has no room for them: the number of locals has a limit.
+-- Compile a script's main function with KEYS and ARGV as parameters, and with direct references to the libraries
+-- that the host found it only calls. Returns nil if that exceeds Lua's limit on locals.
 local function main_function(text, name, head, libraries)
   local tables, count = {}, 0
   for library in gmatch(libraries, "%a+") do
@@ -192,13 +195,14 @@ local function main_function(text, name, head, libraries)
   end
 end
 
--- The host lets Lua 5.1 judge the text, and answers what LuaJIT is to read in its place: false for the same. A main
+-- The host checks the source with Lua 5.1 and returns the text for LuaJIT to compile, or false if unchanged. A main
 -- function is called with KEYS and ARGV.
 local function compile(text, name, is_main)
   if byte(text, 1) == 27 then
     return nil, "attempt to load byte code"
   end
-  -- The parser reads a name up to a zero byte and holds on to nothing of it: `name` here keeps it from the collector.
+  -- The parser reads a chunk name up to a NUL and keeps no reference to it: `name` protects it from the garbage
+  -- collector.
   local zero = find(name, "\0", 1, true)
   if zero then
     name = sub(name, 1, zero - 1)
@@ -243,7 +247,7 @@ function world.load(reader, name)
   while true do
     local piece = reader()
     if #pieces == 0 and type(piece) == "string" and byte(piece, 1) == 27 then
-      return nil, "attempt to load byte code" -- before the next piece, for they may never end
+      return nil, "attempt to load byte code" -- check now: the pieces may never end
     end
     if piece == nil or piece == "" then
       break
@@ -355,10 +359,12 @@ local function raise(bytes)
   error({ err = sub(bytes, 2, -3), ignore_error_stats_update = true })
 end
 
--- More arguments than this do not fit on the stack beside what the host's bridge puts there: it gets them in a table.
+-- More arguments than this would overflow the stack together with the bridge's own values, so they are passed in a
+-- table.
 local ARGUMENTS_MAX = 7900
 
--- The bridge for single arguments takes longer for each the more there are: beyond these few they go as one text.
+-- Passing arguments one by one gets slower per argument as their number grows; beyond this many, they are joined
+-- into one string.
 local SINGLE_MAX = 12
 
 local function call_with_many(count, ...)
@@ -372,14 +378,14 @@ local function call_with_many(count, ...)
     end
   end
   local reply, is_status = host_call_joined(concat(words, "\0"), count)
-  if reply == nil then -- a word has a zero byte of its own
+  if reply == nil then -- an argument contains a NUL itself
     return host_call_many(words)
   end
   return reply, is_status
 end
 
--- The host answers the commonest replies as what the script sees, alone; true beside the text of a status, false
--- beside RESP.
+-- The host returns the most common replies as ready Lua values. Otherwise it returns a status text and true, or
+-- RESP bytes and false.
 local function call(...)
   if used_kb() > memory_max_kb then
     keep_reserve()
@@ -418,7 +424,7 @@ local function protected_call(...)
   return (decode(reply, 1))
 end
 
-local debugger -- of debugger.lua, while a session lasts
+local debugger -- from debugger.lua, during a session
 
 local server = { LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3 }
 server.REPL_NONE, server.REPL_AOF, server.REPL_SLAVE, server.REPL_REPLICA, server.REPL_ALL = 0, 1, 2, 2, 3
@@ -426,7 +432,7 @@ server.REPL_NONE, server.REPL_AOF, server.REPL_SLAVE, server.REPL_REPLICA, serve
 server.call = bridge_call or call
 server.pcall = bridge_pcall or protected_call
 
-local function checked(bytes) -- of the host's smaller functions
+local function checked(bytes) -- checks the result of a minor host function
   if byte(bytes, 1) == 45 then
     raise(bytes)
   end
@@ -548,9 +554,9 @@ end
 
 -- Running -----------------------------------------------------------------------------------------------------
 
-local entered -- the function of a library that runs
+local entered -- the library function that is running
 
--- What went wrong, with the line of the script where it did.
+-- Describe an error, with the script line where it occurred.
 local function describe(problem)
   if type(problem) ~= "table" then
     problem = { err = "ERR " .. tostring(problem) }
@@ -568,7 +574,7 @@ local function describe(problem)
       line = place.currentline,
       ignore_error_stats_update = rawget(problem, "ignore_error_stats_update"),
     }
-  elseif entered then -- it ended in a tail call, which forgets its line: say where it begins
+  elseif entered then -- a tail call lost the line: report the function's first line
     place = getinfo(entered, "S")
     problem = {
       err = rawget(problem, "err"),
@@ -594,9 +600,9 @@ local function accepts(size)
   return host_accepts(size)
 end
 
--- What the host gets: a string, a number, or nil for what it writes itself; true and the bytes of any other reply, or
--- false and those of an error that counted when it arose; the text of an error with the place where it arose, or false
--- and 0, and whether it counted.
+-- The result for the host, one of: a string, a number or nil, which it encodes itself; true and the RESP bytes of
+-- any other reply; false and the bytes of an error that is already counted; or an error message, its position (or
+-- false and 0), and whether it is already counted.
 local function answer(protocol, ok, value)
   if bounds.is_touched then
     bounds.restore()
@@ -618,7 +624,7 @@ local function answer(protocol, ok, value)
     return not (kind == "table" and rawget(value, "ignore_error_stats_update")), concat(out)
   end
   local text, source, line, is_counted = "ERR unknown error", nil, nil, false
-  if type(value) == "table" then -- not where memory ended
+  if type(value) == "table" then -- not after an out-of-memory error
     text = type(rawget(value, "err")) == "string" and rawget(value, "err") or text
     source, line = rawget(value, "source"), rawget(value, "line")
     is_counted = rawget(value, "ignore_error_stats_update") == true
@@ -628,8 +634,8 @@ local function answer(protocol, ok, value)
   return text, source or false, line or 0, is_counted
 end
 
--- The keys among the words, and the rest of them. `keys_count` below zero: -1 - keys, and the words are in a table,
--- because they are more than the stack holds.
+-- Split the values into keys and arguments. A negative `keys_count` means -1 - keys, with the values in a table
+-- because they do not fit on the stack.
 local function divided(keys_count, ...)
   if keys_count < 0 then
     local words = ...
@@ -665,7 +671,7 @@ local function run_script(f, protocol, keys, arguments)
   return answer(protocol, xpcall(f, describe, keys, arguments))
 end
 
--- f: a function of a library, which gets its keys and arguments as tables.
+-- f: a library function, which receives its keys and arguments as tables.
 local function run_function(f, protocol, keys, arguments)
   is_ended, script_protocol = false, 2
   bounds.begin()
@@ -675,7 +681,7 @@ local function run_function(f, protocol, keys, arguments)
   end, describe))
 end
 
--- The same for a host that hands over the words one by one.
+-- The same for a host that passes the values one by one.
 local function run_script_with(f, protocol, keys_count, ...)
   return run_script(f, protocol, divided(keys_count, ...))
 end
@@ -684,7 +690,7 @@ local function run_function_with(f, protocol, keys_count, ...)
   return run_function(f, protocol, divided(keys_count, ...))
 end
 
--- The bridge in C knows a function by its number, as long as the host holds it.
+-- The C bridge refers to a function by number, which stays valid while the host holds the function.
 local functions, functions_count = setmetatable({}, { __mode = "v" }), 0
 local function number_of(f)
   functions_count = functions_count + 1
@@ -708,7 +714,7 @@ local function on_watch()
 end
 bounds.check = on_watch
 
--- The bridge in C has a watch of its own over what it runs.
+-- The C bridge has its own watchdog for the scripts that it runs.
 if bridge then
   bridge[1], bridge[2], bridge[3], bridge[4], bridge[5] = run_script, run_function, functions, decode, on_watch
 end
@@ -723,7 +729,7 @@ end
 
 -- Loading libraries -------------------------------------------------------------------------------------------
 
--- What the code of a library sees while it is loaded: a way to register functions, and the log.
+-- The globals of a library's code while it loads: function registration and the log.
 local loading = setmetatable({}, strict)
 local registering = setmetatable({ log = server.log }, strict)
 for name, value in next, server do
@@ -815,7 +821,7 @@ if server.SERVER_NAME then
   loading.server = loading.redis
 end
 
--- Run the code of a library, which registers its functions. Answers nil, or a text: "compile" or "run", and why.
+-- Run a library's code, which registers its functions. Returns nil, or "compile" or "run" and the error.
 local function load_library(body)
   is_ended = false
   bounds.begin()
@@ -839,7 +845,7 @@ local function load_library(body)
   return nil
 end
 
--- The body of a script as a function; nil and what is wrong with it.
+-- Compile a script body into a function, or return nil and the error.
 local function compile_script(body)
   local made, problem = compile(body, "@user_script", true)
   keep_reserve()
@@ -849,24 +855,24 @@ local function compile_script(body)
   return nil, problem
 end
 
--- Let a session of the debugger (its chunk, and the host's bridges for it) take the place of the watch, or end it.
+-- Start a debugger session (its chunk and its host callbacks) in place of the watchdog, or end it.
 local getlocal = debug.getlocal
 local function open_debugger(chunk, ...)
   debugger = nil
   if chunk then
-    setfenv(chunk, world) -- the libraries, as scripts have them
+    setfenv(chunk, world) -- the libraries as scripts see them
     no_machine_code(chunk, true)
     debugger = chunk(getinfo, getlocal, sethook, compile, world, bounds.ordered, ...)
     debugger.watch()
   end
 end
 
--- Put a library into the world: a chunk that answers a table, which may use all of Lua while it is built.
+-- Add a library to the sandbox. Its chunk returns a table, and may use all of Lua to build it.
 local function add_library(name, chunk)
   world[name] = protect(chunk(bounds.ordered, bounds.worked))
 end
 
--- Last of all: the runtime's own globals, which no script should ever see, hold nothing.
+-- Final step: empty the runtime's real globals, which no script should ever see.
 local function seal()
   local everything = _G
   for name in next, copy(everything) do

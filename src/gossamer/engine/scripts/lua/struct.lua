@@ -1,4 +1,4 @@
--- The library `struct`: values <-> bytes by a format, as Roberto Ierusalimschy's library has it.
+-- The `struct` library: values <-> bytes by a format string, compatible with Roberto Ierusalimschy's library.
 --
 --   > < =       big, little, native byte order        ! !n     align to n (8)
 --   x           a byte of padding                     b B h H l L T i In f d   numbers
@@ -59,7 +59,7 @@ local function padding(letter, size, align, total)
   return 0
 end
 
--- What is not a value: byte order, alignment, blanks. Answers the state and whether it was one of them.
+-- Handle an option that is not a value (byte order, alignment, space). Returns the state and whether it was one.
 local function control(letter, pattern, at, state, name)
   if letter == ">" then
     state.little = false
@@ -154,7 +154,7 @@ local function integer_of(data, at, size, little, is_signed)
     number = number * 256 + value
   end
   if is_signed and top >= 128 then
-    -- by the complement, so that small negative numbers of eight bytes stay exact
+    -- Use the complement, so that small negative eight-byte numbers stay exact.
     local complement = 0
     for i = 1, size do
       complement = complement * 256 + 255 - byte(data, little and at + size - i or at + i - 1)
