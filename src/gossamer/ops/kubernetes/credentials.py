@@ -107,7 +107,7 @@ class Credentials:
         return False
 
     def add_own_user(self, connection: Connection, password: str) -> None:
-        """A pod of the 0.1.0 manifests has only the default user. A pod of another release is left alone."""
+        """A pod of the 0.2.0 manifests has only the default user. A pod of another release is left alone."""
         name = announced_name(connection, self.release)
         pods = self.release.sentinels if is_sentinel(connection, self.release) else self.release.servers
         if pods.ordinal(name) >= 0:

@@ -112,7 +112,7 @@ class Observer:
             if status["name"] != (address.hostname or address.host):
                 return None
             return Peer(status["name"], status["phase"], status["has_files"])
-        except ConnectionRefusedError:  # a pod of the 0.1.0 manifests has only its server
+        except ConnectionRefusedError:  # a pod of the 0.2.0 manifests has only its server
             return Peer("")
         except (OSError, http.client.HTTPException, ValueError, KeyError, TypeError):
             return None
