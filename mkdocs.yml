@@ -33,8 +33,7 @@ nav:
       - JSON: json.md
       - Search: search.md
       - Aggregation: aggregation.md
-      - Suggestions and highlighting: search-aids.md
-      - Geoshapes: geoshapes.md
+      - Suggestions, highlighting and geoshapes: search-aids.md
       - Vector search: vector-search.md
       - Vector sets: vector-sets.md
       - Probabilistic types: probabilistic.md
@@ -52,7 +51,6 @@ nav:
   - Reference:
       - Supported commands: commands.md
       - Compatibility: compatibility.md
-      - Arrays and streams: arrays-and-streams.md
       - Benchmarks: benchmarks.md
       - Stability: stability.md
   - Internals:
