@@ -1,4 +1,4 @@
-"""The access field of a key: idle time under LRU, logarithmic counter under LFU (Redis: "LFU", maxmemory)."""
+"""A key's access field: the access time under LRU, or Redis's logarithmic counter under LFU."""
 
 from mypy_extensions import i64
 
@@ -8,7 +8,7 @@ from gossamer.keyspace.state import LFU_INIT_VALUE
 
 
 def lfu_decayed(field: i64, now_minutes: i64, limits: Limits) -> i64:
-    """The counter of a field after the decay due since its minute."""
+    """The field's LFU counter, decayed for the minutes since its last update."""
     counter: i64 = field & 0xFF
     if limits.lfu_decay_time_minutes == 0:
         return counter

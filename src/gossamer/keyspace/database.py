@@ -1,13 +1,12 @@
-"""One logical database: keys to values, with expire times and access fields.
+"""One logical database: maps keys to values, with expire times and access (LRU/LFU) fields.
 
-Owns how keys are stored (a PackedTable; small values stand in the bucket itself, others in its overflow store) and
-keeps that a secret: commands see `bytes` for strings and `Value` objects for the rest. It does not know
-clients.
+Owns how keys are stored (a PackedTable: small values in the bucket itself, others in its overflow store) and hides
+that: commands see `bytes` for strings and `Value` objects for other types. It does not know clients.
 
-Invariants: a Value with `ref >= 0` is held in slot `ref` of the overflow store and its `accounted` bytes are part of
-`used_bytes()`; a Value decoded from an entry (`ref == -1`) is a copy that must be stored again after a
-change; no empty list, hash, set or sorted set is ever stored; a key has one entry, also while it is due;
-`timed_hashes` knows of every hash with expiring fields.
+Invariants: a Value with `ref >= 0` is "held", i.e. stored as an object in slot `ref` of the overflow store, and its
+`accounted` bytes are part of `used_bytes()`; a Value decoded from an entry (`ref == -1`) is a copy that must be
+stored again after a change; no empty list, hash, set or sorted set is ever stored; a key has one entry, even when
+expired; `timed_hashes` lists every hash with expiring fields.
 
 The access field (three bytes): LRU: the second of the last access, modulo 2^24; LFU: minutes << 8 | counter.
 """
@@ -89,11 +88,11 @@ from gossamer.resp.writer import ReplyWriter
 
 NO_EXPIRE: Final = 0
 KEEP_EXPIRE: Final = -1
-BUCKET_SHARE_BYTES: Final = 6  # a key's part of its bucket's header and list slot
+BUCKET_SHARE_BYTES: Final = 6  # a key's share of its bucket's header and list slot
 AVERAGE_TTL_BUCKETS: Final = 100
 FEW_STREAMS: Final = 512
 FEW_MODULE_VALUES: Final = 1024
-QUIET_MAX_ADDED: Final = 64  # entries of a stream
+QUIET_MAX_ADDED: Final = 64  # stream entries
 
 
 @final
@@ -101,27 +100,27 @@ class Database:
     """Keys and values of one SELECTable database.
 
     A look-up leaves the table's cursor on the entry, so that the methods with `found` in their name need not search
-    again. Any other look-up or change moves the cursor. Outside this package those methods are given the key that the
-    caller means, and the interpreted build raises AssertionError if the cursor is elsewhere.
+    again. Any other look-up or change moves the cursor. Outside this package those methods take the expected key,
+    and the interpreted build raises AssertionError if the cursor is elsewhere.
     """
 
     def __init__(self, index: i64, state: KeyspaceState) -> None:
         self.index: i64 = index
         self.state: KeyspaceState = state
-        self.table: PackedTable = PackedTable(ACCESS_BYTES)  # in a cluster: the table of the last key
+        self.table: PackedTable = PackedTable(ACCESS_BYTES)  # in cluster mode: the last used key's table
         self.by_slot: SlotTables | None = None
-        self.next_sample: i64 = 0  # the bucket at which eviction goes on sampling
-        self.values_bytes: i64 = 0  # of the Values in the overflow store
+        self.next_sample: i64 = 0  # the bucket where eviction sampling resumes
+        self.values_bytes: i64 = 0  # total size of the Values in the overflow store
         self.held_streams: i64 = 0
         self.held_module_values: i64 = 0
-        self.packed_arrays: i64 = 0  # they decide the version of a snapshot
-        self.timed_hashes: TimedHashes = TimedHashes()  # that have expiring fields
+        self.packed_arrays: i64 = 0  # affects the snapshot's RDB version
+        self.timed_hashes: TimedHashes = TimedHashes()  # hashes with expiring fields
         self.field_expiry: FieldExpiry = FieldExpiry(self)
 
     # -- looking up ---------------------------------------------------------------------------------------
 
     def find(self, key: bytes) -> bool:
-        """Find a live key (an expired one is removed); leaves the table's at_ fields on its entry."""
+        """Find a live key, removing it if expired. Leaves the cursor on its entry."""
         table = self.table if self.by_slot is None else self.table_of(key)
         if not table.find(key):
             return False
@@ -130,16 +129,16 @@ class Database:
         return True
 
     def handle_expired(self, key: bytes) -> bool:
-        """The entry found last is expired: remove it, hide it, or treat it as live."""
+        """The entry at the cursor has expired: remove it, hide it, or treat it as live."""
         state = self.state
         if (state.removes_expired() or state.removes_for_write()) and not self.is_hidden(key):
             self.expire_found(key)
-            self.table.find(key)  # an insertion may follow
+            self.table.find(key)  # reposition the cursor for a possible insertion
             return False
         return not state.hides_expired
 
     def touch_found(self) -> None:
-        """Renew the access field of the entry found last."""
+        """Update the access field of the entry at the cursor."""
         state = self.state
         if not state.touches or state.has_child:
             return
@@ -151,7 +150,7 @@ class Database:
             self.table.set_found_extra(new)
 
     def keep_access(self) -> None:
-        """Keep the access field of the entry found last for the entry that replaces it."""
+        """Carry the access field of the entry at the cursor over to its replacement."""
         state = self.state
         if state.touches and state.access_mode == ACCESS_LRU:
             self.table.new_extra = state.access_now
@@ -159,7 +158,7 @@ class Database:
             self.table.new_extra = self.table.at_extra
 
     def find_read(self, key: bytes) -> bool:
-        """find() for a read: counts the hit or miss, renews the access field."""
+        """find() for a read: counts the hit or miss, updates the access field."""
         state = self.state
         if self.find(key):
             state.hits += 1
@@ -183,7 +182,7 @@ class Database:
         return False
 
     def find_write(self, key: bytes) -> bool:
-        """find() for a write: renews the access field; nothing hidden stays behind."""
+        """find() for a write: updates the access field, and removes a hidden expired key."""
         if self.find(key):
             self.touch_found()
             return True
@@ -191,13 +190,13 @@ class Database:
         return False
 
     def remove_hidden(self, key: bytes) -> None:
-        """Remove an expired key that find() hid, before a command creates the key anew."""
+        """Remove an expired key that find() hid, before a command creates the key again."""
         if self.table.at_key is key:
             self.expire_found(key)
             self.table.find(key)
 
     def exists(self, key: bytes) -> bool:
-        """Whether a live key is there; nothing is counted or renewed."""
+        """Whether a live key exists, without updating statistics or the access field."""
         return self.find(key)
 
     def is_of_type(self, key: bytes, type_name: bytes) -> bool:
@@ -205,7 +204,7 @@ class Database:
         return self.locate(key) and self.found_type_name(key) == type_name
 
     def lookup_read(self, key: bytes) -> bytes | Value | None:
-        """The value of a key for reading: bytes for a string; None where there is none."""
+        """A key's value for reading (bytes for a string), or None."""
         return self.found_value(key) if self.find_read(key) else None
 
     def lookup_write(self, key: bytes) -> bytes | Value | None:
@@ -213,7 +212,7 @@ class Database:
         return self.found_value(key) if self.find_write(key) else None
 
     def peek(self, key: bytes) -> bytes | Value | None:
-        """The value of a key; nothing is counted or renewed (OBJECT, DEBUG, saving)."""
+        """A key's value, without updating statistics or the access field (OBJECT, DEBUG, saving)."""
         return self.found_value(key) if self.find(key) else None
 
     def get_string(self, key: bytes) -> bytes | None:
@@ -225,7 +224,7 @@ class Database:
         return self.table.found_payload()
 
     def reply_found_string(self, key: bytes, reply: ReplyWriter, may_attach: bool) -> None:
-        """Copy the string found last straight into a reply; raises WRONGTYPE."""
+        """Copy the string at the cursor straight into a reply; raises WRONGTYPE."""
         if is_interpreted():
             self.check_cursor(key)
         table = self.table
@@ -251,7 +250,7 @@ class Database:
         return self.table.found_payload()
 
     def found_buffer(self, key: bytes) -> StringBuffer:
-        """The StringBuffer of the entry found last, which is not of a string kind; raises WRONGTYPE."""
+        """The StringBuffer at the cursor, for an entry that is not a plain string; raises WRONGTYPE."""
         if is_interpreted():
             self.check_cursor(key)
         if self.table.at_meta & META_KIND == KIND_OBJECT:
@@ -261,7 +260,7 @@ class Database:
         raise CommandError(WRONGTYPE)
 
     def found_integer(self, key: bytes) -> tuple[bool, i64]:
-        """Whether the string found last is an integer, and that integer; raises WRONGTYPE."""
+        """Whether the string at the cursor is an integer, and that integer; raises WRONGTYPE."""
         if is_interpreted():
             self.check_cursor(key)
         table = self.table
@@ -272,7 +271,7 @@ class Database:
         return parse_int64_within(lent(table.buckets[table.at_bucket]), table.at_payload, table.at_end)
 
     def found_string_length(self, key: bytes) -> i64:
-        """The length of the string found last; raises WRONGTYPE."""
+        """The length of the string at the cursor; raises WRONGTYPE."""
         if is_interpreted():
             self.check_cursor(key)
         table = self.table
@@ -281,7 +280,7 @@ class Database:
         return table.found_length()
 
     def found_string_cut(self, key: bytes, start: i64, stop: i64) -> bytes:
-        """The bytes from start to before stop of the string found last; raises WRONGTYPE."""
+        """Bytes [start:stop] of the string at the cursor; raises WRONGTYPE."""
         if is_interpreted():
             self.check_cursor(key)
         if self.table.at_meta & META_KIND > KIND_LAST_STRING:
@@ -289,7 +288,7 @@ class Database:
         return self.table.found_part(start, stop)
 
     def found_string_number(self, key: bytes, at: i64, width: i64) -> i64:
-        """The little-endian number in a range that is within the string found last; raises WRONGTYPE."""
+        """The little-endian number in an in-bounds range of the string at the cursor; raises WRONGTYPE."""
         if is_interpreted():
             self.check_cursor(key)
         table = self.table
@@ -302,7 +301,7 @@ class Database:
         return load(table.buckets[table.at_bucket], table.at_payload + at, width)
 
     def found_string_ones(self, key: bytes, start: i64, stop: i64) -> i64:
-        """The set bits in a range that is within the string found last; raises WRONGTYPE."""
+        """The number of set bits in an in-bounds range of the string at the cursor; raises WRONGTYPE."""
         if is_interpreted():
             self.check_cursor(key)
         table = self.table
@@ -313,7 +312,7 @@ class Database:
         return count_ones(table.found_payload(), start, stop)
 
     def found_plain_string(self, key: bytes) -> bytes | None:
-        """The string found last; None where it is long and changed in place. Raises WRONGTYPE."""
+        """The string at the cursor; None if it is a StringBuffer (long, modified in place). Raises WRONGTYPE."""
         if is_interpreted():
             self.check_cursor(key)
         if self.table.at_meta & META_KIND > KIND_LAST_STRING:
@@ -353,7 +352,7 @@ class Database:
     def set_string(self, key: bytes, value: bytes, expire_ms: i64, raw: bool) -> None:
         """Set a string; expire_ms is a Unix time in ms, NO_EXPIRE or KEEP_EXPIRE.
 
-        `raw` marks a string that must report the encoding raw whatever its content (SETRANGE and its kin).
+        `raw` marks a string that must report the encoding raw whatever its content (e.g. after SETRANGE).
         """
         kind: i64 = KIND_STRING_RAW if raw else KIND_STRING
         if self.find(key):
@@ -364,7 +363,7 @@ class Database:
         self.insert_string(key, kind, value, expire_ms if expire_ms > 0 else i64(0))
 
     def insert_string(self, key: bytes, kind: i64, value: bytes, expire_ms: i64) -> None:
-        """Add a string under a key that find() has just not found."""
+        """Insert a string for a key that find() has just missed."""
         if is_interpreted():
             self.check_cursor_for_insert(key)
         state = self.state
@@ -376,7 +375,7 @@ class Database:
             state.notify(NOTIFY_NEW, b"new", key, self.index)
 
     def replace_found_string(self, key: bytes, kind: i64, value: bytes, expire_ms: i64) -> None:
-        """Put a string in place of the value found last."""
+        """Replace the value at the cursor with a string."""
         if is_interpreted():
             self.check_cursor(key)
         table = self.table
@@ -387,7 +386,7 @@ class Database:
         table.replace_found(kind, value, expire_ms)
 
     def make_found_raw(self, key: bytes) -> None:
-        """Let the string found last report the encoding raw, as a command does that changes it in place."""
+        """Make the string at the cursor report the encoding raw, as after an in-place change."""
         if is_interpreted():
             self.check_cursor(key)
         table = self.table
@@ -396,7 +395,7 @@ class Database:
             table.find(key)
 
     def append_found(self, key: bytes, tail: bytes) -> i64:
-        """Append to the string found last; answer its new length. Raises WRONGTYPE."""
+        """Append to the string at the cursor and return its new length. Raises WRONGTYPE."""
         if is_interpreted():
             self.check_cursor(key)
         size: i64 = self.found_string_length(key) + i64(len(tail))
@@ -410,7 +409,7 @@ class Database:
         return size
 
     def overwrite_found(self, key: bytes, offset: i64, piece: bytes) -> i64:
-        """Write piece into the string found last, at offset; answer its new length. Raises WRONGTYPE."""
+        """Write `piece` at `offset` of the string at the cursor and return its new length. Raises WRONGTYPE."""
         if is_interpreted():
             self.check_cursor(key)
         size: i64 = self.found_string_length(key)
@@ -431,7 +430,7 @@ class Database:
         return buffer.length()
 
     def buffer_found(self, key: bytes) -> StringBuffer:
-        """The string found last as a StringBuffer, which it becomes if it is none."""
+        """The string at the cursor as a StringBuffer, converting it if necessary."""
         table = self.table
         if table.at_meta & META_KIND > KIND_LAST_STRING:
             return self.found_buffer(key)
@@ -441,11 +440,11 @@ class Database:
         return buffer
 
     def store(self, key: bytes, value: Value) -> None:
-        """Write a created or changed Value; an expire time that the key has is kept."""
+        """Store a new or changed Value, keeping the key's expire time."""
         self.store_with_expire(key, value, KEEP_EXPIRE)
 
     def overwrite_field(self, key: bytes, value: Hash, field: bytes, text: bytes) -> bool:
-        """Set a field of a packed hash where it is stored; False, and nothing done, unless its size stays the same.
+        """Overwrite a field of a packed hash in place. Returns False, with no change, if the size would differ.
 
         After True, `value` is outdated and must not be used.
         """
@@ -497,24 +496,23 @@ class Database:
             self.state.notify(NOTIFY_NEW, b"new", key, self.index)
 
     def pack_held(self, key: bytes, value: Value) -> None:
-        """Store a held value that has shrunk in the form that suits it now."""
+        """Repack a held value that has shrunk."""
         there: bool = self.locate(key)
         assert there and self.table.found_object() is value, "a held value belongs to one key"
         self.keep_access()
         self.replace_found_value(key, value, self.table.at_expire)
 
     def delete(self, key: bytes) -> bool:
-        """Remove a live key; False where there was none."""
+        """Remove a live key; False if there is none."""
         if not self.find(key):
             return False
         self.discard_found()
         return True
 
     def delete_any(self, key: bytes) -> bool:
-        """Remove a key, live or due; False where there was none.
+        """Remove a key, live or expired; False if there is none.
 
-        For the destination of STORE with an empty result, and for a key that RESTORE replaces, as in the real
-        servers.
+        As in Redis, used for a STORE destination when the result is empty, and for a key that RESTORE replaces.
         """
         if not self.locate(key):
             return False
@@ -530,7 +528,7 @@ class Database:
         return value
 
     def transfer(self, key: bytes, target: "Database", new_key: bytes, keep: bool) -> None:
-        """Move a live key with its expire time to a free place; with `keep`, copy it.
+        """Move a live key with its expire time to an unused key; with `keep`, copy it.
 
         A moved key keeps its access field, a copy gets a new one.
         """
@@ -550,13 +548,13 @@ class Database:
         elif kind == KIND_HASH_TIMED or kind == KIND_ARRAY_PACKED:
             held = decode_packed(kind, table.found_payload(), state)
         elif kind == KIND_MODULE_INLINE and keep:
-            held = decode_packed(kind, table.found_payload(), state).copy()  # which may leave parts out
+            held = decode_packed(kind, table.found_payload(), state).copy()  # the copy may omit some parts
         else:
             payload = table.found_payload()
             compat = state.limits.compat
             if compat.embeds_key_in_value and (kind == KIND_STRING or kind == KIND_STRING_EMBSTR):
                 if string_encoding(payload, kind, embstr_max_bytes(compat, key, expire_ms != 0)) == b"raw":
-                    kind = KIND_STRING_RAW  # a shorter key does not embed it again
+                    kind = KIND_STRING_RAW  # as in Valkey, a shorter key does not make it embstr again
         if not keep:
             self.remove_found()
         there = target.find(new_key)
@@ -579,14 +577,14 @@ class Database:
         return self.table.at_expire if self.table.at_expire != 0 else i64(-1)
 
     def set_expire(self, key: bytes, expire_ms: i64) -> bool:
-        """Give a live key an expire time (NO_EXPIRE removes it); False where there is no such key."""
+        """Set a live key's expire time (NO_EXPIRE removes it); False if there is no such key."""
         if not self.find(key):
             return False
         self.table.set_found_expire(expire_ms)
         return True
 
     def access_field(self, key: bytes) -> i64:
-        """The 24-bit access field of a live key, -1 where there is none."""
+        """A live key's 24-bit access field; -1 if there is no such key."""
         return self.table.at_extra if self.find(key) else i64(-1)
 
     def set_access_field(self, key: bytes, value: i64) -> None:
@@ -595,7 +593,7 @@ class Database:
             self.table.set_found_extra(value)
 
     def encoding(self, key: bytes) -> bytes | None:
-        """What OBJECT ENCODING answers for a live key."""
+        """The OBJECT ENCODING of a live key."""
         if not self.find(key):
             return None
         kind: i64 = self.table.at_meta & META_KIND
@@ -612,12 +610,12 @@ class Database:
     # -- the tables ---------------------------------------------------------------------------------------------
 
     def keep_by_slot(self) -> None:
-        """Keep the keys of each hash slot together from now on; the database is empty."""
+        """Switch to per-slot tables. The database must be empty."""
         self.by_slot = SlotTables()
         self.table = self.by_slot.entered
 
     def table_of(self, key: bytes) -> PackedTable:
-        """The table that holds a key, or would."""
+        """The table that holds, or would hold, a key."""
         by_slot = self.by_slot
         if by_slot is not None:
             state = self.state
@@ -626,15 +624,15 @@ class Database:
         return self.table
 
     def locate(self, key: bytes) -> bool:
-        """Find a key, live or due; leaves the table's at_ fields on its entry."""
+        """Find a key, live or expired. Leaves the cursor on its entry."""
         return self.table_of(key).find(key)
 
     def scan_slot(self, slot: i64, place: i64, keys: list[bytes]) -> i64:
-        """scan() of one hash slot in a node of a cluster: where it goes on, 0 at its end."""
+        """scan() for one hash slot in cluster mode; returns the next cursor, or 0 at the end."""
         return 0 if self.by_slot is None else self.by_slot.scan_slot(slot, place, keys)
 
     def is_hidden(self, key: bytes) -> bool:
-        """Whether a key has only arrived, and is another node's still."""
+        """Whether a key belongs to a slot that is still being imported, and so is hidden from clients."""
         hidden = self.state.hidden_slots
         return len(hidden) > 0 and int(key_slot(key)) in hidden
 
@@ -653,7 +651,7 @@ class Database:
     # -- the entry found last -----------------------------------------------------------------------------------
 
     def found_value(self, key: bytes) -> bytes | Value:
-        """The value of the entry found last."""
+        """The value of the entry at the cursor."""
         if is_interpreted():
             self.check_cursor(key)
         table = self.table
@@ -671,7 +669,7 @@ class Database:
         return decode_packed(kind, table.found_payload(), self.state)
 
     def found_stream(self, key: bytes) -> Stream | None:
-        """The stream found last, which may lack groups; None for another type."""
+        """The stream at the cursor, possibly without its groups; None for another type."""
         if is_interpreted():
             self.check_cursor(key)
         table = self.table
@@ -686,7 +684,7 @@ class Database:
         return held if isinstance(held, Stream) else None
 
     def found_type_name(self, key: bytes) -> bytes:
-        """The type of the entry found last, as TYPE answers."""
+        """The TYPE of the entry at the cursor."""
         if is_interpreted():
             self.check_cursor(key)
         kind: i64 = self.table.at_meta & META_KIND
@@ -701,13 +699,13 @@ class Database:
         return packed_type_name(kind)
 
     def found_expire(self, key: bytes) -> i64:
-        """The expire time of the entry found last (Unix ms), 0 where it has none."""
+        """The expire time (Unix ms) of the entry at the cursor; 0 if it has none."""
         if is_interpreted():
             self.check_cursor(key)
         return self.table.at_expire
 
     def found_bytes(self, key: bytes) -> i64:
-        """Resident bytes of the entry found last, with its key and value (MEMORY USAGE)."""
+        """Resident bytes of the entry at the cursor, including its key and value (MEMORY USAGE)."""
         if is_interpreted():
             self.check_cursor(key)
         table = self.table
@@ -722,7 +720,7 @@ class Database:
         return size
 
     def overwrite_found_payload(self, at: i64, piece: bytes) -> None:
-        """Overwrite a range that is within the string or packed value found last."""
+        """Overwrite an in-bounds range of the string or packed value at the cursor."""
         table = self.table
         if table.at_meta & META_ARENA:
             table.own_arena().overwrite(table.found_reference(), at, piece)
@@ -733,7 +731,7 @@ class Database:
             table.splice_found(table.at_payload + at, table.at_payload + at + len(piece), piece)
 
     def encoded(self, value: Value) -> tuple[i64, bytes]:
-        """encode_packed(), except that module values, which take long to unpack, are held while they are rare."""
+        """Like encode_packed(), but module values, which are slow to unpack, stay objects while there are few."""
         if isinstance(value, ModuleValue):
             if value.data_type.state_class.path:
                 self.state.listener.on_state_needed(value.data_type.state_class)
@@ -742,7 +740,8 @@ class Database:
         return encode_packed(value)
 
     def stored_form(self, value: Value) -> Value:
-        """The value, or a packed stream. The first few busy ones stay objects, which are quicker."""
+        """The value to store: a stream is packed, except that the first few busy ones stay objects, which are
+        faster."""
         if not isinstance(value, Stream):
             return value
         if self.held_streams < FEW_STREAMS:
@@ -754,7 +753,7 @@ class Database:
         return self.held_streams > FEW_STREAMS and isinstance(held, Stream) and has_shrunk(held)
 
     def insert_value(self, key: bytes, value: Value, expire_ms: i64) -> None:
-        """Add a value that is not held, under a key that was just not found."""
+        """Insert a value that is not yet held, for a key that a look-up has just missed."""
         value = self.stored_form(value)
         assert value.ref < 0, "a held value belongs to one key"
         kind, packed = self.encoded(value)
@@ -768,13 +767,13 @@ class Database:
                 self.packed_arrays += 1
 
     def replace_found_value(self, key: bytes, value: Value, expire_ms: i64) -> None:
-        """Put a value that is not held, or the entry's own stream, in place of that of the entry found last."""
+        """Replace the value at the cursor with one that is not yet held, or with the entry's own stream."""
         value = self.stored_form(value)
         if isinstance(value, PackedStream) and self.overwrite_found_stream(value):
             self.table.set_found_head(self.table.at_meta, expire_ms)
             return
         kind, packed = self.encoded(value)
-        if kind == KIND_OBJECT and value.ref >= 0:  # a stream that keeps its form
+        if kind == KIND_OBJECT and value.ref >= 0:  # a stream that stays an object
             assert self.table.found_object() is value, "a held value belongs to one key"
             self.account(value)
             self.table.set_found_head(self.table.at_meta, expire_ms)
@@ -787,14 +786,15 @@ class Database:
         else:
             self.table.replace_found(kind, packed, expire_ms)
             if kind == KIND_HASH_TIMED and same_kind and isinstance(value, Hash):
-                self.timed_hashes.schedule(key, value)  # no look-up unless a field is due earlier than before
+                # No look-up unless a field expires earlier than before.
+                self.timed_hashes.schedule(key, value)
             elif kind == KIND_HASH_TIMED:
                 self.schedule_anew(key, value)
             elif kind == KIND_ARRAY_PACKED:
                 self.packed_arrays += 1
 
     def overwrite_found_stream(self, packed: PackedStream) -> bool:
-        """Write a stream over the joined one found last; False, and nothing done, unless its size is the same."""
+        """Overwrite the packed stream at the cursor in place. Returns False, with no change, if the size differs."""
         table = self.table
         if table.at_meta & META_KIND != KIND_STREAM_PACKED or packed.joined_bytes() != table.found_length():
             return False
@@ -813,7 +813,7 @@ class Database:
             self.timed_hashes.schedule(key, value)
 
     def account(self, value: Value) -> None:
-        """Charge for the present size of a held Value."""
+        """Update the memory accounting for a held Value."""
         now_bytes: i64 = value.memory_bytes()
         self.values_bytes += now_bytes - value.accounted
         value.accounted = now_bytes
@@ -832,7 +832,7 @@ class Database:
         self.schedule_anew(key, value)
 
     def forget_found_value(self) -> Value:
-        """Stop accounting for the held Value of the entry found last; the caller drops or moves the entry."""
+        """Stop accounting for the held Value at the cursor; the caller drops or moves the entry."""
         value = self.table.found_object()
         assert isinstance(value, Value)
         if isinstance(value, Hash) and value.scheduled_ms != 0:
@@ -854,7 +854,7 @@ class Database:
     # -- removing -----------------------------------------------------------------------------------------------
 
     def remove_found(self) -> None:
-        """Remove the entry found last."""
+        """Remove the entry at the cursor."""
         if self.table.at_meta & META_KIND == KIND_OBJECT:
             self.forget_found_value()
         else:
@@ -862,12 +862,12 @@ class Database:
         self.table.remove_found()
 
     def discard_found(self) -> None:
-        """Remove the entry found last and free its value, a large one piecemeal."""
+        """Remove the entry at the cursor and free its value, lazily if it is large."""
         self.discard_found_value()
         self.table.remove_found()
 
     def discard_found_timed(self, event: bytes) -> None:
-        """discard_found() of the server's own accord: the latency monitor, where it is on, hears how long it took."""
+        """discard_found() for expiry and eviction: reports its duration to the latency monitor, if enabled."""
         stopwatch = self.state.stopwatch
         if stopwatch is None:
             self.discard_found()
@@ -877,7 +877,7 @@ class Database:
         self.state.listener.on_removal_timed(event, stopwatch.now_us() - started_us)
 
     def discard_found_value(self) -> None:
-        """Let go of the value of the entry found last, which is about to be removed or replaced."""
+        """Release the value at the cursor, whose entry is about to be removed or replaced."""
         kind: i64 = self.table.at_meta & META_KIND
         if kind != KIND_OBJECT:
             if kind == KIND_HASH_TIMED:
@@ -893,7 +893,7 @@ class Database:
             self.state.lazyfree.freed_objects += 1
 
     def expire_found(self, key: bytes) -> None:
-        """Remove the expired entry found last, and say so."""
+        """Remove the expired entry at the cursor, count it and notify the listener."""
         if is_interpreted():
             self.check_cursor(key)
         self.discard_found_timed(b"expire-del")
@@ -916,12 +916,12 @@ class Database:
         self.timed_hashes.clear()
 
     def reserve(self, keys: i64) -> None:
-        """Make room at once for so many keys that are about to be loaded."""
+        """Presize the table for `keys` keys that are about to be loaded."""
         if self.by_slot is None:
             self.table.reserve(keys)
 
     def prefetcher(self) -> Prefetcher | None:
-        """None where prefetching does not pay."""
+        """The prefetcher, or None if the database is too small to benefit."""
         by_slot = self.by_slot
         size: i64 = self.table.bytes_used + self.table.overflow.count * OBJECT_WEIGHT_BYTES
         if (size if by_slot is None else by_slot.bytes) < PREFETCH_MIN_BYTES:
@@ -931,7 +931,7 @@ class Database:
         return self.state.prefetcher
 
     def prefetch(self, keys: list[bytes], start: i64, step: i64) -> None:
-        """Announce look-ups of the first 32 of keys[start::step]."""
+        """Prefetch the first 32 of keys[start::step]."""
         prefetcher = self.prefetcher()
         if prefetcher is not None:
             while start < len(keys) and prefetcher.count < BATCH_KEYS:
@@ -940,12 +940,12 @@ class Database:
             prefetcher.finish(self.table, self.by_slot, None)
 
     def prefetch_at(self, argv: list[bytes], index: i64, step: i64) -> None:
-        """For a loop over argv[1::step], by 1 or 2: announce the next keys whenever those announced are used up."""
+        """In a loop over argv[1::step] (step 1 or 2), prefetch the next batch of keys when the last is used up."""
         if index & (BATCH_KEYS * step - 1) == 1 and len(argv) > 1 + step:
             self.prefetch(argv, index, step)
 
     def prefetch_requests(self, first: list[bytes], requests: list[list[bytes]]) -> None:
-        """Announce requests. The first argument of nearly all is a key, and a wrong guess does no harm."""
+        """Prefetch each request's first argument: it is nearly always a key, and a wrong guess is harmless."""
         prefetcher = self.prefetcher()
         if prefetcher is not None:
             if len(first) > 1:
@@ -954,7 +954,7 @@ class Database:
                 if len(argv) > 1:
                     prefetcher.add(self.by_slot, argv[1])
             with_keys: list[list[bytes]] | None = None
-            # Following a value writes its reference count.
+            # Prefetching inside a value writes its reference count, which would copy pages shared with a child.
             if self.values_bytes > 0 and not self.state.has_child:
                 with_keys = [argv for argv in requests if len(argv) > 1]
                 if len(first) > 1:
@@ -964,16 +964,16 @@ class Database:
     # -- walking ------------------------------------------------------------------------------------------------
 
     def tables(self) -> list[PackedTable]:
-        """All tables; whoever changes one enters it before."""
+        """All tables. Call enter() on one before changing it."""
         return [self.table] if self.by_slot is None else self.by_slot.all.copy()
 
     def enter(self, table: PackedTable) -> None:
-        """Let one of tables() be the one that `table` names."""
+        """Make one of tables() the current `table`."""
         if self.by_slot is not None:
             self.table = self.by_slot.enter(table)
 
     def size(self) -> i64:
-        """Number of keys, expired ones that were not removed yet included (as DBSIZE counts)."""
+        """Number of keys, including expired ones not yet removed (as DBSIZE counts)."""
         if self.by_slot is not None:
             self.by_slot.add_changes()
             return self.by_slot.count
@@ -996,7 +996,7 @@ class Database:
         return self.expiring() if with_expire else self.size()
 
     def average_ttl_ms(self) -> i64:
-        """Mean time to live of the keys that expire, of the first few buckets that have any; 0 where none do."""
+        """Mean TTL, sampled from the first few buckets with expiring keys; 0 if there are none."""
         for table in self.tables():
             if table.expires_count:
                 left_ms: i64 = average_expire_ms(table, AVERAGE_TTL_BUCKETS) - self.state.now_ms
@@ -1004,19 +1004,19 @@ class Database:
         return 0
 
     def count_in_slot(self, slot: i64) -> i64:
-        """Number of keys of a hash slot, in a node of a cluster."""
+        """Number of keys in a hash slot (cluster mode)."""
         return 0 if self.by_slot is None else self.by_slot.count_in_slot(slot)
 
     def counts_by_slot(self) -> list[int]:
-        """Number of keys of every hash slot, in a node of a cluster."""
+        """Number of keys in each hash slot (cluster mode)."""
         return [] if self.by_slot is None else self.by_slot.counts()
 
     def keys_in_slot(self, slot: i64, most: i64) -> list[bytes]:
-        """Up to so many keys of a hash slot; all where `most` is below zero."""
+        """Up to `most` keys of a hash slot; all if `most` is negative."""
         return [] if self.by_slot is None else self.by_slot.keys_in_slot(slot, most)
 
     def used_bytes(self) -> i64:
-        """Resident bytes of keys and values, by account."""
+        """Accounted memory of the keys and values."""
         used: i64 = self.values_bytes + self.timed_hashes.used_bytes()
         if self.by_slot is not None:
             self.by_slot.add_changes()
@@ -1035,7 +1035,7 @@ class Database:
         return 8 * sum([len(table.earliest) for table in self.tables()])
 
     def table_statistics(self) -> TableStatistics:
-        """For DEBUG HTSTATS. In a cluster, those of the first table."""
+        """For DEBUG HTSTATS. In cluster mode, covers only the first table."""
         tables = self.tables()
         return TableStatistics(tables[0] if tables else PackedTable(0))
 
@@ -1044,32 +1044,32 @@ class Database:
         return [held for table in self.tables() for held in table.overflow.objects if isinstance(held, Value)]
 
     def scan(self, cursor: i64, keys: list[bytes]) -> i64:
-        """Append the keys of one bucket to keys and answer the next cursor, 0 at the end."""
+        """Append one bucket's keys to `keys` and return the next cursor, or 0 at the end."""
         if self.by_slot is not None:
             return self.by_slot.scan(cursor, keys)
         keys_in(self.table, self.table.scan_bucket(cursor), keys)
         return self.table.scan_next(cursor)
 
     def shown(self, keys: list[bytes]) -> list[bytes]:
-        """Those that clients may hear of."""
+        """The keys that are visible to clients, i.e. not in a slot being imported."""
         return [key for key in keys if not self.is_hidden(key)] if self.state.hidden_slots else keys
 
     def shown_size(self) -> i64:
-        """How many keys clients are told that there are."""
+        """The number of keys visible to clients."""
         size: i64 = self.size()
         for slot in self.state.hidden_slots:
             size -= self.count_in_slot(slot)
         return size
 
     def keys(self) -> list[bytes]:
-        """Every key, live or not yet removed."""
+        """Every key, including expired ones not yet removed."""
         keys: list[bytes] = []
         for table in self.tables():
             keys += all_keys(table)
         return keys
 
     def live_keys(self) -> list[bytes]:
-        """Every key that is not due."""
+        """Every key that has not expired."""
         keys: list[bytes] = []
         shows_all: bool = not (self.state.expires_now or self.state.hides_expired)
         for table in self.tables():
@@ -1092,7 +1092,7 @@ class Database:
         return self.table.found_key()
 
     def enter_random(self) -> None:
-        """Enter a table by chance, each as likely as it has keys; the database is not empty."""
+        """Enter a random table, weighted by its key count. The database must not be empty."""
         by_slot = self.by_slot
         if by_slot is None:
             return
@@ -1105,12 +1105,11 @@ class Database:
                 return
 
 
-# ------------------------------------------------------------------------------------------------------------
-# Expiring fields of the hashes of one database: they are removed or hidden when their time is over.
+# Hash field expiry for one database: expired fields are removed or hidden.
 #
-# timed_hashes.py schedules when each hash is searched for them.
+# timed_hashes.py schedules when each hash is checked.
 
-LOOKUP_BUCKETS: Final = 64  # of a hash, searched for due fields when a command wants it
+LOOKUP_BUCKETS: Final = 64  # buckets checked for expired fields when a command accesses a hash
 
 
 @final
@@ -1123,7 +1122,7 @@ class FieldExpiry:
     # -- what is due --------------------------------------------------------------------------------------
 
     def without_due_fields(self, key: bytes, value: Hash) -> Hash | None:
-        """The hash at key as commands may see it: due fields are removed or hidden. None where none is left."""
+        """The hash as commands may see it, with expired fields removed or hidden; None if no field is left."""
         state = self.database.state
         value.hidden_before_ms = 0
         if value.next_check_ms() >= state.now_ms:
@@ -1137,9 +1136,9 @@ class FieldExpiry:
         return value
 
     def expire_fields(self, key: bytes, value: Hash, buckets: i64) -> bool:
-        """Remove due fields of the hash at key, and say so; False when none is left. The last takes the key along.
+        """Remove and report a hash's expired fields. If none is left, delete the key and return False.
 
-        It looks at about so many buckets of a large hash, so the caller may have to come again.
+        Only about `buckets` buckets of a large hash are checked, so the caller may have to call again.
         """
         table = value.table
         assert table is not None
@@ -1168,7 +1167,7 @@ class FieldExpiry:
         return more and not is_empty
 
     def expire_hidden(self, key: bytes, value: Hash, field: bytes) -> None:
-        """Remove a field if it is hidden, before it is created anew: replicas must not see the old one."""
+        """Remove a hidden expired field before it is created again, so that replicas drop the old one."""
         if value.hidden_before_ms != 0 and value.hides(field):
             assert value.table is not None
             value.table.remove(field)
@@ -1185,7 +1184,7 @@ class FieldExpiry:
         state.listener.on_modified(key, database.index)
 
     def expire_at(self, key: bytes, buckets: i64) -> None:
-        """expire_fields() for a key that `hashes` says must be looked at."""
+        """expire_fields() for a key that is scheduled for a check in `hashes`."""
         there: bool = self.database.locate(key)
         assert there, "what is scheduled is stored"
         held = self.database.found_value(key)

@@ -1,12 +1,12 @@
 """Defragmentation: moves stored bytes out of sparsely used regions of the heap, whose pages can then be returned.
 
-A pass walks the data twice. The first walk adds up how much of each region is in use, and the emptiest regions become
-sources. The second replaces each block in a source by a copy. The allocator cannot be told where to put it, so a copy
-that lands in a source is kept to fill that hole, as are the originals, and all are freed at the end. Until then a pass
-adds resident memory, in proportion to its sources.
+A pass walks the data twice. The first walk measures how much of each region is in use, and the emptiest regions
+become sources. The second replaces each block in a source with a copy. The allocator chooses the copy's address, so
+a copy that lands in a source is kept to plug that hole, as are the originals, and all are freed at the end. Until
+then a pass increases resident memory in proportion to its sources.
 
-Commands run between the steps. They may make a pass miss blocks or meet them twice, which does no harm: a step only
-replaces bytes by equal ones.
+Commands run between the steps. They may cause a pass to miss blocks or visit them twice, which is harmless: a step
+only replaces bytes with an equal copy.
 """
 
 from typing import Any, Final, final
@@ -26,7 +26,7 @@ REGION_BYTES: Final = 1 << REGION_SHIFT
 REGIONS_MIN: Final = 1 << 14
 GRADE_SHIFT: Final = 7  # regions are compared in steps of 128 bytes in use
 SOURCE_GRADE_MAX: Final = (REGION_BYTES >> GRADE_SHIFT) * 7 // 8
-FRESH_BYTES: Final = 1 << 20  # so much may be moved although there is no hole for it
+FRESH_BYTES: Final = 1 << 20  # may be moved even without free holes
 BLOCKS_PER_STEP: Final = 256
 LOOK_AHEAD: Final = 8
 FROM_THE_END: Final = i64(1 << 60)
@@ -44,14 +44,14 @@ class Defragmenter:
         self.keyspace: Keyspace = keyspace
         self.phase: i64 = IDLE
         self.lists: list[list[Any]] = []  # still to be walked, each from its end
-        self.left: vec[i64] = vec[i64]()  # how many items of each
-        self.in_use: vec[i64] = vec[i64]()  # bytes by region; regions that are far apart may share an item
+        self.left: vec[i64] = vec[i64]()  # remaining items in each list
+        self.in_use: vec[i64] = vec[i64]()  # bytes per region; distant regions may share a counter
         self.source_bytes: i64 = 0  # a region with no more than this in use is a source
         self.moved_max_bytes: i64 = 0
         self.kept: list[object] = []
 
     def start(self, span_bytes: i64, moved_max_bytes: i64) -> None:
-        """Begin a pass that moves about so much at most, over a heap that has been up to that large."""
+        """Start a pass that moves at most about `moved_max_bytes`, over a heap whose peak size was `span_bytes`."""
         self.moved_max_bytes = moved_max_bytes
         regions: i64 = REGIONS_MIN
         while regions << REGION_SHIFT < 2 * span_bytes:
@@ -60,7 +60,7 @@ class Defragmenter:
         self.begin_walk(COUNTING)
 
     def step(self) -> bool:
-        """Do some microseconds of work; False when the pass is over."""
+        """Do a few microseconds of work; False when the pass is finished."""
         if self.lists:
             self.walk()
         elif self.phase == COUNTING:
@@ -81,7 +81,7 @@ class Defragmenter:
                 table.add_blocks(self.lists)
             if database.timed_hashes.hashes is not None:
                 database.timed_hashes.hashes.add_blocks(self.lists)
-            arena = tables[0].arena if tables else None  # they share it
+            arena = tables[0].arena if tables else None  # shared by all tables
             if arena is not None and phase == COUNTING:
                 self.lists.append(arena.pages)
 
@@ -106,7 +106,7 @@ class Defragmenter:
             self.left[depth - 1] = left
 
     def visit(self, items: list[Any], index: i64) -> bool:
-        """Count or move an item; False where that has to be tried again."""
+        """Count or move an item; False if it must be retried."""
         item = items[index]
         if isinstance(item, bytes):
             if self.must_move(address_of(item), len(item)):
@@ -141,7 +141,7 @@ class Defragmenter:
         return address >> REGION_SHIFT & (len(self.in_use) - 1)
 
     def count(self, address: i64, size: i64) -> None:
-        """A block counts in full at both its ends: emptying either region means moving all of it."""
+        """A block that spans two regions counts in full in both: emptying either means moving all of it."""
         first = self.region_of(address)
         last = self.region_of(address + size)
         self.in_use[first] += size
@@ -149,7 +149,7 @@ class Defragmenter:
             self.in_use[last] += size
 
     def choose_sources(self) -> None:
-        """The emptiest regions, as many as fit well into the holes of the others."""
+        """Choose the emptiest regions, as many as comfortably fit into the others' holes."""
         regions = vec[i64]([0] * (SOURCE_GRADE_MAX + 1))
         holes: i64 = 0
         for used in self.in_use:
@@ -178,9 +178,9 @@ class Defragmenter:
         )
 
     def must_move(self, address: i64, size: i64) -> bool:
-        """In the first walk, count a block; in the second, tell whether it is to be moved."""
+        """In the first walk, count a block; in the second, return whether it must be moved."""
         if size <= 1:
-            return False  # CPython has one object for each of these
+            return False  # CPython shares these objects
         if self.phase == COUNTING:
             self.count(address, heap_bytes(size))
             return False
@@ -190,7 +190,8 @@ class Defragmenter:
         return False
 
     def accepts(self, address: i64, size: i64, copy: object, original: object) -> bool:
-        """Whether a copy at that address is to replace its original. The other one stays allocated until the end."""
+        """Whether a copy at this address should replace its original. The unused one stays allocated until the pass
+        ends."""
         if self.is_in_source(address, size):
             self.kept.append(copy)
             return False

@@ -1,4 +1,4 @@
-"""What stands in an entry of a database without being held as an object: packed values, kinds of strings."""
+"""Values stored as bytes in a database entry rather than as objects: strings and packed collections."""
 
 from typing import Final
 
@@ -42,7 +42,7 @@ _PACKED_TYPE_NAMES: Final = b"list hash set set zset hash set zset hash stream m
 
 
 def packed_type_name(kind: i64) -> bytes:
-    """The type of a packed value that is not a module's, as TYPE answers."""
+    """The TYPE of a packed value other than a module's."""
     return _PACKED_TYPE_NAMES[kind - KIND_LIST_LISTPACK]
 
 
@@ -57,7 +57,7 @@ def embstr_max_bytes(compat: Compat, key: bytes, expires: bool) -> i64:
 
 
 def string_encoding(value: bytes, kind: i64, embstr_max: i64) -> bytes:
-    """`int`, `embstr` or `raw`, as Redis would hold the string."""
+    """`int`, `embstr` or `raw`, as Redis would encode the string."""
     if kind == KIND_STRING_RAW:
         return b"raw"
     if kind != KIND_STRING_EMBSTR and is_int64(value):
@@ -98,7 +98,7 @@ def decode_packed(kind: i64, packed: bytes, state: KeyspaceState) -> Value:
 
 
 def encode_packed(value: Value) -> tuple[i64, bytes]:
-    """The kind and the bytes of a value's entry; KIND_OBJECT for a value that must be held."""
+    """The entry kind and bytes for a value; KIND_OBJECT if it must be stored as an object."""
     packed = value.packed()
     if packed is not None and len(packed) <= VALUE_MAX_BYTES:
         return value.packed_kind(), packed
@@ -115,6 +115,6 @@ def encode_packed(value: Value) -> tuple[i64, bytes]:
     if table is not None and table.tracks_expires and fits_compact(table.count, table.bytes_used):
         if table.overflow.count > 0:
             embed_payloads(table)
-        if table.overflow.count == 0:  # else a long field name is outside
+        if table.overflow.count == 0:  # otherwise a long field name is in the overflow store
             return KIND_HASH_TIMED, as_one_bucket(table)
     return KIND_OBJECT, b""

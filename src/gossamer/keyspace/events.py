@@ -59,7 +59,7 @@ _EXTRA_LETTERS: Final = (
 
 
 def parse_event_classes(text: bytes) -> int | None:
-    """The mask that a notify-keyspace-events value means; None where a letter is unknown."""
+    """Parse a notify-keyspace-events value into a mask; None if a letter is unknown."""
     mask = 0
     for i in range(len(text)):
         letter = text[i : i + 1]
@@ -76,7 +76,7 @@ def parse_event_classes(text: bytes) -> int | None:
 
 
 def format_event_classes(mask: int) -> bytes:
-    """The canonical spelling of a mask, as CONFIG GET shows it (the real servers drop the n beside an A)."""
+    """The canonical spelling of a mask, as CONFIG GET shows it (Redis omits n when A is present)."""
     text = b""
     if mask & NOTIFY_ALL == NOTIFY_ALL:
         text = b"A"
@@ -92,55 +92,55 @@ def format_event_classes(mask: int) -> bytes:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class KeyspaceListener:
-    """What the keyspace tells the engine; every method does nothing here."""
+    """The keyspace's callbacks into the engine. The defaults do nothing."""
 
     def on_event(self, event_class: i64, event: bytes, key: bytes, db_index: i64) -> None:
-        """A keyspace event whose class the configuration asks for."""
+        """A keyspace event whose class is enabled."""
 
     def on_field_event(self, event: bytes, key: bytes, fields: list[bytes], db_index: i64) -> None:
-        """The fields that a hash event was about, for subkey notifications."""
+        """The fields affected by a hash event, for subkey notifications."""
 
     def on_modified(self, key: bytes, db_index: i64) -> None:
-        """A key changed in a way that watches, caches and blocked clients care about."""
+        """A key changed in a way that affects WATCH, client tracking and blocked clients."""
 
     def on_overwritten(self, key: bytes, db_index: i64) -> None:
-        """As on_modified(), but for a key that got another value in the place of its own."""
+        """Like on_modified(), for a key whose value was replaced."""
         self.on_modified(key, db_index)
 
     def on_removal_timed(self, event: bytes, elapsed_us: i64) -> None:
-        """A key was removed by the server, which times that; the event is the latency monitor's."""
+        """The duration of an expiry or eviction; `event` is the latency monitor's event name."""
 
     def on_ready(self, key: bytes, db_index: i64) -> None:
-        """Clients that wait for a key must look at it, though watches and caches need not care."""
+        """Wake the clients blocked on a key, without affecting WATCH or client tracking."""
 
     def on_state_needed(self, state_class: Lazy) -> None:
         """A value was stored whose module keeps state about such values."""
 
     def wants_effects(self) -> bool:
-        """Whether AOF or replicas listen. If not, a command need not build what it would propagate."""
+        """Whether an AOF or replicas are attached. If not, a command need not build what it would propagate."""
         return True
 
     def on_emptying(self, db_index: i64) -> None:
-        """Every key of a database is about to go."""
+        """A database is about to be flushed."""
 
     def on_flushed_all(self) -> None:
-        """FLUSHALL has emptied every database: a snapshot under way is out of date."""
+        """FLUSHALL has emptied every database, so a snapshot in progress is obsolete."""
 
     def on_swapping(self, first: i64, second: i64) -> None:
-        """Two databases are about to exchange their keys."""
+        """Two databases are about to be swapped."""
 
     def on_swapped(self, first: i64, second: i64) -> None:
-        """Two databases exchanged their keys: clients may wait for keys that are there now."""
+        """Two databases were swapped: clients may be blocked on keys that now exist."""
 
     def is_writing(self) -> bool:
         """Whether the running command is a write."""
         return False
 
     def add_effect(self, db_index: i64, argv: list[bytes]) -> None:
-        """The server changed something else on its own decision: replicas must hear this command."""
+        """Propagate a command for any other change that the server made by itself."""
 
     def on_removed_by_server(self, key: bytes, db_index: i64, evicted: bool) -> None:
-        """A key was removed on the server's own decision (expired or evicted): replicas must hear a DEL."""
+        """A key was expired or evicted: propagate a DEL."""
 
     def on_fields_removed_by_server(self, key: bytes, fields: list[bytes], db_index: i64) -> None:
-        """Fields of a hash were removed because their time was over: replicas must hear an HDEL."""
+        """Hash fields expired: propagate an HDEL."""

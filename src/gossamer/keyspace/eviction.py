@@ -1,10 +1,10 @@
 """maxmemory: which keys are evicted when memory is short, under each policy.
 
-As in Redis, a few sampled keys of each database compete for places in a pool of sixteen candidates that lives
-on from one eviction to the next, which comes close to true LRU or LFU without any order being kept. A sample
-is whole buckets, taken in turn so that the next can be prefetched: which keys share a bucket is chance.
+As in Redis, a few keys sampled from each database compete for a pool of sixteen candidates that persists between
+evictions, which approximates LRU or LFU without keeping keys in order. Buckets are sampled whole and in sequence,
+so that the next one can be prefetched; hashing makes their contents random.
 
-Invariant: the listener hears of every evicted key (replicas get a DEL).
+Invariant: every evicted key is reported to the listener (replicas get a DEL).
 """
 
 from typing import Final, final
@@ -29,8 +29,8 @@ from gossamer.keyspace.events import NOTIFY_EVICTED
 from gossamer.keyspace.keyspace import Keyspace
 
 POOL_SIZE: Final = 16
-KEYS_PER_LOOK: Final = 16  # evicted between two looks at the clock
-SAMPLES_MAX: Final = 100  # in a row that bring only keys of slots that are still arriving
+KEYS_PER_LOOK: Final = 16  # keys evicted between clock checks
+SAMPLES_MAX: Final = 100  # consecutive samples that find only keys of importing slots
 BUCKET_BYTES: Final = 512  # typical
 _TENACITY_STEP: Final = 1.15
 
@@ -57,12 +57,12 @@ class Evictor:
         self.pool_policy: i64 = POLICY_NOEVICTION
         self.next_db: i64 = 0
         self.freed_bytes: i64 = 0
-        self.unfinished: bool = False  # the time was up before enough was freed: go on in the next iteration
+        self.unfinished: bool = False  # ran out of time: continue in the next iteration
 
     def perform(self, used_bytes: i64, clock: Clock) -> bool:
-        """Evict until used_bytes would be within maxmemory; False where nothing is left that may be evicted.
+        """Evict until `used_bytes` would be within maxmemory; False if nothing evictable is left.
 
-        When the time that `maxmemory-eviction-tenacity` grants is up, answers True and sets `unfinished`.
+        If the time allowed by `maxmemory-eviction-tenacity` runs out, returns True and sets `unfinished`.
         """
         self.unfinished = False
         limits = self.limits
@@ -88,7 +88,7 @@ class Evictor:
         return True
 
     def evict_one(self) -> bool:
-        """Evict the key that the policy names; False where there is none."""
+        """Evict one key according to the policy; False if there is none."""
         policy: i64 = self.limits.maxmemory_policy
         if policy & POLICY_RANDOM and not self.keyspace.state.hidden_slots:
             return self.evict_random(policy)
@@ -149,7 +149,7 @@ class Evictor:
             self.freed_bytes += max(i64(0), before - modules.used_bytes())
 
     def is_eligible(self, database: Database, key: bytes, policy: i64) -> bool:
-        """Whether a candidate of the pool is still there and still one."""
+        """Whether a candidate from the pool still exists and may still be evicted."""
         if database.is_hidden(key):
             return False
         return database.locate(key) and (policy & POLICY_VOLATILE == 0 or database.table.at_expire != 0)
@@ -157,7 +157,7 @@ class Evictor:
     # -- the pool -----------------------------------------------------------------------------------------
 
     def fill_pool(self, policy: i64) -> i64:
-        """Let a sample of every database compete; answers how many keys may be evicted at all."""
+        """Offer a sample of every database to the pool; returns the total number of evictable keys."""
         eligible: i64 = 0
         for database in self.keyspace.databases:
             if database.by_slot is None and database.table.count == 0:
@@ -169,13 +169,13 @@ class Evictor:
         return eligible
 
     def offer_found(self, database: Database, score: i64) -> None:
-        """Put the entry found last into its place in the pool, if it is better than the worst there."""
+        """Insert the entry at the cursor into the pool if it scores higher than the worst candidate."""
         pool = self.pool
         n: i64 = len(pool)
         if n >= POOL_SIZE and score <= pool[0].score:
             return
         key = database.table.found_key()
-        if database.is_hidden(key):  # its source goes on sending changes of it
+        if database.is_hidden(key):  # the import source is still sending changes to it
             return
         at: i64 = 0
         i: i64 = 0
@@ -194,7 +194,7 @@ class Evictor:
     # -- sampling -----------------------------------------------------------------------------------------
 
     def sample(self, database: Database, policy: i64, count: i64) -> None:
-        """Offer at least `count` eligible entries, or all where there are fewer."""
+        """Offer at least `count` eligible entries, or all if there are fewer."""
         by_slot = database.by_slot
         if by_slot is None:
             self.sample_table(database, policy, count)
@@ -212,7 +212,7 @@ class Evictor:
             patience -= 1
 
     def sample_table(self, database: Database, policy: i64, count: i64) -> i64:
-        """Offer so many entries of the table that is entered, if it has them; answers how many are still wanted."""
+        """Offer up to `count` entries of the current table; returns how many are still needed."""
         table = database.table
         volatile: bool = policy & POLICY_VOLATILE != 0
         buckets: i64 = table.bucket_count()
@@ -232,7 +232,7 @@ class Evictor:
         return count
 
     def sample_bucket(self, database: Database, index: i64, policy: i64) -> i64:
-        """Offer the eligible entries of one bucket; answers their number."""
+        """Offer the eligible entries of one bucket; returns their number."""
         table = database.table
         volatile: bool = policy & POLICY_VOLATILE != 0
         n: i64 = 0
@@ -243,11 +243,11 @@ class Evictor:
                 n += 1
             there = table.cursor_to_next()
         if volatile and n == 0:
-            table.earliest[index] = NEVER  # what expired from here is gone: pass by next time
+            table.earliest[index] = NEVER  # no expiring keys are left here: skip it next time
         return n
 
     def score_found(self, database: Database, policy: i64) -> i64:
-        """The score of the entry found last: the highest is evicted first."""
+        """The score of the entry at the cursor: the highest is evicted first."""
         table = database.table
         state = self.keyspace.state
         if policy & POLICY_LRU:

@@ -1,16 +1,16 @@
 """The active expire cycle: it removes expired keys that no command touches.
 
-Redis samples keys; here every bucket of a table knows its earliest expire time, so the cycle sweeps exactly:
-it reads the buckets with something due and no others, and a database whose earliest expire time lies ahead
-costs nothing. A sweep is cut into slices of at most a millisecond, with pauses between them, so that a burst
-of due keys never holds other clients up for longer than a slice.
+Redis samples keys. Here each bucket records its earliest expire time, so the sweep is exact: it reads only the
+buckets with expired keys, and a database whose earliest expire time is in the future costs nothing. A sweep runs in
+slices of at most a millisecond with pauses between them, so a burst of expirations never delays clients by more
+than one slice.
 
-Hashes with expiring fields stand in a table of their own with the time of their first field, so the same sweep
-finds those that have something due.
+Hashes with expiring fields are listed in a separate table with their earliest field expire time, so the same sweep
+finds them.
 
-Invariant: a due key is removed through Database.find(), a due field through FieldExpiry.expire_fields(), which count
-it, tell the listener and so feed AOF and replicas. On a replica and while loading (`expires_now` off) nothing is
-removed.
+Invariant: an expired key is removed through Database.find(), and an expired field through
+FieldExpiry.expire_fields(); these count it and notify the listener, which propagates the deletion. Nothing is
+removed on a replica or while loading (`expires_now` is off).
 """
 
 from typing import Final, final
@@ -24,14 +24,14 @@ from gossamer.keyspace.keyspace import Keyspace
 
 SLICE_US: Final = 1000
 FAST_SLICE_US: Final = 500
-SHARE_PERCENT: Final = 25  # of a core, at effort 1; each further step of effort adds two
+SHARE_PERCENT: Final = 25  # of one core at effort 1; each further level adds two
 BUCKETS_PER_STEP: Final = 1024
 HASH_BUCKETS_PER_STEP: Final = 256
 
 
 @final
 class ExpireCycle:
-    """Sweeps all databases in turn, a slice at a time."""
+    """Sweeps the databases in order, one time slice per call."""
 
     def __init__(self, keyspace: Keyspace, clock: Clock) -> None:
         self.keyspace: Keyspace = keyspace
@@ -42,16 +42,16 @@ class ExpireCycle:
         self.more: bool = False  # the last slice ended before its sweep did
         self.last_fast_us: i64 = 0
         self.due: list[bytes] = []
-        self.spared: set[tuple[int, bytes]] = set()  # database and key: due, but another node's still
+        self.spared: set[tuple[int, bytes]] = set()  # (database, key): expired, but still being imported
         self.skipped_slots: frozenset[int] = frozenset()  # the hidden slots at the last sweep
 
     def configure(self, effort: i64, hz: i64) -> None:
-        """Take `active-expire-effort` (1 to 10) and `hz`."""
+        """Apply `active-expire-effort` (1 to 10) and `hz`."""
         self.share_percent = SHARE_PERCENT + 2 * (effort - 1)
         self.hz = hz if hz > 0 else 1
 
     def slow(self) -> i64:
-        """One slice; answers the ms until the next is wanted."""
+        """Run one slice; returns the ms until the next."""
         self.sweep(SLICE_US)
         if not self.more:
             return 1000 // self.hz
@@ -69,7 +69,7 @@ class ExpireCycle:
         self.last_fast_us = self.clock.now_us()
 
     def sweep(self, budget_us: i64) -> None:
-        """Go on with the databases where the last slice stopped, for about budget_us."""
+        """Resume the sweep where the last slice stopped, for about `budget_us`."""
         state = self.keyspace.state
         self.more = False
         if not state.removes_expired():
@@ -89,7 +89,7 @@ class ExpireCycle:
             remaining -= 1
 
     def rescan_skipped(self) -> None:
-        """Slots may have arrived: let the sweep find again what it passed by. A table tells of a key once."""
+        """An import may have finished: reschedule the skipped keys, because a table reports each key only once."""
         self.skipped_slots = self.keyspace.state.hidden_slots
         for index, key in self.spared:
             database = self.keyspace.databases[index]
@@ -101,14 +101,15 @@ class ExpireCycle:
         self.spared.clear()
 
     def is_importing(self, database: Database, key: bytes) -> bool:
-        """Whether a key is still arriving, so that its source says what expires. It is remembered then."""
+        """Whether a key is still being imported, so that its source node controls expiry. If so, it is recorded for
+        later."""
         if not database.is_hidden(key):
             return False
         self.spared.add((int(database.index), key))
         return True
 
     def sweep_database(self, database: Database, until_us: i64) -> bool:
-        """Sweep one database; False when the time is up before its end."""
+        """Sweep one database; False if time ran out first."""
         by_slot = database.by_slot
         if by_slot is None:
             if not self.sweep_table(database, database.table, until_us):
@@ -125,7 +126,7 @@ class ExpireCycle:
         return database.timed_hashes.hashes is None or self.sweep_fields(database, until_us)
 
     def sweep_table(self, database: Database, table: PackedTable, until_us: i64) -> bool:
-        """Remove the expired keys of one table; False when the time is up before its end."""
+        """Remove one table's expired keys; False if time ran out first."""
         now_ms: i64 = database.state.now_ms
         due = self.due
         expiring: i64 = table.expires_count
@@ -141,7 +142,7 @@ class ExpireCycle:
         return not unfinished
 
     def sweep_fields(self, database: Database, until_us: i64) -> bool:
-        """Remove due fields of hashes; False when the time is up before all are gone."""
+        """Remove expired hash fields; False if time ran out first."""
         due = self.due
         unfinished: bool = True
         while unfinished:
@@ -155,7 +156,7 @@ class ExpireCycle:
                     percent * 0.05 + database.state.stale_hashes_percent * 0.95
                 )
             if due:
-                unfinished = True  # a large hash may have to be looked at again
+                unfinished = True  # a large hash may need another visit
             state = database.state
             before: i64 = state.expired_fields
             for key in due:
@@ -168,7 +169,7 @@ class ExpireCycle:
         return True
 
     def remove(self, database: Database) -> None:
-        """Remove the keys that a step of the sweep found due."""
+        """Remove the expired keys found by a sweep step."""
         if self.due:
             for key in self.due:
                 if not self.is_importing(database, key):
@@ -177,7 +178,7 @@ class ExpireCycle:
             self.due.clear()
 
     def record_stale(self, removed: i64, expiring: i64) -> None:
-        """Keep the running estimate of how many keys with an expire time are due but still there."""
+        """Update the running estimate of the share of expiring keys that have expired but are not yet removed."""
         if expiring > 0:
             state = self.keyspace.state
             percent: float = 100.0 * float(removed) / float(expiring)

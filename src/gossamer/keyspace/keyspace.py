@@ -1,4 +1,4 @@
-"""All databases of a server, and what concerns them together."""
+"""All databases of a server, and the operations that span them."""
 
 from typing import final
 
@@ -20,12 +20,12 @@ class Keyspace:
         self.modules: ModuleStates = ModuleStates(self.databases)
 
     def keep_by_slot(self) -> None:
-        """Keep the keys of each hash slot together, as a node of a cluster needs it; the databases are empty."""
+        """Switch to per-slot tables, as cluster mode requires. The databases must be empty."""
         for database in self.databases:
             database.keep_by_slot()
 
     def is_by_slot(self) -> bool:
-        """Whether this is the data of a cluster's node, whose commands keep to one slot."""
+        """Whether this is a cluster node's keyspace, where each command uses a single slot."""
         return self.databases[0].by_slot is not None
 
     def swap(self, first: i64, second: i64) -> None:
@@ -62,9 +62,9 @@ class Keyspace:
                         state.listener.on_modified(key, database.index)
 
     def used_bytes(self) -> i64:
-        """Resident bytes of all keys, values and indexes, by account."""
+        """Accounted memory of all keys, values and indexes."""
         total: i64 = self.modules.used_bytes() if self.modules.active else 0
-        for i in range(i64(len(self.databases))):  # before each command under maxmemory, and most are empty
+        for i in range(i64(len(self.databases))):  # hot under maxmemory; most are empty
             if self.databases[i].by_slot is None and self.databases[i].table.count == 0:
                 total += self.databases[i].table.bytes_used
             else:

@@ -1,8 +1,8 @@
-"""Memory of large values and flushed databases, given back a little at a time.
+"""Lazy free: releases large values and flushed databases incrementally.
 
-A value that leaves the keyspace waits here until no command can still be at work on it; then it hands its long
-lists over (Value.hand_over), and they are cut down slice by slice. So neither DEL of a key with a million
-elements nor FLUSHALL holds other clients up.
+A removed value waits here until no command can still be using it. It then hands over its internal lists
+(Value.hand_over), which are truncated one time slice after another. So neither DEL of a key with a million elements
+nor FLUSHALL blocks other clients.
 """
 
 from typing import Any, Final, final
@@ -13,11 +13,11 @@ from gossamer.base.clock import Clock
 from gossamer.datatypes.packed_table import PackedTable
 from gossamer.datatypes.value import Value
 
-LARGE_BYTES: Final = 64 * 1024  # a value with less is freed at once
-COUNTED_EFFORT: Final = 64  # and counts as freed lazily all the same if it has more pieces: there it would be
-FEW_VALUES: Final = 2  # so many may wait while new ones are made
+LARGE_BYTES: Final = 64 * 1024  # smaller values are freed immediately
+COUNTED_EFFORT: Final = 64  # but count as lazily freed above this effort, as in Redis
+FEW_VALUES: Final = 2  # values that may stay queued while new ones are created
 ENTRIES_PER_STEP: Final = 1024
-LAST_ENTRIES_PER_STEP: Final = 8  # with the last of its entries, the allocator gives whole arenas back
+LAST_ENTRIES_PER_STEP: Final = 8  # freeing the last entries releases whole arenas, which is slow
 SLICE_US: Final = 500
 PAUSE_MS: Final = 1
 IDLE_MS: Final = 100
@@ -25,7 +25,7 @@ IDLE_MS: Final = 100
 
 @final
 class LazyFree:
-    """The values that have left, and the lists that are being cut down."""
+    """The queue of removed values, and the lists being truncated."""
 
     def __init__(self) -> None:
         self.values: list[Value] = []
@@ -33,24 +33,25 @@ class LazyFree:
         self.freed_objects: i64 = 0
 
     def free_value_later(self, value: Value) -> None:
-        """Take over a value that is no longer in the keyspace."""
+        """Queue a value that is no longer in the keyspace."""
         self.values.append(value)
 
     def make_room(self, new_bytes: i64) -> None:
-        """A large value was made: free waiting ones of about its size at once, which costs less than making it did.
+        """A large value was created: immediately free queued values of about its size, which is cheaper than
+        creating it was.
 
-        Else clients that replace large values all the time would be quicker than the slices, without any bound.
+        Otherwise clients that keep replacing large values would outpace lazy free, and memory would grow without bound.
         """
         left: i64 = 2 * new_bytes
         while len(self.values) > FEW_VALUES:
             left -= self.values[-1].memory_bytes()
             if left < 0:
                 return
-            self.values.pop()  # only the reference goes: a command may still be at work on the value
+            self.values.pop()  # drop only the reference: a command may still be using the value
             self.freed_objects += 1
 
     def free_table_later(self, table: PackedTable) -> None:
-        """Take over all that a database held."""
+        """Queue the contents of a flushed database's table."""
         self.freed_objects += table.count
         table.hand_over(self.lists)
 
@@ -81,7 +82,7 @@ class LazyFree:
         return self.pending() > 0
 
     def slow(self, clock: Clock) -> i64:
-        """One slice; answers the ms until the next is wanted."""
+        """Run one slice; returns the ms until the next."""
         if self.pending() == 0:
             return IDLE_MS
         until_us: i64 = clock.now_us() + SLICE_US

@@ -1,7 +1,7 @@
-"""What built-in modules keep beside the keys, such as indexes, and how it follows their changes.
+"""State that built-in modules keep alongside the keys, such as indexes, and how it is kept up to date.
 
-A change is only noted when it happens, since the command or cycle that made it is still working in the table. It is
-delivered before a module reads its state, or else at the end of the loop iteration.
+A change is only recorded when it happens, because the command or cycle that made it is still using the table. It is
+delivered before a module reads its state, or otherwise at the end of the event loop iteration.
 """
 
 from typing import Any, final
@@ -20,7 +20,7 @@ def stored(db: Database, key: bytes) -> bytes | Value | None:
 
 
 def store_again(db: Database, key: bytes, value: Value) -> None:
-    """Keep a change to what stored() gave, without any side effect."""
+    """Store a change to a value returned by stored(), without any side effect."""
     if value.ref >= 0:
         db.account(value)
     elif db.locate(key):
@@ -30,19 +30,19 @@ def store_again(db: Database, key: bytes, value: Value) -> None:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ModuleHooks:
-    """What a server calls on a module's state. Only `key_renamed` may change what commands read of a key."""
+    """Callbacks on a module's state. Only `key_renamed` may change a key's visible value."""
 
     def __init__(self) -> None:
         self.watching: bool = False  # whether key_changed() is called
 
     def key_changed(self, db: Database, key: bytes, value: bytes | Value | None) -> None:
-        """A key has this value now; None if it is gone."""
+        """A key now has this value; None if it was removed."""
 
     def key_renamed(self, db: Database, old: bytes, new: bytes) -> None:
         """Called within RENAME, so that replicas and the AOF repeat what it writes."""
 
     def flushed(self, db_index: int) -> None:
-        """Every key of a database is about to go."""
+        """A database is about to be flushed."""
 
     def reloaded(self, db_index: int) -> None:
         """The keys of a database were loaded or swapped, without key_changed()."""
@@ -72,24 +72,24 @@ class ModuleHooks:
 
 @final
 class ModuleStates:
-    """The states of one server, each created at first use. While `active` is false nothing here need be called."""
+    """One server's module states, each created on first use. While `active` is false, no call is needed."""
 
     def __init__(self, databases: list[Database]) -> None:
         self.keyspace: object = (
-            None  # for the constructors of the states; set by the engine, as it is a cycle
+            None  # passed to the states' constructors; set by the engine to avoid an import cycle
         )
         self.databases: list[Database] = databases
         self.active: bool = False
         self.by_class: dict[object, ModuleHooks] = {}
         self.states: list[ModuleHooks] = []
-        self.needed: list[Lazy] = []  # created with the next delivery
+        self.needed: list[Lazy] = []  # to create at the next delivery
         self.changes: dict[bytes, None] = {}  # keys of `changes_db`, in order of their last change
         self.changes_db: i64 = 0
         self.queue: list[tuple[i64, bytes]] = []  # earlier changes
-        self.has_work: bool = False  # step() is due
+        self.has_work: bool = False  # step() has work to do
         self.builds_at_once: bool = False  # in the test kit, whose loop runs only for requests
-        self.measured_bytes: i64 = -1  # -1: out of date
-        self.opaque_aux: list[bytes] = []  # records that need a missing extra; they are saved unchanged
+        self.measured_bytes: i64 = -1  # -1: must be measured again
+        self.opaque_aux: list[bytes] = []  # records that need an uninstalled extra; saved unchanged
 
     def reset(self) -> None:
         """Drop every state; the databases are empty."""
@@ -150,7 +150,8 @@ class ModuleStates:
         self.changes = {}
 
     def deliver(self) -> None:
-        """Tell the states of the noted changes. A bug over one key is raised after all others are delivered."""
+        """Deliver the recorded changes to the states. An exception for one key is raised after the others are
+        delivered."""
         while self.needed:
             self.create(self.needed.pop().get())
         if len(self.changes) == 0:
@@ -234,7 +235,7 @@ class ModuleStates:
         return found
 
     def aux_types(self) -> list[AuxType]:
-        """Those whose state exists. Classes are compared by name, so that no other is imported."""
+        """The aux types whose state exists. Classes are compared by name, to avoid importing the others."""
         if not self.states:
             return []
         present = [f"{type(state).__module__}:{type(state).__name__}" for state in self.states]
@@ -245,7 +246,7 @@ class ModuleStates:
         ]
 
     def loaded(self, aux: dict[AuxType, object], opaque_aux: list[bytes], merges: bool) -> None:
-        """A snapshot's keys are in place. Its auxiliary data replaces ours, or if it `merges` only fills gaps."""
+        """A snapshot has been loaded. Its auxiliary data replaces ours, or with `merges` only fills gaps."""
         own = self.aux()
         for aux_type in own:
             if aux_type not in aux and not merges:

@@ -1,12 +1,13 @@
-"""Keys with an expire time that clients wrote on a writable replica: nobody else will expire them.
+"""Expiry of keys that clients wrote on a writable replica.
 
-The primary sends DEL for keys of its own and knows nothing of these, so the replica remembers them and removes them
-itself (as Redis does since 4.0; INFO: `slave_expires_tracked_keys`). A key that the primary writes is its own again.
+The primary sends DEL for its own keys but does not know these, so the replica tracks and removes them itself (like
+Redis since 4.0; INFO: `slave_expires_tracked_keys`). A key is no longer tracked once the primary writes it.
 
-Owns which keys those are. Must not know who is a replica: the engine says what clients wrote and what the primary did.
+Owns the set of these keys. Must not know the server's role: the engine reports whether a client or the primary
+wrote a key.
 
-Invariant: only keys in `tracked` are removed; what is written is looked at outside of commands (`settle`), because
-a look moves the table's place of the entry found last.
+Invariant: only keys in `tracked` are removed; written keys are examined outside commands (`track_written`), because
+a look-up moves the table's cursor.
 """
 
 from typing import Final, final
@@ -22,18 +23,18 @@ STEP_KEYS: Final = 64
 
 @final
 class OwnExpiringKeys:
-    """Of all databases of one server."""
+    """Covers all databases of one server."""
 
     def __init__(self, keyspace: Keyspace, clock: Clock) -> None:
         self.keyspace: Keyspace = keyspace
         self.clock: Clock = clock
-        self.is_on: bool = False  # for a replica that clients may write to
-        self.written: dict[tuple[int, bytes], bool] = {}  # by clients, since the last look
+        self.is_on: bool = False  # on a writable replica
+        self.written: dict[tuple[int, bytes], bool] = {}  # by clients, not examined yet
         self.tracked: dict[tuple[int, bytes], bool] = {}
-        self.round: list[tuple[int, bytes]] = []  # of the tracked, that this round has still to look at
+        self.round: list[tuple[int, bytes]] = []  # tracked keys left to check in this round
 
     def record_written(self, key: bytes, db_index: i64, by_client: bool) -> None:
-        """Somebody wrote this key: a client, or the primary."""
+        """Record a write to a key by a client or by the primary."""
         place = (int(db_index), key)
         if by_client:
             self.written[place] = True
@@ -42,13 +43,13 @@ class OwnExpiringKeys:
             self.tracked.pop(place, None)
 
     def forget(self) -> None:
-        """The data set is another one, or this server decides for itself what expires."""
+        """Stop tracking all keys: the data set was replaced, or this server became a primary."""
         self.written = {}
         self.tracked = {}
         self.round = []
 
     def track_written(self) -> None:
-        """See which of the keys that were written have an expire time."""
+        """Track those written keys that have an expire time."""
         if not self.written:
             return
         for place in self.written:
@@ -64,7 +65,7 @@ class OwnExpiringKeys:
         return i64(len(self.tracked))
 
     def expire_ms(self, place: tuple[int, bytes]) -> i64:
-        """The expire time of a key, due or not (Unix ms); 0 without one, and where there is no such key."""
+        """A key's expire time (Unix ms), even if past; 0 if it has none or does not exist."""
         databases = self.keyspace.databases
         if place[0] >= len(databases):
             return 0
@@ -72,7 +73,7 @@ class OwnExpiringKeys:
         return database.table.at_expire if database.locate(place[1]) else 0
 
     def sweep(self) -> None:
-        """Remove what is due, for about a millisecond; a longer round goes on in the next call."""
+        """Remove expired keys for about a millisecond; an unfinished round continues in the next call."""
         self.track_written()
         if not self.tracked or self.keyspace.state.expiry_paused:
             return

@@ -1,8 +1,8 @@
-"""Asks the processor for the memory of several keys before they are looked up.
+"""Prefetches the memory of several keys into the CPU cache before they are looked up.
 
-A look-up in a large database is a chain of cache misses: the bucket list, the directory, the entry, the value's place,
-the value. The processor can wait for many misses at once, so each link is fetched for all keys before the next is read.
-Only speed depends on this: it changes nothing, and keeps nothing for the look-ups that follow.
+A look-up in a large database is a chain of cache misses: the bucket list, the directory, the entry, the value's
+location, the value. The processor can wait for many misses at once, so each link is fetched for all keys before the
+next is read. This only affects speed: it changes nothing, and keeps nothing for the look-ups that follow.
 """
 
 from typing import Final, final
@@ -26,12 +26,12 @@ from gossamer.datatypes.value import KIND_LAST_STRING, KIND_OBJECT, PREFETCH_STE
 from gossamer.keyspace.slot_tables import GROUP_BITS, SlotTables
 
 BATCH_KEYS: Final = 32
-# A smaller database is in the cache; interpreted code cannot prefetch.
+# A smaller database fits in the CPU cache; interpreted code cannot prefetch.
 PREFETCH_MIN_BYTES: Final[i64] = 1 << 19 if compiled() else 1 << 61
-OBJECT_WEIGHT_BYTES: Final = 1024  # what a value that is an object counts towards that size
+OBJECT_WEIGHT_BYTES: Final = 1024  # assumed size of a value stored as an object
 OBJECT_HEAD_BYTES: Final = 192
-WHOLE_MAX_BYTES: Final = 2048  # of a packed collection that is fetched whole
-DIRECTORY_BYTES: Final = 72  # with the header of the bucket's object
+WHOLE_MAX_BYTES: Final = 2048  # largest packed collection that is fetched in full
+DIRECTORY_BYTES: Final = 72  # including the bucket's object header
 
 
 @final
@@ -40,11 +40,11 @@ class Prefetcher:
 
     def __init__(self) -> None:
         self.count: i64 = 0
-        self.idle: PackedTable = PackedTable(0)  # so that no table is kept alive from here
+        self.idle: PackedTable = PackedTable(0)  # placeholder, so that no real table is kept alive
         self.tables: list[PackedTable] = [self.idle] * BATCH_KEYS
         self.indexes: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # the hash slot, then the bucket
         self.found: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # the hash, then the entry, then the handle
-        self.numbers: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # of the objects outside the buckets; -1: none
+        self.numbers: vec[i64] = vec[i64]([0] * BATCH_KEYS)  # overflow object numbers; -1: none
 
     def add(self, by_slot: SlotTables | None, key: bytes) -> None:
         if self.count == BATCH_KEYS:
@@ -59,7 +59,7 @@ class Prefetcher:
     def finish(
         self, table: PackedTable, by_slot: SlotTables | None, requests: list[list[bytes]] | None
     ) -> None:
-        """With `requests`, one for each key, the parts of values that they need are fetched too."""
+        """Prefetch the added keys. With `requests` (one per key), also fetch the parts of the values that they need."""
         count: i64 = self.count
         self.count = 0
         tables = self.tables

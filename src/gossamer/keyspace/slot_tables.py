@@ -1,12 +1,12 @@
-"""The keys of a database by hash slot: many small tables in place of one, so that a slot stands apart from others.
+"""Per-slot tables for cluster mode: a database's keys are split over many small tables by hash slot.
 
-Owns which table a key is in, and the sums over all of them. Sixteen neighbouring slots share a table until it has
-more than 4,096 keys; then each of them gets one of its own. So an empty database costs a list of 16,384 references, a
-million keys about half a byte each, and to walk a slot never means to walk more than that many keys of others.
+Owns which table holds a key, and the totals over all tables. A group of sixteen adjacent slots shares a table until
+it exceeds 4,096 keys; then each slot gets its own. So an empty database costs a list of 16,384 references, a
+million keys cost about half a byte each, and iterating over a slot visits at most 4,096 keys of other slots.
 
-Invariants: a key is in `tables[slot]`, and in no other table; one table at a time is entered, and only that one
-changes: `count`, `expires` and `bytes` are the sums over all as they were when it was entered. `nothing` stands for
-every table without keys, and is never written to.
+Invariants: a key is in `tables[slot]` and no other table; only the one "entered" table may change, and `count`,
+`expires` and `bytes` are the totals as of when it was entered. `nothing` is the shared empty table and is never
+written to.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ GROUP_BITS: Final = 4
 GROUP_SLOTS: Final = 1 << GROUP_BITS
 GROUP_COUNT: Final = SLOT_COUNT >> GROUP_BITS
 GROUP_KEYS_MAX: Final = 4096
-CURSOR_BITS: Final = 10  # the group's, in the lower bits of a SCAN cursor
+CURSOR_BITS: Final = 10  # low bits of a SCAN cursor: the group
 
 
 @final
@@ -35,9 +35,9 @@ class SlotTables:
     def __init__(self) -> None:
         self.nothing: PackedTable = PackedTable(ACCESS_BYTES)
         self.tables: list[PackedTable] = [self.nothing] * SLOT_COUNT
-        # The table that a group shares, else `nothing`: this short list stays in the cache of the processor.
+        # Each group's shared table, or `nothing`. This short list stays in the CPU cache.
         self.shared: list[PackedTable] = [self.nothing] * GROUP_COUNT
-        self.all: list[PackedTable] = []  # each once
+        self.all: list[PackedTable] = []  # without duplicates
         self.entered: PackedTable = self.nothing
         self.count: i64 = 0
         self.expires: i64 = 0
@@ -45,11 +45,11 @@ class SlotTables:
         self.entered_count: i64 = 0
         self.entered_expires: i64 = 0
         self.entered_bytes: i64 = 0
-        self.next_table: i64 = 0  # of `all`: where the sweep for due keys goes on
+        self.next_table: i64 = 0  # index in `all` where the expire sweep resumes
         self.record_sums()
 
     def enter(self, table: PackedTable) -> PackedTable:
-        """Let that table be the one that may change."""
+        """Make this the table that may change."""
         left = self.entered
         if left is not table:
             self.add_changes()
@@ -64,7 +64,7 @@ class SlotTables:
         self.entered_bytes = table.bytes_used
 
     def add_changes(self) -> None:
-        """Take what changed in the entered table into the sums."""
+        """Add the entered table's changes to the totals."""
         table = self.entered
         self.count += table.count - self.entered_count
         self.expires += table.expires_count - self.entered_expires
@@ -72,7 +72,7 @@ class SlotTables:
         self.record_sums()
 
     def table_of(self, slot: i64) -> PackedTable:
-        """The table of a slot, entered; made where there was none."""
+        """Enter and return a slot's table, creating it if needed."""
         table = self.shared[slot >> GROUP_BITS]
         if table is not self.nothing:
             if table.count <= GROUP_KEYS_MAX:
@@ -88,13 +88,14 @@ class SlotTables:
         return self.enter(table)
 
     def peek(self, slot: i64) -> PackedTable:
-        """The table of a slot, to read."""
+        """A slot's table, for reading only."""
         table = self.shared[slot >> GROUP_BITS]
         return self.tables[slot] if table is self.nothing else table
 
     def new_table(self) -> PackedTable:
         table = PackedTable(ACCESS_BYTES)
-        table.arena = self.nothing.own_arena()  # one for all: each size class has a page that is not full
+        # Shared, since every arena has a partly filled page per size class.
+        table.arena = self.nothing.own_arena()
         self.all.append(table)
         self.bytes += table.bytes_used
         return table
@@ -125,7 +126,7 @@ class SlotTables:
     # -- a slot -------------------------------------------------------------------------------------------
 
     def keys_in_slot(self, slot: i64, most: i64) -> list[bytes]:
-        """Up to so many keys of a slot; all of them where `most` is below zero."""
+        """Up to `most` keys of a slot; all if `most` is negative."""
         table = self.tables[slot]
         shares: bool = self.tables[slot ^ 1] is table
         found: list[bytes] = []
@@ -163,10 +164,10 @@ class SlotTables:
     # -- walking ------------------------------------------------------------------------------------------
 
     def scan(self, cursor: i64, keys: list[bytes]) -> i64:
-        """SCAN over group after group: the lower bits of a cursor name the group, the others are the place in it.
+        """SCAN group by group: a cursor's low bits select the group, and the rest are the position in it.
 
-        A place is a position in the hash space, so it means the same after the group was divided: then each of its
-        tables goes on from there, and the coarsest one says how far.
+        Positions are in hash space, so they stay valid after a group is split: each of its tables then resumes from
+        there, and the one with the fewest buckets sets the step.
         """
         group: i64 = cursor & (GROUP_COUNT - 1)
         place: i64 = cursor >> CURSOR_BITS
@@ -188,7 +189,8 @@ class SlotTables:
         return self.next_group(group)
 
     def scan_slot(self, slot: i64, place: i64, keys: list[bytes]) -> i64:
-        """Append the next keys of a slot; where it goes on, 0 at its end. A slot that shares its table comes whole."""
+        """Append a slot's next keys and return the next cursor, or 0 at the end. A slot in a shared table is
+        returned in full."""
         table = self.tables[slot]
         if self.tables[slot ^ 1] is table:
             if table.count:
@@ -198,7 +200,7 @@ class SlotTables:
         return table.scan_next(place)
 
     def next_group(self, group: i64) -> i64:
-        """The next group with a table, as a cursor; 0 where none follows."""
+        """The next group with a table, as a cursor; 0 if there is none."""
         group += 1
         while group < GROUP_COUNT:
             if self.tables[group << GROUP_BITS] is not self.nothing:
@@ -208,7 +210,7 @@ class SlotTables:
 
 
 def scan_until(table: PackedTable, place: i64, end: i64, keys: list[bytes]) -> None:
-    """Append what stands between two places of the hash space, the end left out; 0 is the end of all."""
+    """Append the keys from hash-space position `place` up to but excluding `end` (0: to the very end)."""
     end_mark: i64 = reversed_bits(end) if end else 1 << 62
     while True:
         keys_in(table, table.scan_bucket(place), keys)
@@ -218,7 +220,7 @@ def scan_until(table: PackedTable, place: i64, end: i64, keys: list[bytes]) -> N
 
 
 def reversed_bits(value: i64) -> i64:
-    """The position in the hash space that a cursor stands for: its bits from the lowest on, the lowest first."""
+    """A cursor's position in hash space: its bits in reverse order."""
     result: i64 = 0
     count: i64 = 0
     while count < 60:
@@ -229,7 +231,7 @@ def reversed_bits(value: i64) -> i64:
 
 
 def move_found(old: PackedTable, key: bytes, table: PackedTable) -> None:
-    """Copy the entry found last into another table, where its key is not."""
+    """Copy the entry at the cursor into another table, which must not contain its key."""
     there: bool = table.find(key)
     assert not there
     table.new_extra = old.at_extra

@@ -1,6 +1,6 @@
 """What all databases of one server share: the time of the current command, limits, counters, the listener.
 
-The time is a value that the driver writes before each command; nothing here reads a clock.
+The caller sets the time before each command; nothing here reads a clock.
 """
 
 from collections.abc import Callable
@@ -31,46 +31,46 @@ class KeyspaceState:
         self.rng: Random64 = rng
         self.listener: KeyspaceListener = listener
         self.delay: Callable[[i64], None] = no_delay
-        self.stopwatch: Clock | None = None  # while removals of the server's own accord are timed
+        self.stopwatch: Clock | None = None  # set while expiry and eviction latency is measured
         self.now_ms: i64 = 0  # Unix time, written once per command
         self.access_mode: i64 = ACCESS_LRU
         self.access_now: i64 = 0  # LRU: seconds, 24 bits; LFU: minutes (16 bits) << 8 | counter of a new key
         self.notify_mask: i64 = 0
-        self.has_child: bool = False  # reads then leave the access field alone, or they would copy pages
-        self.prefetcher: Prefetcher | None = None  # made when a database is large enough for it
-        self.touches: bool = True  # reads renew the access field (off for CLIENT NO-TOUCH)
-        # A due key is removed when it is met. Off on a replica and while loading, where the primary decides:
-        # then due keys are hidden, or (so that the primary's own stream finds them) still there.
-        self.expiry_paused: bool = False  # CLIENT PAUSE: what is due is hidden and stays
+        self.has_child: bool = False  # reads then skip the access field, to avoid copy-on-write
+        self.prefetcher: Prefetcher | None = None  # created once a database is large enough
+        self.touches: bool = True  # reads update the access field (off for CLIENT NO-TOUCH)
+        # Normally an expired key is removed on access. On a replica and while loading, the primary controls expiry:
+        # expired keys are then hidden, or stay visible to the commands that are being replayed.
+        self.expiry_paused: bool = False  # CLIENT PAUSE: expired keys are hidden, not removed
         self.expires_now: bool = True
         self.hides_expired: bool = True
-        self.primary_compat: Compat | None = None  # on a replica, as its last snapshot says
+        self.primary_compat: Compat | None = None  # on a replica: from the last snapshot received
         self.importing: bool = False  # import-mode on a primary: nothing expires or is evicted
         self.hidden_slots: frozenset[int] = (
             frozenset()
-        )  # whose keys arrive, and are another node's until all have
+        )  # slots being imported, still owned by another node
         self.lazyfree: LazyFree = LazyFree()
         self.dirty: i64 = 0  # changes since the last save
-        self.scratch: BytesWriter = BytesWriter()  # for short texts, within one call at a time
+        self.scratch: BytesWriter = BytesWriter()  # for short strings; valid within one call
         self.hits: i64 = 0
         self.misses: i64 = 0
         self.expired_keys: i64 = 0
         self.expired_fields: i64 = 0
-        self.expired_keys_active: i64 = 0  # of those, by the expire cycle
+        self.expired_keys_active: i64 = 0  # the subset removed by the expire cycle
         self.expired_fields_active: i64 = 0
         self.stale_hashes_percent: float = 0.0
         self.expired_stale_percent: float = 0.0
         self.expired_time_cap_reached: i64 = 0
         self.evicted_keys: i64 = 0
-        self.defrag_share: i64 = 0  # per cent of the time that a running defragmentation may take
-        self.defrag_hits: i64 = 0  # blocks that it moved
-        self.defrag_misses: i64 = 0  # and that it left
+        self.defrag_share: i64 = 0  # percent of time allowed to the running defragmentation
+        self.defrag_hits: i64 = 0  # blocks moved
+        self.defrag_misses: i64 = 0  # blocks left in place
         self.defrag_us: i64 = 0
         self.payloads_sanitized: i64 = 0
-        self.may_need_newer_rdb: bool = False  # once a value needed more than RDB 12: snapshots then look
-        self.routed_key: bytes | None = None  # the key whose hash slot was asked for last, and that slot
+        self.may_need_newer_rdb: bool = False  # a value once needed more than RDB 12, so snapshots must check
+        self.routed_key: bytes | None = None  # cache: the last routed key and its slot
         self.routed_slot: i64 = 0
-        # One for each slot export: database and key of what commands have written without naming it.
+        # One set per slot export: the (database, key) pairs that commands wrote without naming them as keys.
         self.unnamed_writes: list[set[tuple[int, bytes]]] = []
 
     def removes_expired(self) -> bool:
@@ -78,7 +78,8 @@ class KeyspaceState:
         return self.expires_now and not self.expiry_paused
 
     def removes_for_write(self) -> bool:
-        """Whether a key that import mode hides must go: replicas would run the write with the key in sight."""
+        """Whether a key hidden by import mode must be deleted: replicas would otherwise run the write with the key
+        visible."""
         return self.importing and self.hides_expired and self.listener.is_writing()
 
     def is_replaying(self) -> bool:
@@ -90,7 +91,7 @@ class KeyspaceState:
             places.add((int(db_index), key))
 
     def set_time(self, now_ms: i64) -> None:
-        """Move the time; the access clock follows."""
+        """Set the current time and the LRU/LFU clock."""
         self.now_ms = now_ms
         if self.access_mode == ACCESS_LRU:
             self.access_now = (now_ms // 1000) & 0xFFFFFF
@@ -98,11 +99,11 @@ class KeyspaceState:
             self.access_now = ((now_ms // 60000) & 0xFFFF) << 8 | LFU_INIT_VALUE
 
     def notify(self, event_class: i64, event: bytes, key: bytes, db_index: i64) -> None:
-        """Tell the listener of a keyspace event if its class is asked for."""
+        """Send a keyspace event to the listener if its class is enabled."""
         if self.notify_mask & event_class:
             self.listener.on_event(event_class, event, key, db_index)
 
     def notify_fields(self, event: bytes, key: bytes, fields: list[bytes], db_index: i64) -> None:
-        """Tell the listener which fields a hash event was about, if subkey notifications are on."""
+        """Send a hash event's fields to the listener if subkey notifications are enabled."""
         if self.notify_mask & NOTIFY_SUBKEYS and self.notify_mask & NOTIFY_HASH:
             self.listener.on_field_event(event, key, fields, db_index)

@@ -1,6 +1,6 @@
-"""The hashes of one database that have expiring fields, and when each must next be searched for due ones.
+"""One database's hashes with expiring fields, and when each must next be checked.
 
-Invariant: every hash with expiring fields stands in `hashes` with a time at or before which none is due.
+Invariant: every hash with expiring fields is in `hashes`, with a time at or before which none of them has expired.
 """
 
 from typing import final
@@ -30,11 +30,11 @@ class TimedHashes:
         self.hashes = None
 
     def exchange(self, other: "TimedHashes") -> None:
-        """Follow the keys of two databases that change places."""
+        """Swap schedules with another database (SWAPDB)."""
         self.hashes, other.hashes = other.hashes, self.hashes
 
     def schedule(self, key: bytes, value: Hash) -> None:
-        """Remember when a hash that was made or changed must next be searched for due fields."""
+        """Schedule the next expiry check of a new or changed hash."""
         check_ms: i64 = value.next_check_ms()
         if check_ms == value.scheduled_ms or 0 < value.scheduled_ms < check_ms:
             return

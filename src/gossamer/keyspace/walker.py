@@ -1,7 +1,7 @@
-"""Walking a whole database, and filling one, at the speed that saving and loading need.
+"""Fast iteration over a database for saving, and fast insertion for loading.
 
-Shares the Database's secret of how keys are stored. A walk sees every entry once, due ones included, as long
-as the database does not change meanwhile.
+Depends on how Database stores keys. A walk visits every entry once, including expired ones, provided that the
+database does not change meanwhile.
 """
 
 from typing import final
@@ -22,13 +22,13 @@ from gossamer.keyspace.entries import decode_packed
 class Walker:
     """next() moves to the next entry and fills the fields; False at the end.
 
-    A string has its bytes in `payload` and kind KIND_STRING; a packed value its bytes and its kind; any other
-    value stands in `value`, with kind KIND_OBJECT.
+    A string has its bytes in `payload` and kind KIND_STRING; a packed value its bytes and its kind; any other value
+    is in `value`, with kind KIND_OBJECT.
     """
 
     def __init__(self, database: Database) -> None:
         self.database: Database = database
-        self.tables: list[PackedTable] = database.tables()  # that are still to be walked, the next one last
+        self.tables: list[PackedTable] = database.tables()  # remaining tables, the next one last
         self.bucket: i64 = -1
         self.slot: i64 = 0
         self.end: i64 = 0
@@ -91,9 +91,9 @@ class Walker:
 
 
 def load_entry(database: Database, key: bytes, value: bytes | Value, expire_ms: i64, access: i64) -> bool:
-    """Add a key that comes from a file; False, and nothing done, where the key is there already.
+    """Add a key loaded from a file. Returns False, with no change, if the key already exists.
 
-    Nobody is told of it, nothing is counted, and a due key is kept; expire_ms 0 means never.
+    No listener is notified, nothing is counted, and an expired key is kept; `expire_ms` 0 means no expiry.
     """
     table = database.table_of(key)
     if table.find(key):

@@ -1,8 +1,8 @@
 """The clock of servers in a test: real time, until the test moves it.
 
-Owns: how far the clock was moved, and whether it stands. It follows freezegun and time-machine: keys expire
-by the wall clock as these libraries change it. Timeouts and timers (a BLPOP, a heartbeat) use a time that
-these libraries do not touch.
+Owns: how far the clock was moved, and whether it is stopped. It follows freezegun and time-machine: keys expire by
+the wall clock as these libraries change it. Timeouts and timers (BLPOP, heartbeats) use a monotonic time that they
+do not affect.
 
 Invariant: now_us() never goes back.
 """
@@ -19,15 +19,15 @@ from mypy_extensions import i64
 from gossamer.base.clock import Clock
 from gossamer.server.clock import SystemClock
 
-FOLLOWED_FROM_US = 10_000  # a smaller difference comes from reading two clocks one after the other
+FOLLOWED_FROM_US = 10_000  # a smaller difference is just the delay between reading two clocks
 
 
 def wall_us() -> int | None:
-    """What time.time() says; None if a test has replaced it with a mock that is no clock."""
+    """The result of time.time(); None if a test has replaced it with a mock that is not a clock."""
     read = time.time
     if type(read) is BuiltinFunctionType:
         return round(time.time() * 1_000_000)
-    if isinstance(getattr(read, "side_effect", None), Iterator):  # its values are counted out for the test
+    if isinstance(getattr(read, "side_effect", None), Iterator):  # calling it would use up the test's values
         return None
     try:
         seconds = read()
@@ -37,22 +37,22 @@ def wall_us() -> int | None:
 
 
 class TestClock(Clock):
-    """Shows the system's time at first."""
+    """Starts at the system time."""
 
-    __test__ = False  # no test case, whatever pytest thinks of the name
+    __test__ = False  # keeps pytest from collecting this class
 
     def __init__(self, start_us: i64 | None = None) -> None:
-        """`start_us`: the clock stands at this time from the beginning, so that every run is the same."""
+        """`start_us`: start stopped at this time, so that runs are reproducible."""
         self.system = SystemClock()
         self.start_us = start_us
         self.shifted_us: i64 = 0
-        self.skipped_us: i64 = 0  # by the wall clock alone
-        self.lagged = False  # before stop()
+        self.skipped_us: i64 = 0  # applied to the wall clock only
+        self.lagged = False  # `lags` before stop()
         self.travelled_us: i64 = 0  # by freezegun or time-machine
         self.stands_at_us: i64 | None = start_us
-        self.leaps = start_us is not None  # a caller that waits moves the clock at once
+        self.leaps = start_us is not None  # waiting advances the clock instantly
         self.lags = (
-            False  # it stands; its owner moves it after the system's clock, from one due timer to the next
+            False  # stopped; its owner advances it towards system time, timer by timer
         )
         self.on_shift: Callable[[int], None] = self.leap
 
@@ -88,7 +88,7 @@ class TestClock(Clock):
         return int(self.wake_us() + self.steps_us) / 1_000_000
 
     def shift(self, seconds: float | timedelta) -> None:
-        """Let this much time pass: keys expire, timeouts end, and the servers run every timer that is due."""
+        """Advance the time: keys expire, timeouts fire, and the servers run every timer that is due."""
         if isinstance(seconds, timedelta):
             seconds = seconds.total_seconds()
         if seconds < 0:
@@ -102,7 +102,7 @@ class TestClock(Clock):
             self.stands_at_us = self.now_us()
 
     def resume(self) -> None:
-        """Let the clock run again from where it stands."""
+        """Restart the clock from its current value."""
         if self.stands_at_us is not None and not self.lags:
             self.shifted_us = self.stands_at_us - self.system.now_us()
             self.stands_at_us = None
@@ -111,19 +111,19 @@ class TestClock(Clock):
                 self.lag()
 
     def reset(self) -> None:
-        """Show the right time again. Only for servers that start anew: the clock may go back."""
+        """Undo all changes to the clock. Only for servers that are restarting, because the clock may go back."""
         self.system = SystemClock()
         self.shifted_us = self.skipped_us = self.travelled_us = self.steps_us = 0
         self.lags = self.lagged = False
         self.stands_at_us = self.start_us
 
     def skip(self, by_us: int) -> None:
-        """Set the wall clock forward: keys expire, but no timer notices."""
+        """Advance only the wall clock: keys expire, but timers are unaffected."""
         self.skipped_us += by_us
         self.steps_us += by_us
 
     def lag(self) -> None:
-        """Stand, and let the owner of several servers move the clock, so that their timers run in order."""
+        """Stop, and let the owner of several servers advance the clock, so that their timers run in order."""
         self.lags = True
         self.stands_at_us = self.goal_us()
 

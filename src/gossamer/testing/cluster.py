@@ -20,13 +20,13 @@ if TYPE_CHECKING:
 
 DEFAULTS: dict[str, Value] = {
     "cluster_enabled": True,
-    "cluster_node_timeout": 1000,  # ms of the servers' time: a busy machine does not change it
+    "cluster_node_timeout": 1000,  # ms of server time, so machine load does not affect it
 }
 NODES_FILE = "nodes.conf"
 
 
 def without_address(options: dict[str, Any]) -> dict[str, Any]:
-    """A client's options, but for those that say how to reach some other cluster."""
+    """A client's options, without those that address some other cluster."""
     if options.get("connection_pool") is not None:
         raise TypeError("a cluster's client takes no connection_pool: it makes one for each node")
     address = ("host", "port", "url", "startup_nodes", "path", "unix_socket_path", "ssl")
@@ -34,7 +34,7 @@ def without_address(options: dict[str, Any]) -> dict[str, Any]:
 
 
 class ClusterNode(Node):
-    """A node. The others know it by `node_id`, and connect to its cluster bus at `bus_port`."""
+    """A cluster node, identified by `node_id`, with its cluster bus at `bus_port`."""
 
     node_id = ""
     shard_id = ""
@@ -133,7 +133,7 @@ class Cluster(Topology):
         return [node for node in self.nodes if node.is_running and not node.is_primary]
 
     def get_node_from_key(self, key: str | bytes) -> ClusterNode:
-        """The primary that serves a key, according to most nodes."""
+        """The primary that serves a key, according to the majority of nodes."""
         slot = key_slot(key if isinstance(key, bytes) else key.encode())
         votes: dict[bytes, int] = {}
         for node in self.nodes:
@@ -155,7 +155,7 @@ class Cluster(Topology):
         self.wait_for(self.has_failed_over, "a failover")
 
     def has_failed_over(self) -> bool:
-        """Whether all nodes that run and answer agree on the owner of every slot, and that owner runs."""
+        """Whether all responsive nodes agree on every slot's owner, and that owner is running."""
         judges = self.answering(self.nodes)
         judges = [node for node in judges if not self.is_cut_off(node)] or judges
         names = {node.node_id.encode() for node in judges if node.is_primary}
@@ -180,7 +180,8 @@ class Cluster(Topology):
         startup = [make(LOCAL, node.port) for node in self.nodes if node.is_running]
         base = options.pop("connection_class", redis.connection.Connection)
         return redis.cluster.RedisCluster(
-            url=f"redis://{LOCAL}:{(startup or self.nodes)[0].port}",  # before 8.0 the class counts only with a URL
+            # Before 8.0 the class is honored only with a URL.
+            url=f"redis://{LOCAL}:{(startup or self.nodes)[0].port}",
             startup_nodes=startup,
             connection_class=bound_class(SyncInProcess, base, self.connect),
             **without_address(options),
@@ -203,6 +204,6 @@ class Cluster(Topology):
 
     @property
     def url(self) -> str:
-        """The address of the first node that answers, for clients of any kind."""
+        """The address of the first responsive node, for any client."""
         self.open_ports()
         return f"redis://{LOCAL}:{(self.answering(self.nodes) or self.nodes)[0].port}/0"

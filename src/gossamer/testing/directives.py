@@ -1,4 +1,4 @@
-"""The options of the test kit's servers. Each one takes effect or is refused."""
+"""Options of the test kit's servers. Each one either takes effect or is rejected."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from gossamer.testing.transport.certificates import CA_FILE, is_certificate, tls
 Word = str | bytes | int | float | os.PathLike[str]  # a bool is an int
 Value = Word | Iterable[object] | None
 
-# Where a test needs other defaults than redis-server's.
+# Defaults that differ from redis-server's.
 DEFAULTS: dict[str, Value] = {
     "port": 0,  # a port is opened when a test asks for it
     "bind": "127.0.0.1",
@@ -28,7 +28,7 @@ DEFAULTS: dict[str, Value] = {
 }
 PATHS = ("dir", "unixsocket")  # relative to the working directory of the caller
 NEED_A_PROCESS = ("pidfile", "supervised", "syslog_enabled", "oom_score_adj", "proc_title_template")
-OF_ONE_SERVER = ("unixsocket", "tls_port", "replicaof", "slaveof")  # others must not get the same value
+OF_ONE_SERVER = ("unixsocket", "tls_port", "replicaof", "slaveof")  # must not be shared between servers
 INTERNAL_USER = "gossamer-internal"
 
 
@@ -70,7 +70,7 @@ class Options:
         return spelled(self.directives.get(name, default)).decode("utf-8", "surrogateescape")
 
     def has(self, name: str) -> bool:
-        """Whether a directive was given, and not as switched off."""
+        """Whether a directive was given with a value that enables it."""
         return name in self.directives and self.text(name).lower() not in ("", "no", "0")
 
     def refuse(self, names: Iterable[str], why: str) -> None:
@@ -79,7 +79,7 @@ class Options:
                 raise ValueError(f"{name}= {why}")
 
     def login(self) -> tuple[str, str]:
-        """User and password with all rights, for the kit itself. Adds a user if the default one is restricted."""
+        """Credentials with all permissions, for the kit itself. Adds a user if the default one is restricted."""
         if "default" not in self.users:
             return "", self.text("requirepass")
         rules = self.users.setdefault(INTERNAL_USER, f"on ~* &* +@all >{os.urandom(16).hex()}")
@@ -125,7 +125,7 @@ class Options:
         return directory
 
     def bring_data(self, data: Path, place: str) -> None:
-        """Copy the data files to where the server loads them from."""
+        """Copy the data files to where the server will load them."""
         snapshot = self.text("dbfilename", "dump.rdb")
         aof = self.text("appenddirname", "appendonlydir"), self.text("appendfilename", "appendonly.aof")
         names = os.listdir(data) if data.is_dir() else []
@@ -143,4 +143,4 @@ class Options:
         if self.has("appendonly"):
             import_snapshot(place, snapshot, *aof)
         if self.dir is not None:
-            self.data = None  # later starts find it there
+            self.data = None  # later starts load the copy

@@ -1,6 +1,6 @@
-"""Faults that a test asks for in one server: commands that are refused, delayed, or close the connection.
+"""Fault injection for one server: commands that fail, are delayed, or close the connection.
 
-Owns the counting and, by a seed, the choice of calls that fail. Must not know how a client gets the error.
+Owns the call counts and the seeded choice of which calls fail. Must not know how a client receives the error.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from gossamer.commands.table import Command, Handler
     from gossamer.engine.client import Client
 
-# The real servers' text for each error code.
+# Redis's message for each error code.
 TEXTS = {
     "ASK": "ASK 0 127.0.0.1:6379",
     "BUSY": "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
@@ -36,7 +36,8 @@ CLOSE = "CLOSE"  # instead of an error, the connection is closed
 
 
 class Fault:
-    """What `server.fail()` returns; `with` ends it. `call_count`: all calls, `fail_count`: failed ones."""
+    """Returned by `server.fail()`; leaving a `with` block ends it. `call_count`: all calls; `fail_count`: failed
+    ones."""
 
     def __init__(
         self,
@@ -61,8 +62,9 @@ class Fault:
             command.function = Faulty(self, command.function)
 
     def strikes(self, client: Client) -> bool:
-        """Count a call; whether it has lost its connection. Raises CommandError if it is to fail."""
-        if not self.commands or client.blocked_command is not None:  # a blocked command goes on: no new call
+        """Count a call and return whether its connection was closed. Raises CommandError if it should fail."""
+        # A blocked command's retry is no new call.
+        if not self.commands or client.blocked_command is not None:
             return False
         self.call_count += 1
         self.delay()
@@ -80,9 +82,9 @@ class Fault:
         return self.chance >= 1 or self.choose.random() < self.chance
 
     def end(self) -> None:
-        """Give the commands their normal behaviour back."""
+        """Restore the commands' normal behavior."""
         commands, self.commands = self.commands, []
-        for command in commands:  # faults end in any order: an ended one beneath an active one does nothing
+        for command in commands:  # faults may end in any order: an ended one under an active one is a no-op
             while isinstance(command.function, Faulty) and not command.function.fault.commands:
                 command.function = command.function.function
 
@@ -94,7 +96,7 @@ class Fault:
 
 
 class Faulty:
-    """A command's function with a fault in front of it."""
+    """A command's function, wrapped with a fault."""
 
     def __init__(self, fault: Fault, function: Handler | None) -> None:
         self.fault = fault
@@ -106,7 +108,7 @@ class Faulty:
 
 
 def commands_named(table: Mapping[bytes, Command], name: str) -> list[Command]:
-    """The commands and subcommands that a name stands for; `*` stands for all. Raises ValueError."""
+    """The commands and subcommands that a name selects; `*` selects all. Raises ValueError."""
     found = [command for key, command in table.items() if name.lower().encode() in (key, b"*")]
     if not found:
         raise ValueError(f"there is no command {name}")

@@ -1,7 +1,7 @@
-"""`mocked()`: leads every connection of redis-py and valkey-py to a server in this process.
+"""`mocked()`: redirects every redis-py and valkey-py connection to a server in this process.
 
-Invariant: while a mock is active, these libraries send no byte through the kernel. A connection that was open
-before is closed at its next use, and opened again to the mock; after the mock it returns to its own server.
+Invariant: while a mock is active, these libraries send nothing over real sockets. A connection that was already
+open is closed at its next use and reopened to the mock; afterwards it reconnects to its original server.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ class Mock:
     def __init__(self, connect: Connect) -> None:
         self.connect = connect
         self.opened: dict[Any, object] = {}  # the socket or writer of each connection
-        self.borrowed: set[tuple[str, int]] = set()  # addresses to which connections were open before
+        self.borrowed: set[tuple[str, int]] = set()  # addresses of previously open connections
 
     def has(self, connection: Any) -> bool:
-        """Whether the connection is open and may be used. One that leads elsewhere is closed."""
+        """Whether the connection is open and usable. A connection to another server is closed."""
         if is_fake(type(connection)):
             return True
         transport = transport_of(connection)
@@ -90,7 +90,7 @@ async def connect_async(self: Any) -> None:
 
 
 def guarded(method: Any) -> Any:
-    """A method that uses the socket, preceded by the check where that leads."""
+    """Wrap a method that uses the socket so that it first checks where the socket is connected."""
 
     def run(self: Any, *args: Any, **options: Any) -> Any:
         if MOCKS and not MOCKS[-1].has(self):
@@ -115,7 +115,7 @@ def refuse_unknown(connection: Any) -> None:
 def patch(owner: type, connect: Any, names: tuple[str, ...] = ()) -> None:
     """Guard the named methods of a class, and replace `_connect` in it and in all its subclasses."""
     methods = {name: guarded(vars(owner)[name]) for name in names}
-    if getattr(owner, "_connect", None) is not connect:  # its own, or that of a mixin
+    if getattr(owner, "_connect", None) is not connect:  # defined here or by a mixin
         methods["_connect"] = connect
     for name, method in methods.items():
         replaced.append((owner, name, vars(owner).get(name)))

@@ -1,8 +1,8 @@
 """The pytest plugin: fixtures around one server of the test kit, which is reset for every test.
 
-Owns the server of the session, and what the report of a failed test says about it. This module imports only
-pytest, so that a run without these fixtures loses no time. It is loaded into every run of pytest wherever
-Gossamer is installed, so it uses nothing that pytest 6 lacks.
+Owns the session's server, and its section in a failed test's report. This module imports only pytest, so runs
+without these fixtures are not slowed down. Every pytest run loads it wherever Gossamer is installed, so it uses
+nothing that pytest 6 lacks.
 
 Every fixture is a plain `def`, so that it works with pytest-asyncio, anyio and unittest. With pytest-xdist
 each worker is a process, and has its own server.
@@ -50,7 +50,7 @@ class Session:
         self.server: Server | ExternalServer | None = None
         self.is_used = False  # a test may have changed the server since its last reset
         self.others: list[Any] = []  # servers that the current test has created
-        self.stopped_clocks: list[Any] = []  # while a debugger waits
+        self.stopped_clocks: list[Any] = []  # while a debugger is active
         self.variables: dict[str, str | None] = {}  # the environment's values before we changed them
 
     def find(self) -> Server | ExternalServer:
@@ -59,7 +59,7 @@ class Session:
             if self.url:
                 from gossamer.testing.process.external import ExternalServer
 
-                self.server = ExternalServer(self.url).start()  # one that is refused must never be reset
+                self.server = ExternalServer(self.url).start()  # a rejected server must never be reset
             else:
                 from gossamer.testing.server import Server
 
@@ -79,7 +79,7 @@ class Session:
     def set_variables(self, names: list[str]) -> None:
         """Set these environment variables to the server's URL."""
         server: Any = self.find()
-        server.keeps_connections = True  # of the application's global clients
+        server.keeps_connections = True  # keep the application's global clients connected
         url = server.url
         for name in dict.fromkeys(names):
             self.variables[name] = os.environ.get(name)
@@ -223,7 +223,7 @@ def async_redis_client(redis_server: Server) -> Iterator[redis.asyncio.Redis]:
 
 @pytest.fixture
 def redis_factory(request: pytest.FixtureRequest) -> Iterator[Callable[..., Any]]:
-    """Creates more servers: `redis_factory(maxmemory="10mb")`. They stop when the test ends."""
+    """Creates additional servers: `redis_factory(maxmemory="10mb")`. They stop when the test ends."""
     from gossamer.testing.server import Server
 
     session = session_of(request.config)
@@ -289,13 +289,13 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any]:
                 text = "\n".join(server.describe(COMMANDS_SHOWN, LOG_LINES_SHOWN))
             except (
                 Exception
-            ) as error:  # the test's patches are still in place, and an error here ends the run
+            ) as error:  # the test's patches still apply, and an error here would abort the run
                 text = f"cannot be described: {error!r}"
             report.sections.append(("Redis server", text))
 
 
 def pytest_enter_pdb(config: pytest.Config) -> None:
-    """Stop the clocks that run, so that no key expires while a debugger waits for input."""
+    """Stop the running clocks, so that no key expires while a debugger waits for input."""
     session = session_of(config)
     for server in session.running():
         world = vars(server).get("world")

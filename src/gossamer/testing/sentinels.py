@@ -27,7 +27,7 @@ FILE = "sentinel.conf"
 
 
 class SentinelMember(Member):
-    """One Sentinel of a world."""
+    """One Sentinel of a World."""
 
     server: SentinelServer
 
@@ -50,7 +50,7 @@ class SentinelNode(Node):
     def open_member(self, directory: Directory) -> None:
         with self.world.lock:
             member = self.world.add_member(SentinelMember(self.world, directory))
-            self.member = cast(DataMember, member)  # both kinds have all that a Node uses
+            self.member = cast(DataMember, member)  # both kinds have everything that Node uses
 
 
 class SentinelGroup(Topology):
@@ -107,7 +107,7 @@ class SentinelGroup(Topology):
 
     @property
     def primary(self) -> Node:
-        """The server that most Sentinels call the primary."""
+        """The primary according to the majority of Sentinels."""
         running = [sentinel for sentinel in self.sentinels if sentinel.is_running]
         named = [self.named_by(sentinel) for sentinel in self.answering(running) or running]
         port = max(named, key=named.count)
@@ -160,7 +160,7 @@ class SentinelGroup(Topology):
         self.wait_for(self.has_failed_over, "a failover")
 
     def has_failed_over(self) -> bool:
-        """Whether the nodes agree on that side of a partition which has most Sentinels."""
+        """Whether the nodes agree on the side of a partition that has the majority of Sentinels."""
         answering = self.answering(self.nodes)
         cut_off = [node for node in answering if self.is_cut_off(node)]
         if 2 * sum(node in self.sentinels for node in cut_off) > len(self.sentinels):
@@ -168,7 +168,7 @@ class SentinelGroup(Topology):
         return self.agree([node for node in answering if node not in cut_off])
 
     def client(self, **options: Any) -> redis.Redis:
-        """A redis.Redis that asks the Sentinels where the primary is, as `master_for` makes it."""
+        """A redis.Redis that finds the primary through the Sentinels, like one from `master_for`."""
         client: redis.Redis = self.primary_client(self.manager, options)
         return client
 

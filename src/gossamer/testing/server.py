@@ -1,8 +1,7 @@
 """`gossamer.Server`: one server for a test, with everything that a test may want to do to it.
 
-Owns the life of the server: its directives, its files, and the state that reset() restores. Requests run in
-the thread that sends them, without a socket. Once `url` or `port` is read, a thread serves clients at that
-port too.
+Owns the server's lifecycle: its directives, its files, and the state that reset() restores. Requests run in the
+thread that sends them, without a socket. Once `url` or `port` is read, a thread also serves clients on that port.
 """
 
 from __future__ import annotations
@@ -64,11 +63,11 @@ class Server(Startable):
         replicas: int = 0,
         **directives: Value,
     ) -> None:
-        """`data`: a dump, or a directory with an append only file, to start from. It is only copied.
+        """`data`: an RDB file or a directory with an AOF to start from. It is copied, never modified.
 
-        `users`: the rules of ACL SETUSER by user name. `tls`: a trustme.CA, or a certificate with its key.
-        `replicas`: how many replicas follow it. `seed`: for all random choices of the server and of fail().
-        All other options are directives of redis.conf, with `_` for `-`. The files in `dir` outlast the server.
+        `users`: ACL SETUSER rules by user name. `tls`: a trustme.CA, or a certificate with its key. `replicas`: the
+        number of replicas. `seed`: for all random choices of the server and of fail(). All other options are
+        redis.conf directives, with `_` for `-`. The files in `dir` outlive the server.
         """
         self.options = self.own_options = Options(compat, data, users, tls, replicas, seed, **directives)
         self.check(self.options)
@@ -77,8 +76,8 @@ class Server(Startable):
         self.own_seed = self.world.seed
         self.member: DataMember | None = None
         self.has_ended = False
-        self.owner: object = None  # kept alive, because its end would stop this server
-        self.keeps_connections = False  # idle ones at the port survive reset()
+        self.owner: object = None  # kept alive, because freeing it would stop this server
+        self.keeps_connections = False  # idle TCP connections survive reset()
         self.faults: list[Fault] = []
         self.history: History | None = None
         self.replicas: list[Node] = []
@@ -138,16 +137,16 @@ class Server(Startable):
         if primary is not None:
             self.world.external_targets = {(primary[0].decode(), primary[1])}
         if not directory.is_own or any(map(self.options.has, OF_ONE_SERVER)):
-            self.world.serve()  # for save points and sockets, while no client of this process calls
+            self.world.serve()  # for save points and sockets, while no in-process client is calling
         if self.history is not None:
             self.record()
 
     def join_world(self, directory: Directory) -> DataMember:
-        """Start inside the world. What needs its own process (MIGRATE, the debugger) is replaced."""
+        """Start as a member of the World, with substitutes for what needs its own process (MIGRATE, the debugger)."""
         member = self.world.add(self.options.lines(directory), self.options.compat, directory)
         backends = member.server.engine.backends
         backends.migration_targets = InProcessMigrationTargets(self.world, backends.migration_targets)
-        backends.debugger = DebuggerBackend()  # the real debugger of scripts would fork
+        backends.debugger = DebuggerBackend()  # the real Lua debugger would fork
         return member
 
     def stop(self) -> None:
@@ -158,7 +157,7 @@ class Server(Startable):
             self.forget()
 
     def forget(self) -> None:
-        """Clean up after the members have ended."""
+        """Clean up after the members have stopped."""
         if self.options.dir is not None:
             atexit.unregister(self.stop)
         for server in (self, *self.replicas):
@@ -169,7 +168,7 @@ class Server(Startable):
                 member.directory.remove()
 
     def kill(self) -> None:
-        """End as after `kill -9`: connections are lost, nothing is saved. restart() finds the files."""
+        """Stop as if by `kill -9`: connections are lost and nothing is saved. The files remain for restart()."""
         with self.world.lock:
             self.running().kill()
 
@@ -179,13 +178,13 @@ class Server(Startable):
             self.running().is_paused = True
 
     def resume(self) -> None:
-        """Go on after pause()."""
+        """Continue after pause()."""
         with self.world.lock:
             self.running().is_paused = False
             self.world.iterate_due()
 
     def drop_clients(self) -> None:
-        """Close every client connection. The server goes on running."""
+        """Close every client connection. The server keeps running."""
         with self.world.lock:
             for client in list(self.running().server.engine.clients.values()):
                 client.transport.close()
@@ -209,7 +208,7 @@ class Server(Startable):
         self.start_anew(self.options)
 
     def become(self, **options: Any) -> None:
-        """reset() with other options, at the same port. Without options, the original ones apply again."""
+        """Like reset(), with other options and the same port. Without options, the original ones apply again."""
         wanted = Options(**options) if options else self.own_options
         self.check(wanted)
         self.start_anew(wanted)
@@ -259,13 +258,13 @@ class Server(Startable):
         return new_async_client(self.connect, self.wanted_port or 6379, options)
 
     def close_async(self, client: redis.asyncio.Redis) -> None:
-        """Close the connections of an async client when no event loop runs (any more)."""
+        """Close an async client's connections without a running event loop."""
         from gossamer.testing.transport.connections import close_async
 
         close_async(client)
 
     def mocked(self) -> AbstractContextManager[None]:
-        """Until the `with` ends, every connection of redis-py and valkey-py leads here, even an open one."""
+        """Inside the `with` block, redirect every redis-py and valkey-py connection here, even those already open."""
         from gossamer.testing.mocking import mocked
 
         return mocked(self.connect)
@@ -292,7 +291,7 @@ class Server(Startable):
 
     @property
     def port(self) -> int:
-        """The port for other processes and other clients. The server listens there from the first use on."""
+        """The TCP port for other processes and clients. The server starts listening on first access."""
         if not self.wanted_port:
             with self.world.lock:
                 self.running()
@@ -301,11 +300,11 @@ class Server(Startable):
 
     @property
     def url(self) -> str:
-        """The server's URL for clients; it listens from the first use on, as for `port`."""
+        """The server's URL. As with `port`, the server starts listening on first access."""
         return self.options.url(self.port, self.running().directory.path)
 
     def listen(self) -> None:
-        """Listen at a port; at the same one as before, if there was one."""
+        """Start listening, on the same port as before if there was one."""
         with self.world.lock:
             if not self.wanted_port:
                 self.wanted_port = self.own_port = self.world.ports.reserve_port()
@@ -345,7 +344,7 @@ class Server(Startable):
         return self.running().directory.place("")
 
     def execute(self, *words: Value) -> Any:
-        """Run a command with all rights. The reply is bytes, numbers and lists. Raises CommandError."""
+        """Run a command with all permissions. The reply consists of bytes, numbers and lists. Raises CommandError."""
         argv = [word if isinstance(word, bytes) else str(word).encode() for word in words]
         with self.world.lock:
             member = self.running()
@@ -365,11 +364,11 @@ class Server(Startable):
         chance: float = 1,
         delay: float = 0,
     ) -> Fault:
-        """Let a command fail (`"*"`: every one). `error`: a text, a code, or `"CLOSE"` for a lost connection.
+        """Make a command fail (`"*"`: all). `error`: a message, a code, or `"CLOSE"` to close the connection.
 
-        `times`: fail at most so often. `after`: let so many calls succeed first. `chance`: the probability of
-        a failure, by the seed. `delay`: seconds before the command runs, during which all clients wait. With
-        an empty `error`, calls are only counted and delayed.
+        `times`: the maximum number of failures. `after`: the number of calls that succeed first. `chance`: the
+        probability of a failure (seeded). `delay`: seconds before the command runs, during which all clients wait.
+        With an empty `error`, calls are only counted and delayed.
         """
         if min(times or 0, after, delay) < 0 or not 0 <= chance <= 1:
             raise ValueError("times, after and delay must not be negative, and chance must be from 0 to 1")
@@ -405,7 +404,7 @@ class Server(Startable):
             return [] if member is None or member.is_gone else busy_clients(member.server.engine)
 
     def describe(self, commands: int = 50, log_lines: int = 20) -> list[str]:
-        """What helps to understand a failed test: address, seed, last commands and log."""
+        """Diagnostics for a failed test: address, seed, recent commands and log."""
         if not self.is_started():
             return [f"not running, seed: {self.seed}"]
         address = f"url: {self.url}" if self.wanted_port else "no port"
@@ -448,7 +447,7 @@ class Node(Server):
         self.member = self.join_world(directory)
 
     def stop(self) -> None:
-        """Stop this server. The others go on."""
+        """Stop this server. The others keep running."""
         with self.world.lock:
             if self.member is not None:
                 self.member.end()
@@ -489,5 +488,5 @@ class Node(Server):
 
 
 def mock_redis(server: Server) -> AbstractContextManager[None]:
-    """Lead every connection that redis-py opens to `server`, whatever its host, port, path or TLS."""
+    """Redirect every connection that redis-py opens to `server`, whatever its host, port, path or TLS."""
     return server.mocked()

@@ -1,4 +1,4 @@
-"""`with` and `async with` for all that starts and stops: a server, a cluster, a group of Sentinels."""
+"""`with` and `async with` support for servers, clusters and Sentinel groups."""
 
 from __future__ import annotations
 

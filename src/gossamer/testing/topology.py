@@ -1,7 +1,6 @@
-"""The common part of the test kit's cluster and Sentinel group: servers in one world, with one clock.
+"""The base of the test kit's Cluster and SentinelGroup: servers in one World, with one clock.
 
-Owns the servers, their ports, and the faults between them. Each server is a `gossamer.Server` with all its
-methods.
+Owns the servers, their ports, and network faults. Each server is a `gossamer.Server` with all its methods.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from gossamer.testing.startable import Startable
 from gossamer.testing.transport.sockets import ClientSocket
 
 START_US = 1_700_000_000_000_000  # the start time of reproducible runs
-LIMIT_S = 120.0  # how long wait_for() waits at most, in the servers' time
+LIMIT_S = 120.0  # timeout of wait_for(), in server time
 
 N = TypeVar("N", bound=Node)
 
@@ -34,7 +33,7 @@ class Topology(Startable):
                 )
         shared = Options(**options)
         shared.allow_replication()
-        self.options = {**options, **shared.directives, "users": shared.users}  # of every server with data
+        self.options = {**options, **shared.directives, "users": shared.users}  # for every data server
         self.world = World(TestClock(None if real_time else START_US), seed)
         self.world.external_ports = set()
         if real_time:
@@ -75,7 +74,7 @@ class Topology(Startable):
     def partition(self, *nodes: Node, one_way: bool = False) -> None:
         """Separate these nodes from the other servers. Clients still reach every server.
 
-        `one_way`: the nodes still receive, but what they send does not arrive.
+        `one_way`: the nodes still receive, but nothing that they send arrives.
         """
         with self.world.lock:
             self.world.network.cut({node.running().poller for node in nodes if node.is_running}, one_way)
@@ -87,7 +86,7 @@ class Topology(Startable):
             self.world.iterate_due()
 
     def answering(self, nodes: Sequence[N]) -> list[N]:
-        """Those of the nodes that run and are not paused."""
+        """The given nodes that are running and not paused."""
         return [node for node in nodes if node.is_running and not node.running().is_paused]
 
     def is_cut_off(self, node: Node) -> bool:
@@ -103,7 +102,7 @@ class Topology(Startable):
         return node.connect()
 
     def open_ports(self) -> None:
-        """Let clients of other processes connect, at the ports under which the servers know each other."""
+        """Accept connections from other processes, on the ports that the servers announce to each other."""
         with self.world.lock:
             if not self.world.external_ports:
                 self.world.external_ports = {node.port for node in self.nodes}

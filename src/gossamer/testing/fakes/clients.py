@@ -1,4 +1,4 @@
-"""fakeredis's clients for redis-py and its relatives: the library's own classes, which connect differently.
+"""fakeredis's clients for redis-py and its forks: the library's own classes with in-process connections.
 
 Owns the arguments that only fakeredis knows (`server`, `version`, `server_type`, `connected`), for clients,
 pools and connections. Must not know which library's classes these classes are mixed with.
@@ -29,15 +29,15 @@ from gossamer.testing.transport.connections import (
 )
 
 OWN_ARGUMENTS = ("server", "version", "server_type", "connected")
-UNUSED_ARGUMENTS = ("client_class", "writer", "client_info")  # for fakeredis's internals
+UNUSED_ARGUMENTS = ("client_class", "writer", "client_info")  # fakeredis internals
 OLD_NAMES = {"charset": "encoding", "errors": "encoding_errors", "path": "unix_socket_path"}
 LUA_MODULES = ("bit", "cjson", "cmsgpack", "math", "string", "struct", "table")
-RETRIES = 3  # as many as redis-py makes, but without a pause
+RETRIES = 3  # as many as redis-py, but without backoff
 NO_TIMEOUT = {"socket_timeout": None}  # redis-py 8 has five seconds, which would cut a longer BLPOP short
 
 
 def pop_lua_modules(options: dict[str, Any]) -> None:
-    """Remove the argument `lua_modules`. Raises ValueError unless scripts have these modules anyway."""
+    """Remove the `lua_modules` argument. Raises ValueError for modules that are not built in."""
     missing = sorted(set(options.pop("lua_modules", None) or ()).difference(LUA_MODULES))
     if missing:
         raise ValueError(
@@ -132,7 +132,8 @@ class FakeClient:
                 del options[name]
         is_new = not options.get("connection_pool")
         if is_new and "host" not in options and not options.get("unix_socket_path"):
-            options["host"] = f"fake-{os.urandom(8).hex()}"  # unlike any name of a user or another process
+            # Cannot clash with a real host or another process.
+            options["host"] = f"fake-{os.urandom(8).hex()}"
             if own.get("server") is None:
                 own["server"] = FakeServer.private(
                     options["host"], own.get("version", (7,)), own["server_type"]
@@ -160,13 +161,14 @@ class FakeClient:
 
 @cache
 def signature_of(kind: type[FakeClient]) -> tuple[dict[str, None], dict[str, Any], bool]:
-    """The library's parameters, our defaults for them, and whether a class in between takes further ones."""
+    """The library's parameters, our defaults for them, and whether an intermediate class accepts more."""
     order: list[Any] = [base for base in kind.__mro__ if "__init__" in vars(base)]
     following = order[order.index(FakeClient) + 1 :]
     library = next(base for base in following if base.__module__.partition(".")[0] in ("redis", "valkey"))
     names = dict.fromkeys(list(inspect.signature(library.__init__).parameters)[1:])
     defaults: dict[str, Any] = {"retry": kind.retry_class(NoBackoff(), RETRIES), **NO_TIMEOUT}
-    if "maint_notifications_config" in names:  # they never come, and their handler keeps a dropped pool alive
+    # None ever arrive, and their handler keeps a dropped pool alive.
+    if "maint_notifications_config" in names:
         config = import_module("redis.maint_notifications").MaintNotificationsConfig
         defaults["maint_notifications_config"] = config(enabled=False)
     return names, defaults, library is not following[0]

@@ -1,4 +1,4 @@
-"""`FakeServer` as fakeredis has it, with a real server inside.
+"""fakeredis's `FakeServer`, backed by a real server.
 
 Owns which version a FakeServer emulates, and which clients share a server: those with the same address.
 """
@@ -20,7 +20,7 @@ from gossamer.testing.runtime.world import WORLDS
 from gossamer.testing.server import Server
 from gossamer.testing.transport.sockets import ClientSocket
 
-SERVER_TYPES = ("redis", "valkey", "dragonfly", "kividb")  # the last two are accepted, but not imitated
+SERVER_TYPES = ("redis", "valkey", "dragonfly", "kividb")  # the last two are accepted, but not emulated
 Version = tuple[int, ...] | int | str | float
 
 
@@ -38,7 +38,8 @@ def compat_name(server_type: str, parts: tuple[int, ...]) -> str:
 
 
 class Cleanup:
-    """Reuses or stops a server when it is freed. Made by a finalizer, it outlasts all others of that collection."""
+    """Reuses or stops a server when freed. Created inside a finalizer, it outlives the other finalizers of that GC
+    run."""
 
     def __init__(self, server: Server, reusable: server_pool.Reusable | None) -> None:
         self.server = server
@@ -60,8 +61,8 @@ class FakeServer:
     shared: ClassVar[dict[str, FakeServer]] = {}  # by address, for the life of the process
     _servers_map = shared  # test suites clear it under this name
     unnamed: ClassVar[weakref.WeakValueDictionary[str, FakeServer]] = weakref.WeakValueDictionary()
-    started: Server | None = None  # by the first connection
-    host = ""  # of a private one
+    started: Server | None = None  # started by the first connection
+    host = ""  # set for a private server
     reusable: server_pool.Reusable | None = None
 
     def __init__(
@@ -96,7 +97,7 @@ class FakeServer:
             return self.started
 
     def __del__(self, is_finalizing: Any = sys.is_finalizing) -> None:
-        """Other finalizers of the same garbage may still need the data, so wait until this object is gone."""
+        """Defer cleanup until this object is freed: other finalizers in the same GC run may still need the data."""
         if self.started is not None and not is_finalizing():
             self.started.owner = None
             self.cleanup = Cleanup(self.started, self.reusable)
@@ -133,7 +134,7 @@ class FakeServer:
 
     @classmethod
     def private(cls, host: str, version: Version, server_type: str) -> FakeServer:
-        """A server that ends with its last client; until then others find it at `host`."""
+        """A server that stops with its last client; until then others can reach it at `host`."""
         server = cls.unnamed[host] = cls(version, server_type)
         server.host = host
         return server

@@ -1,7 +1,7 @@
 """Reuses the servers of dropped fake clients: emptying one costs a fraction of starting one.
 
-Invariant: a server is reused only if it has run nothing but commands on keys, transactions, channels and its own
-connections. What these leave behind is keys and statistics, and both are cleared.
+Invariant: a server is reused only if it has run nothing but key, transaction, pub/sub and connection commands.
+These leave only keys and statistics behind, and both are cleared.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Reusable:
         self.lasting: list[Command] = []
 
     def give_back(self) -> None:
-        """Nobody refers to the server any more: empty it for the next client, or stop it."""
+        """The server is no longer referenced: empty it for the next client, or stop it."""
         if not self.is_reusable():
             self.server.stop()
             return
@@ -66,7 +66,7 @@ class Reusable:
         engine.next_client_id = 1
 
     def renew(self) -> None:
-        """Let the uptime and LASTSAVE count from now."""
+        """Reset the uptime and LASTSAVE to now."""
         engine = self.server.running().server.engine
         engine.loop_state.begin()
         engine.statistics.started_us = engine.loop_state.now_us

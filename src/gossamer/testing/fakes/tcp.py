@@ -10,7 +10,7 @@ from gossamer.testing.fakes.server import FakeServer, Version
 
 
 class TcpFakeServer(socketserver.ThreadingTCPServer):
-    """Answers as soon as it is activated; serve_forever() only waits for shutdown()."""
+    """Serves requests as soon as it is activated; serve_forever() only waits for shutdown()."""
 
     allow_reuse_address = IS_POSIX
     server_address: tuple[str, int]

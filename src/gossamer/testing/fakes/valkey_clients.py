@@ -1,4 +1,4 @@
-"""fakeredis's clients for valkey-py, where that is installed."""
+"""fakeredis's clients for valkey-py, if it is installed."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from gossamer.testing.fakes.clients import FakeAsyncConnectionBase, FakeClient, 
 
 
 class FakeValkeyConnection(FakeSyncConnection, valkey.Connection):
-    """For a pool of your own."""
+    """A connection class for building your own pool."""
 
 
 class FakeAsyncValkeyConnection(FakeAsyncConnectionBase, valkey.asyncio.Connection):
@@ -19,7 +19,7 @@ class FakeAsyncValkeyConnection(FakeAsyncConnectionBase, valkey.asyncio.Connecti
 
 
 class FakeValkey(FakeClient, valkey.Valkey):
-    """A valkey.Valkey with a server of its own."""
+    """A valkey.Valkey with an in-process server."""
 
     connection_class = FakeValkeyConnection
     retry_class = valkey.retry.Retry
@@ -27,7 +27,7 @@ class FakeValkey(FakeClient, valkey.Valkey):
 
 
 class FakeStrictValkey(FakeValkey):
-    """The same."""
+    """The same as FakeValkey."""
 
 
 class FakeAsyncValkey(FakeClient, valkey.asyncio.Valkey):  # type: ignore[misc]

@@ -1,7 +1,7 @@
-"""A server of the test kit in its own process: what `gossamer test-server` runs.
+"""A test server in its own process: what `gossamer test-server` runs.
 
-Owns the line in which the process prints its address, and its end: the server stops when its parent process
-ends, even if that is killed.
+Owns the address line that the process prints, and its lifetime: the server stops when its parent process exits or
+is killed.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ LOG_FILE = "server.log"
 
 
 class TestHost(Host):
-    """Prints the server's address as soon as it answers, and stops the server when its parent is gone."""
+    """Prints the server's address once it is ready, and stops the server when its parent is gone."""
 
     __test__ = False
 
@@ -53,7 +53,7 @@ class TestHost(Host):
         def look_for_parent() -> int:
             if os.getppid() == self.parent_id:
                 return LOOKS_FOR_PARENT_MS
-            if not self.is_orphan:  # first in the way that saves
+            if not self.is_orphan:  # first try a shutdown that saves
                 self.is_orphan = True
                 signal.raise_signal(signal.SIGTERM)
                 return 10 * LOOKS_FOR_PARENT_MS
@@ -64,7 +64,7 @@ class TestHost(Host):
 
 
 def run_test_server(words: list[str]) -> int:
-    """`gossamer test-server`: an empty server at a free port, until the parent ends. Returns the status."""
+    """`gossamer test-server`: an empty server on a free port, until the parent exits. Returns the exit status."""
     as_json = "--json" in words
     words = [word for word in words if word != "--json"]
     ports = Ports()

@@ -1,7 +1,7 @@
-"""A server that ran before the tests (`--gossamer-url`), with as much of `gossamer.Server` as is possible.
+"""An external server (`--gossamer-url`), with as much of the `gossamer.Server` interface as possible.
 
-Owns the promise that only the tests' own data is touched: a server that holds keys is refused. A test is
-skipped if it asks for something that a foreign server cannot do, such as moving its clock.
+Guarantees that only the tests' own data is touched: a server that already has keys is rejected. A test is skipped
+if it needs something that an external server cannot do, such as moving its clock.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from gossamer.testing.transport.connections import close_async
 
 
 class ExternalClock:
-    """The clock of a foreign server, which a test cannot move."""
+    """The clock of an external server, which a test cannot move."""
 
     def stop(self) -> None:
         """Nothing to do: a test cannot stop this clock."""
@@ -30,7 +30,7 @@ class ExternalClock:
 
 
 class ExternalServer:
-    """Knows the URL of an empty server."""
+    """An initially empty server at a URL."""
 
     def __init__(self, url: str) -> None:
         self.url = url
@@ -55,7 +55,7 @@ class ExternalServer:
         return self
 
     def stop(self) -> None:
-        """The server goes on running, as empty as it was before."""
+        """Leave the server running, and empty again."""
 
     def reset(self) -> None:
         with self.client() as client:

@@ -25,12 +25,12 @@ if TYPE_CHECKING:
     import redis
     import redis.asyncio
 
-REFUSES_TO_END = "can't exit"  # in the log, when a shutdown cannot save
-RUNNING: set[ProcessServer] = set()  # a dropped server goes on, with its files, until this process ends
+REFUSES_TO_END = "can't exit"  # logged when a shutdown cannot save
+RUNNING: set[ProcessServer] = set()  # keeps unreferenced servers and their files until this process exits
 
 
 class ProcessServer(Server):
-    """For a real `kill -9`, for workers that fork, for measuring."""
+    """A server in a child process: for a real `kill -9`, forking workers, or measurements."""
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
@@ -89,7 +89,7 @@ class ProcessServer(Server):
         return self.process
 
     def shut_down(self) -> None:
-        """Let the server save and end. Raises OSError if it cannot save; it then goes on."""
+        """Save and shut down the server. Raises OSError if it cannot save; it then keeps running."""
         process = self.child()
         known = len(self.log) if process.poll() is None else 0
         self.resume()

@@ -1,4 +1,4 @@
-"""What becomes of the servers in this process when it forks.
+"""What happens to the in-process servers when the process forks.
 
 Invariants: the child never touches a socket or a file of the parent's servers. It has a private copy of their
 data, without ports and without an append only file. A server with `dir=` does not run in the child at all, since
@@ -17,7 +17,7 @@ from gossamer.server.network.connection import Connection
 from gossamer.testing.runtime.world import WORLDS, DataMember, Member, World
 
 WAIT_LIMIT_S = 5.0  # for another thread's command to end
-held: dict[int, list[World]] = {}  # by the thread that forks
+held: dict[int, list[World]] = {}  # by forking thread
 
 
 def before() -> None:
@@ -52,7 +52,7 @@ def in_child() -> None:
 
 
 def leave_sockets(member: Member, descriptors: list[int]) -> None:
-    """Close the child's copies, without a byte to the other ends."""
+    """Close the child's copies of the sockets without sending anything to the peers."""
     member.server.listening.unix_path = ""
     member.poller.kernel_ready.clear()
     endpoints: list[Any] = member.server.loop.endpoints

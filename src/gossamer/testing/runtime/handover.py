@@ -1,4 +1,4 @@
-"""Carries a server's port, and the idle connections at it, over to the server that replaces it in a reset."""
+"""Transfers a server's port and idle connections to the server that replaces it in a reset."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def keep_port(member: Member, port: int) -> None:
 
 
 def detach_idle(member: Member) -> list[Connection]:
-    """Take the idle TCP connections from a server, and leave them open."""
+    """Detach a server's idle TCP connections, leaving them open."""
     engine = member.server.engine
     detached = []
     for client in list(engine.clients.values()):
@@ -40,7 +40,7 @@ def detach_idle(member: Member) -> list[Connection]:
 
 
 def is_idle(connection: Connection) -> bool:
-    """Whether nothing is under way, and the connection has no state but what attach() restores."""
+    """Whether the connection has no request in progress, and no state except what attach() restores."""
     client: Client = connection.client
     if isinstance(connection.socket, MemorySocket) or connection.tls is not None or client.over_unix_socket:
         return False
@@ -56,7 +56,7 @@ def is_idle(connection: Connection) -> bool:
 
 
 def attach(member: Member | None, connections: list[Connection]) -> None:
-    """Give the connections to the new server, as their handshakes left them; close those it cannot take."""
+    """Attach the connections to the new server with their handshake state; close those that it cannot accept."""
     databases: list[Any] = member.server.engine.keyspace.databases if member is not None else []
     for connection in connections:
         old = connection.client

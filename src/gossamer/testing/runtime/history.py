@@ -1,6 +1,6 @@
 """The last commands of a server and who sent them, for the report of a failed test.
 
-Owns a hidden client in MONITOR mode. Its lines are kept in memory, not sent.
+Owns an internal client in MONITOR mode. Its lines are kept in memory, not sent.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""How a server runs inside another program's process, without changing anything that belongs to the program.
+"""Runs a server inside another program's process without affecting that program.
 
-Owns: the server's directory, its log, its directives, and replacements for what only a process of its own
-could do. The server raises no limit, forks nothing, changes no working directory, prints nothing and starts
-no thread.
+Owns: the server's directory, log and directives, and substitutes for operations that need a dedicated process. The
+server raises no resource limit, never forks, keeps the working directory, prints nothing and starts no thread.
 
 Invariants: all files are below the server's directory, which is created with the first file and deleted by
 `remove()` if it is a temporary one. Files are synced only in a directory that the user has named.
@@ -47,13 +46,13 @@ if TYPE_CHECKING:
     from gossamer.server.network.poller import Poller
     from gossamer.testing.transport.network import MemoryPoller
 
-FIRST_JOB_ID = 1 << 22  # above every process id of Linux
+FIRST_JOB_ID = 1 << 22  # above any Linux process id
 SLEEP_S = 0.02
 LOG_LINES = 1000
 
 
 class Killed(ServerEnds):
-    """The server ends as if its process had been killed."""
+    """Stops the server as if its process had been killed."""
 
 
 class Directory:
@@ -108,13 +107,13 @@ class InProcessDisk(Disk):
 
     def open(self, name: str) -> InputFile | None:
         path = os.path.join(self.directory.path, name)
-        if not IS_POSIX and os.path.isfile(path):  # Windows removes no file that is still being read
+        if not IS_POSIX and os.path.isfile(path):  # Windows cannot remove a file that is being read
             return Bytes(Path(path).read_bytes())
         return self.disk.open(path)
 
     def rename(self, name: str, new_name: str) -> None:
         place = self.directory.place
-        file = None if IS_POSIX else self.writing.get(name)  # Windows renames no open file
+        file = None if IS_POSIX else self.writing.get(name)  # Windows cannot rename an open file
         if file is not None:
             file.close()
         try:
@@ -158,7 +157,7 @@ class Bytes(InputFile):
 
 
 class InProcessFile(OutputFile):
-    """A file that is synced only if it outlasts the server."""
+    """A file that is fsynced only if it outlives the server."""
 
     def __init__(self, disk: InProcessDisk, name: str, file: OutputFile) -> None:
         self.disk = disk
@@ -185,10 +184,10 @@ class InProcessFile(OutputFile):
 
 
 class InlineProcesses(Processes):
-    """Does a child's work at once, without a fork: a fork would not copy the threads of this process."""
+    """Runs a child's work inline instead of forking, because a fork would not copy this process's threads."""
 
     def __init__(self, server_id: int = 0) -> None:
-        """`server_id`: stands for the process id in the names of temporary files."""
+        """`server_id`: replaces the process id in the names of temporary files."""
         self.server_id = server_id
         self.next_id = FIRST_JOB_ID + server_id
         self.running_id = 0
@@ -243,7 +242,7 @@ class MemoryPipe(ChildPipe):
 
 
 class InlineBackground(Background):
-    """Does at once what another thread would do."""
+    """Runs background thread tasks inline."""
 
     def submit(self, task: BackgroundTask) -> None:
         try:
@@ -272,7 +271,7 @@ class MemoryLog(Log):
 
 
 class InProcessConfigBackend(FileSystemBackend):
-    """How the configuration reads files. The directives arrive as if they came from standard input."""
+    """File access for the configuration. The directives are presented as standard input."""
 
     def __init__(self, directory: Directory, directives: bytes) -> None:
         super().__init__(InProcessDisk(directory))
@@ -302,7 +301,7 @@ class InProcessConfigBackend(FileSystemBackend):
 
 
 class InProcessEnvironment(Protocol):
-    """Knows the other servers in this process."""
+    """Connects a server to the other servers in this process."""
 
     def reach(self, poller: MemoryPoller, host: str, port: int) -> socket.socket:
         """Connect the server that owns the poller to an address. Raises OSError."""
@@ -314,7 +313,7 @@ class InProcessEnvironment(Protocol):
 
 
 class InProcessHost(Host):
-    """The process of another program, as the server's host."""
+    """The Host of a server that runs inside another program's process."""
 
     def __init__(
         self,
@@ -332,7 +331,7 @@ class InProcessHost(Host):
         self.is_interrupted: Callable[[], bool] = bool
 
     def sleep(self, seconds: float) -> None:
-        """In short naps, so that a signal or the end of the test can cut it short."""
+        """Sleep in short steps, so that a signal or the end of the test can interrupt it."""
         until_s = monotonic_s() + seconds
         while (left_s := until_s - monotonic_s()) > 0 and not self.is_interrupted():
             time.sleep(min(left_s, SLEEP_S))
@@ -353,16 +352,17 @@ class InProcessHost(Host):
         return self.directory.place(name)
 
     def sync(self, descriptor: int) -> None:
-        """No power is lost in a test."""
+        """Do nothing: tests have no power failures."""
 
     def sync_directory(self, path: str) -> None:
-        """The same."""
+        """Do nothing, like sync()."""
 
     def new_disk(self) -> Disk:
         return InProcessDisk(self.directory)
 
     def new_processes(self) -> Processes:
-        return InlineProcesses(0 if self.directory.is_own else secrets.randbits(48))  # others may share it
+        # Random id: other processes may share the directory.
+        return InlineProcesses(0 if self.directory.is_own else secrets.randbits(48))
 
     def new_pipe(self, add: Callable[[int, Endpoint], None], remove: Callable[[int], None]) -> ChildPipe:
         return MemoryPipe()

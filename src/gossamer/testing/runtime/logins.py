@@ -1,7 +1,7 @@
-"""Lets clients with the credentials of some other server log in to one that has no password.
+"""Lets clients that carry another server's credentials authenticate to one that has no password.
 
-Fake and mocked clients bring the application's real settings along. Only the login with which such a connection
-opens is waved through, and only while the server has no password and no user of that name.
+Fake and mocked clients use the application's real settings. Only such a connection's initial login is accepted
+unchecked, and only while the server has no password and no user of that name.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""MIGRATE between servers of one world: the other servers run while the sending one waits for their answer.
+"""MIGRATE between servers of one World: the other servers run while the source waits for their reply.
 
-Owns the connections to servers in this process. Any other target is reached through the kernel's sockets,
-but never by a fake server or while a mock is active.
+Owns the connections to servers in this process. Any other target is reached through real sockets, but never by a
+fake server or while a mock is active.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from gossamer.server.network.migration import SocketTarget
 from gossamer.testing.runtime.world import LOCAL, World
 from gossamer.testing.transport.sockets import ClientSocket
 
-MOCKS: list[Any] = []  # those of mocking.py that are active, the innermost last
+MOCKS: list[Any] = []  # the active mocks of mocking.py, innermost last
 
 
 class InProcessMigrationTargets(MigrationTargets):

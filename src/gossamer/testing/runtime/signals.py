@@ -1,8 +1,8 @@
 """Keeps the program's signal handlers from interrupting a server that runs in the main thread.
 
-Python runs a handler between any two instructions. One that raises (Ctrl-C, a test's timeout) would leave a
-command half done, or be mistaken for a bug of the server. So handlers run when the server has finished. Masking
-the signals would not do: another thread can receive them, and the handler still runs in the main thread.
+Python may run a handler between any two instructions. One that raises (Ctrl-C, a test timeout) would leave a
+command half done, or be mistaken for a server bug. So handlers are deferred until the server has finished. Masking
+the signals is not enough: another thread can receive them, and the handler still runs in the main thread.
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 NAMES = "SIGINT SIGTERM SIGALRM SIGHUP SIGQUIT SIGUSR1 SIGUSR2 SIGVTALRM SIGPROF SIGBREAK".split()
 NUMBERS = [int(getattr(signal, name)) for name in NAMES if hasattr(signal, name)]
-# The functions of `signal` wrap these in enums, which takes longer than a command does.
+# Bypass the `signal` module: its enum wrappers take longer than a command.
 get_handler, set_handler = sys.modules["_signal"].getsignal, sys.modules["_signal"].signal
 
 
 class SignalDeferral:
     """Defers the signals that arrive while one server runs.
 
-    While `takes_long()` holds, as in a script, a handler runs at once and only its exception is deferred; then
-    `abort()` ends the work early.
+    While `takes_long()` is true, as during a script, a handler runs immediately and only its exception is deferred;
+    `abort()` then ends the work early.
     """
 
     def __init__(self, takes_long: Callable[[], bool], abort: Callable[[], None]) -> None:
@@ -72,7 +72,7 @@ class SignalDeferral:
             self.deliver()
 
     def deliver(self) -> bool:
-        """Run the deferred handlers now; whether one has raised."""
+        """Run the deferred handlers now; returns whether one raised."""
         while self.deferred:
             number, frame = self.deferred.pop(0)
             try:

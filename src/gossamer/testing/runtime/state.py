@@ -1,4 +1,4 @@
-"""A snapshot of a server in memory, which is taken and restored in one step.
+"""In-memory snapshots of a server, taken and restored in one step.
 
 Owns what belongs to a snapshot: keys with expire times, function libraries, users and directives, but no
 clients and no statistics.
@@ -15,7 +15,7 @@ from gossamer.server.server import Server
 from gossamer.testing.runtime.host import Bytes
 
 Execute = Callable[..., Any]  # runs a command without a client; the reply is bytes, numbers and lists
-PLACES = ("bind", "port", "dir")  # these say where a server is, so they stay
+PLACES = ("bind", "port", "dir")  # the server's location is not restored
 
 
 class Snapshot:
@@ -48,7 +48,8 @@ def settings_of(inside: Server) -> dict[bytes, bytes]:
 
 
 def restore(inside: Server, execute: Execute, snapshot: Snapshot) -> None:
-    """Replicas and the append only file get all data anew; clients that wait for a restored key get it."""
+    """Restore a snapshot. Replicas and the AOF receive the full data set; clients blocked on a restored key are
+    served."""
     if inside.engine.is_replica:
         raise RuntimeError("this server holds what its primary does: roll the primary back")
     now = settings_of(inside)

@@ -1,10 +1,10 @@
-"""Servers in this process. They share a clock and a network; the thread that needs them runs their loops.
+"""World: a set of in-process servers that share a clock and a network. Their event loops run in the calling thread.
 
-Owns: the servers, the lock around all of them, and the thread that serves sockets of the kernel, if there are
-any. The requests of a client without such a socket run at once, in the client's own thread.
+Owns: the servers, the lock that guards them all, and the thread that serves real sockets, if there are any.
+Requests from a client without a real socket run immediately, in the client's thread.
 
-Invariants: a thread holds `lock` while it touches a server, and releases it while it waits. With a clock that
-leaps, only the caller's thread runs the servers, so that the same seed gives the same run.
+Invariants: a thread holds `lock` while it touches a server, and releases it while it waits. With a simulated clock
+(`clock.leaps`), only the caller's thread runs the servers, so that the same seed gives the same run.
 """
 
 from __future__ import annotations
@@ -38,10 +38,10 @@ from gossamer.testing.transport.ports import Ports, socket_pair
 if TYPE_CHECKING:
     from gossamer.server.sentinel.server import SentinelServer
 
-ITERATIONS_MAX = 10_000  # servers that are still busy after so many iterations have a bug
+ITERATIONS_MAX = 10_000  # servers still busy after this many iterations have a bug
 STEP_US = 5000  # all timers due within one step run at its end
 SETTLED_S = 70  # longer than the fixed timeouts of Cluster and Sentinel
-BUSY_S = 0.005  # how long a thread waits before it looks again at a server that cannot run
+BUSY_S = 0.005  # polling interval for a server that cannot run
 WORLDS: weakref.WeakSet[World] = weakref.WeakSet()
 
 T = TypeVar("T")
@@ -49,7 +49,7 @@ M = TypeVar("M", bound="Member")
 
 
 class Member:
-    """One server of a world, of any kind. After `end()` it is gone; another may take its directory."""
+    """One server of a World, of any kind. After `end()`, another may reuse its directory."""
 
     server: Server | SentinelServer
 
@@ -61,7 +61,7 @@ class Member:
         self.host = InProcessHost(directory, self.log, self.poller, world, world.random.getrandbits(64))
         self.is_gone = False
         self.is_paused = False
-        self.acts = False  # its loop runs now, and may be waiting for another server
+        self.acts = False  # its event loop is running, possibly waiting for another server
         self.logins: ForeignLogins | None = None
         self.shield = SignalDeferral(self.runs_script, self.abort_script)
         self.poller.while_busy = self.while_busy
@@ -72,7 +72,7 @@ class Member:
         return not (self.is_paused or self.acts)
 
     def run(self, call: Callable[[], T]) -> T:
-        """Work inside the server, undisturbed by signal handlers and by clients that are collected as garbage."""
+        """Run `call` inside the server, protected from signal handlers and client finalizers."""
         if self.acts:
             return call()
         return self.shield.run(lambda: self.act(call))
@@ -106,9 +106,9 @@ class Member:
             self.end()
 
     def execute(self, argv: list[bytes]) -> Any:
-        """Run a command with all rights. Raises CommandError."""
+        """Run a command with all permissions. Raises CommandError."""
         engine = self.server.engine
-        is_alone = not self.runs_script()  # else an iteration is under way, in another thread
+        is_alone = not self.runs_script()  # otherwise another thread is inside an iteration
         client = engine.new_client()
         client.address = b"127.0.0.1:0"
         if client.flags:
@@ -155,14 +155,14 @@ class Member:
             self.server.close()
 
     def kill(self) -> None:
-        """End at once: no reply is sent, nothing is saved."""
+        """Stop immediately, without sending replies or saving."""
         for client in self.server.engine.clients.values():
             client.reply.out.truncate(0)
         self.server.engine.effects.feeds = []
         self.end()
 
     def connect(self, ours: MemorySocket) -> None:
-        """Accept a client, whose end of the connection has no other end yet."""
+        """Accept a client: create the server's end of its socket."""
         theirs = MemorySocket(ours.remote, ours.local)
         ours.peer, theirs.peer = theirs, ours
         self.poller.register_socket(theirs)
@@ -176,7 +176,7 @@ class DataMember(Member):
     server: Server
 
     def __init__(self, world: World, directives: bytes, compat: Compat, directory: Directory) -> None:
-        """Raises FileError for wrong directives, LoadingFailed for damaged files."""
+        """Raises FileError for invalid directives, LoadingFailed for damaged files."""
         super().__init__(world, directory)
         try:
             config = read_configuration([b"-"], InProcessConfigBackend(directory, directives), compat)
@@ -206,17 +206,17 @@ class DataMember(Member):
 
     def end(self) -> None:
         super().end()
-        self.server.persistence.aof.detach()  # no process ends here, so the files must be closed
-        self.server.engine.scripts.flush()  # the garbage collector does not see through a Lua runtime
+        self.server.persistence.aof.detach()  # the process keeps running, so close the files
+        self.server.engine.scripts.flush()  # the garbage collector cannot trace through a Lua runtime
         self.server.engine.functions.clear()
 
     def save(self) -> None:
-        """Do with the disk what SHUTDOWN does. Raises OSError."""
+        """Persist the data as SHUTDOWN does. Raises OSError."""
         if not self.is_gone and not self.run(lambda: self.server.persistence.before_shutdown(None, False)):
             raise OSError("\n".join(["the server could not save its data:", *list(self.log.lines)[-5:]]))
 
     def expire_due(self) -> None:
-        """Remove the keys whose time is up in this very millisecond; Redis keeps them until its end."""
+        """Remove the keys that expire in the current millisecond, which Redis would keep until its end."""
         engine = self.server.engine
         if engine.debug.active_expire:
             engine.begin_iteration()
@@ -226,7 +226,7 @@ class DataMember(Member):
             engine.end_iteration()
 
     def settling_us(self) -> int:
-        """After how long all timeouts that run now have had their effect."""
+        """The time after which all currently running timeouts have taken effect."""
         engine, config = self.server.engine, self.server.config
         settings = config.settings
         seconds = [settings.repl_timeout, settings.timeout, *(point[0] for point in config.save_points())]
@@ -250,7 +250,7 @@ class World:
         self.random = random.Random(self.seed)
         self.members: list[Member] = []
         self.network = Network()
-        self.external_ports: set[int] | None = None  # the ports that other processes may use; None: all
+        self.external_ports: set[int] | None = None  # ports open to other processes; None: all
         self.ports = Ports()
         self.lock = threading.RLock()
         self.arrived = threading.Condition(self.lock)
@@ -258,8 +258,8 @@ class World:
         self.kernel: Kernel | None = None
         self.thread: threading.Lock | None = None  # held while the thread runs
         self.alarm: tuple[socket.socket, socket.socket] | None = None  # wakes `thread`
-        self.external_targets: set[tuple[str, int]] = set()  # servers elsewhere that ours may replicate
-        self.is_sealed = False  # MIGRATE reaches no other server
+        self.external_targets: set[tuple[str, int]] = set()  # external servers that ours may replicate
+        self.is_sealed = False  # MIGRATE cannot reach other servers
         self.is_closing = False
         WORLDS.add(self)
 
@@ -292,7 +292,7 @@ class World:
     # -- turning ------------------------------------------------------------------------------------------
 
     def iterate(self) -> None:
-        """Run the servers that have something to read, until none has. The caller holds the lock."""
+        """Run the servers that have input until none has any. The caller holds the lock."""
         iterations = 0
         busy = True
         while busy:
@@ -307,7 +307,7 @@ class World:
                 raise RuntimeError("the servers in this process never come to rest")
 
     def iterate_due(self) -> None:
-        """loop_state(), and also run the servers that have a timer due."""
+        """Like iterate(), but also run the servers whose timers are due."""
         if self.clock.lags:
             self.advance_until(int(self.clock.goal_us()))
         self.act()
@@ -319,7 +319,7 @@ class World:
         self.iterate()
 
     def advance_until(self, goal_us: int) -> None:
-        """Move a standing clock to `goal_us`, from one due timer to the next; run the servers each time."""
+        """Advance a stopped clock to `goal_us` timer by timer, running the servers at each step."""
         clock = self.clock
         while (left_us := goal_us - int(clock.now_us())) > 0:
             due_us = max(STEP_US, int(self.next_due_s() * 1_000_000))
@@ -328,13 +328,14 @@ class World:
                 self.act()
 
     def next_due_s(self) -> float:
-        """How long it is until the next timer of any server is due."""
+        """The time until any server's next timer is due."""
         return min(
             [member.server.loop.timeout_s() for member in self.members if member.is_free()], default=1.0
         )
 
     def pass_time(self, by_us: int) -> None:
-        """clock.shift(). Once several servers have settled, further heartbeats change nothing and are skipped."""
+        """Implements clock.shift(). Once a group of servers has settled, further heartbeats change nothing and are
+        skipped."""
         with self.lock:
             members = [member for member in self.members if isinstance(member, DataMember)]
             stepped_us = by_us
@@ -348,7 +349,7 @@ class World:
             self.iterate()
 
     def shift(self, by_us: int) -> None:
-        """Let time pass: in one step for a single server, for several from one due timer to the next."""
+        """Advance the time: in one step for a single server, timer by timer for several."""
         with self.lock:
             clock = self.clock
             if clock.lags:
@@ -360,7 +361,7 @@ class World:
             self.iterate_due()
 
     def wait_for(self, condition: Callable[[], bool], limit_s: float, what: str) -> None:
-        """Let time pass until the condition holds; this takes milliseconds of real time.
+        """Advance the time until the condition holds; this takes milliseconds of real time.
 
         Raises TimeoutError after `limit_s` of the servers' time.
         """
@@ -373,7 +374,7 @@ class World:
                 self.shift(max(STEP_US, int(self.next_due_s() * 1_000_000)))
 
     def delay(self, member: Member, seconds: float) -> None:
-        """Let all clients and servers wait."""
+        """Block all clients and servers for a while."""
         if seconds > 0:
             if self.clock.leaps:
                 self.clock.leap(int(seconds * 1_000_000))
@@ -381,7 +382,7 @@ class World:
                 member.host.sleep(seconds)
 
     def look(self) -> None:
-        """Run what is due now, because a client waits for it."""
+        """Run whatever is due now, on behalf of a waiting client."""
         with self.lock:
             if self.clock.leaps:
                 self.clock.leap(max(1, int(self.next_due_s() * 1_000_000)))
@@ -411,7 +412,7 @@ class World:
                 self.iterate_due()
 
     def record_arrival(self) -> None:
-        """Wake the clients that wait: something has arrived for one of them."""
+        """Wake the waiting clients: data has arrived for one of them."""
         if self.waiting:
             self.arrived.notify_all()
 
@@ -428,7 +429,7 @@ class World:
     def listen(
         self, poller: MemoryPoller, addresses: list[str], port: int, backlog: int
     ) -> list[socket.socket]:
-        """Let a server listen for the others here, and at a port of the kernel that was reserved for it."""
+        """Listen on the in-memory network, and on a real port if one was reserved for this server."""
         sockets: list[socket.socket] = []
         if self.external_ports is None or port in self.external_ports:
             sockets += self.ports.listen(addresses, port, backlog)
@@ -445,7 +446,7 @@ class World:
         return self.kernel
 
     def serve(self) -> None:
-        """Start the thread that serves the kernel's sockets."""
+        """Start the thread that serves real sockets."""
         with self.lock:
             if self.thread is None:
                 self.alarm = socket_pair()
@@ -460,7 +461,7 @@ class World:
         try:
             while self.alarm is alarm:
                 self.iterate_due()
-                if any(member.poller.kernel_ready for member in self.members):  # of one that is paused
+                if any(member.poller.kernel_ready for member in self.members):  # events for a paused server
                     self.arrived.wait(BUSY_S)
                 timeout_s = self.next_due_s()
                 self.lock.release()
@@ -474,7 +475,7 @@ class World:
             running.release()
 
     def rest(self) -> None:
-        """Stop the thread that serves the kernel's sockets, and whatever takes long in other threads."""
+        """Stop the thread that serves real sockets, and abort long-running work in other threads."""
         self.is_closing = True
         for member in list(self.members):
             member.abort_script()
@@ -489,7 +490,7 @@ class World:
             end.close()
 
     def end_members(self) -> None:
-        """End every server, after rest(). Those in a user's directory save first. Raises OSError."""
+        """Stop every server; call rest() first. Those in a user's directory save first. Raises OSError."""
         members = list(self.members)
         try:
             for member in members:
@@ -508,7 +509,7 @@ class World:
                 self.kernel = None
 
     def close(self) -> None:
-        """End every server and the thread, and release the ports."""
+        """Stop every server and the thread, and release the ports."""
         self.rest()
         with self.lock:
             self.ports.close()

@@ -30,7 +30,7 @@ def tls_lines(tls: Any, directory: Directory) -> bytes:
 
 
 def write_files(tls: Any, directory: Directory) -> list[Path]:
-    """The paths of the certificate, of the key and, where it is known, of the CA."""
+    """The paths of the certificate, of the key and, if known, of the CA."""
     files = [Path(directory.place("server.pem")), Path(directory.place("server.key"))]
     if hasattr(tls, "issue_cert"):
         files.append(Path(directory.place(CA_FILE)))

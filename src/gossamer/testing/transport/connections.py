@@ -1,9 +1,9 @@
-"""Connections of redis-py and valkey-py that lead to a server in this process, not through the kernel.
+"""redis-py and valkey-py connections to an in-process server, without real sockets.
 
 Owns the few methods of these libraries that open a connection, and the pools that make such connections.
 Encoding, replies and retries are the libraries' own.
 
-Invariant: a client never holds a pool with another kind of connection at a moment when it could connect.
+Invariant: a client never holds a pool of other connection types at a moment when it could connect.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from redis.connection import ConnectionPool
 
 from gossamer.testing.transport.sockets import NOT_SHORT, ClientReader, ClientSocket, ClientWriter
 
-Connect = Callable[[str, int], ClientSocket]  # to an address; raises ConnectionError
+Connect = Callable[[str, int], ClientSocket]  # connects to an address; raises ConnectionError
 GET_CONNECTION = ConnectionPool.get_connection
 if TYPE_CHECKING:
     Mixin = Any  # the library's class that follows in the method resolution order
@@ -46,7 +46,7 @@ def open_socket(connection: Any, connect: Connect, any_login: bool, prefix: str 
     module = type(connection._parser).__module__
     if module.endswith(
         (".hiredis", ".libvalkey")
-    ):  # they may wait in the kernel, which does not know the socket
+    ):  # these parsers may poll a real descriptor, which this socket lacks
         parsers = sys.modules[module.rpartition(".")[0]]
         connection.set_parser(getattr(parsers, f"{prefix}{connection.protocol or 2}Parser"))
     return sock
@@ -94,7 +94,7 @@ class SyncInProcess(InProcess):
             super().connect()
 
     def can_read(self, *timeout: Any, **options: Any) -> bool:
-        """Without a timeout, the pool only asks whether data is left over: no server has to run for that."""
+        """Without a timeout, the pool is only checking for leftover data, so no server has to run."""
         sock: ClientSocket | None = self._sock
         if timeout or options or sock is None or not sock.is_quiet():
             return bool(super().can_read(*timeout, **options))
@@ -120,7 +120,7 @@ class AsyncInProcess(InProcess):
         open_streams(self, self.reach, self.any_login)
 
     async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
-        """Sending cannot time out here, so it needs no task to watch over it."""
+        """Sending cannot time out here, so no timeout task is needed."""
         writer: ClientWriter | None = self._writer
         if (
             writer is None
@@ -139,7 +139,7 @@ class AsyncInProcess(InProcess):
             raise
 
     def __del__(self, _warnings: Any = None) -> None:
-        """No ResourceWarning: nothing leaks, and it would hit whichever test runs at that moment."""
+        """Close without a ResourceWarning: nothing leaks, and the warning would hit an unrelated test."""
         close_streams(self)
 
 
@@ -152,9 +152,9 @@ class AsyncMemoryConnection(AsyncInProcess, redis.asyncio.connection.Connection)
 
 
 class QuickPool(ConnectionPool):
-    """Lends an idle connection without probing it or recording metrics, which takes as long as a command."""
+    """Hands out an idle connection without the health check and metrics, which take as long as a command."""
 
-    lent: Any = None  # the connection that took this way
+    lent: Any = None  # the connection handed out by this fast path
 
     def get_connection(self, *args: Any, **options: Any) -> Any:
         if self.pid == os.getpid() and ConnectionPool.get_connection is GET_CONNECTION:  # unless patched
@@ -178,7 +178,7 @@ class QuickPool(ConnectionPool):
 
 
 def adapt_new_pool(pool: Any, ours: type, added: dict[str, Any]) -> None:
-    """Change a pool that a client has just made for itself, and that has no connection yet."""
+    """Adapt a pool that a client has just created for itself and that has no connections yet."""
     pool.connection_class = ours
     pool.connection_kwargs.update(added)
     if type(pool) is ConnectionPool and getattr(pool, "cache", None) is None:
@@ -199,7 +199,7 @@ def in_process_class(given: Any, ours: type) -> type:
 
 
 def in_process_pool(pool: Any, ours: type, added: dict[str, Any], kind: Any = None) -> Any:
-    """A new pool with the settings of `pool`, which stays as it is: it may be connected to a real server."""
+    """A new pool with the settings of `pool`, which is left alone: it may be connected to a real server."""
     if kind is None:
         library = sys.modules[ours.__bases__[-1].__module__]
         blocks = isinstance(pool, library.BlockingConnectionPool)
@@ -209,10 +209,10 @@ def in_process_pool(pool: Any, ours: type, added: dict[str, Any], kind: Any = No
         name: value
         for name, value in pool.connection_kwargs.items()
         if name != "connection_pool" and "maint" not in name and not name.startswith("orig_")
-    }  # without what refers to the old pool or to its Sentinels
+    }  # minus anything that refers to the old pool or its Sentinels
     if getattr(pool, "cache", None) is not None:
         settings["cache_config"] = pool.cache.config
-    if pool.max_connections < 1 << 31:  # which stands for no limit
+    if pool.max_connections < 1 << 31:  # this value means no limit
         settings["max_connections"] = pool.max_connections
     return kind(connection_class=in_process_class(pool.connection_class, ours), **{**settings, **added})
 

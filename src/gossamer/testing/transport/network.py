@@ -1,11 +1,10 @@
-"""Connections without the kernel: sockets whose other end is in the same process.
+"""In-memory sockets, whose other end is in the same process.
 
-Owns the bytes that are sent but not yet read, and what a poller reports about such sockets. A server uses
-them like any other socket: it reads, writes, accepts and connects. The same poller may also hold sockets of
-the kernel.
+Owns the bytes sent but not yet read, and the poller events for these sockets. A server uses them like any other
+socket: it reads, writes, accepts and connects. The same poller may also hold real sockets.
 
-Invariants: bytes arrive in order, or the connection is lost. A closed socket reads nothing more; its other
-end reads what has arrived, and then the end.
+Invariants: bytes arrive in order, or the connection is lost. A closed socket reads nothing more; its peer reads the
+remaining data and then EOF.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Self
 from gossamer.server.network.listener import ListenError
 from gossamer.server.network.poller import READ, WRITE, Poller, new_poller
 
-FIRST_NUMBER = 8192  # of memory sockets: above all descriptors of the kernel
+FIRST_NUMBER = 8192  # first memory socket number, above all real descriptors
 FIRST_PORT = 49152  # the first source port of connections
 PORT_MAX = 65535
 Address = tuple[str, int]
@@ -48,8 +47,8 @@ class MemorySocket(Socket):
         self.is_closed = False
         self.error = 0  # errno, if the connection failed
         self.is_connecting = False  # a partition delays both success and failure
-        self.owner: MemoryPoller | None = None  # of the server at this end; None for a client
-        self.network: Network | None = None  # knows the partitions; only between servers
+        self.owner: MemoryPoller | None = None  # the poller of the server at this end; None for a client
+        self.network: Network | None = None  # for partitions; set only between servers
         self.on_arrival: Callable[[], None] = nobody
         self.on_close: Callable[[], None] = nobody
 
@@ -77,7 +76,7 @@ class MemorySocket(Socket):
         if peer is None:
             raise BrokenPipeError(errno.EPIPE, "Broken pipe")
         if not len(data):
-            return 0  # the other end would take it for the end of the connection
+            return 0  # the peer would mistake empty data for EOF
         if self.network is not None and self.network.is_cut(self.owner, peer.owner):
             self.network.late.append((peer, bytes(data)))
         else:
@@ -85,7 +84,7 @@ class MemorySocket(Socket):
         return len(data)
 
     def on_bytes(self, data: bytes) -> None:
-        """Receive bytes. No bytes mean that the other end is closed."""
+        """Receive bytes. Empty data means that the peer has closed."""
         if self.is_closed:
             return
         if data:
@@ -112,7 +111,7 @@ class MemorySocket(Socket):
                 peer.on_bytes(b"")
 
     def has_arrivals(self) -> bool:
-        """Whether a read would return data or the end."""
+        """Whether a read would return data or EOF."""
         return bool(self.inbox) or self.ended
 
     def fileno(self) -> int:
@@ -170,14 +169,14 @@ class MemoryListener(MemorySocket):
 
 
 class Kernel:
-    """The kernel's sockets of all servers, and the owner of each. Created with the first such socket."""
+    """The real sockets of all servers, and the owner of each. Created with the first such socket."""
 
     def __init__(self) -> None:
         self.poller = new_poller()
         self.owners: dict[int, MemoryPoller] = {}
 
     def poll(self, timeout_s: float) -> list[tuple[int, int]]:
-        """Wait until a socket is ready. share_out() then informs the servers."""
+        """Wait until a socket is ready. share_out() then dispatches the events to the servers."""
         return self.poller.poll(timeout_s)
 
     def share_out(self, ready: list[tuple[int, int]]) -> None:
@@ -188,21 +187,22 @@ class Kernel:
 
 
 class MemoryPoller(Poller):
-    """Tells which sockets of one server are ready. It never waits: the code that runs the loops does."""
+    """Reports which of one server's sockets are ready. It never blocks: waiting is up to the code that runs the
+    loops."""
 
     def __init__(self, find_kernel: Callable[[], Kernel]) -> None:
         self.find_kernel = find_kernel
         self.sockets: dict[int, MemorySocket] = {}
         self.ready: dict[int, MemorySocket] = {}  # data has arrived, but may have been read already
         self.writers: dict[int, None] = {}  # sockets that want to write; they always can
-        self.kernel_ready: dict[int, int] = {}  # the kernel's events for this server
+        self.kernel_ready: dict[int, int] = {}  # events on this server's real sockets
         self.was_polled = False  # in this iteration of the loop
-        self.while_busy: Callable[[], None] = nobody  # a slow script polls again
+        self.while_busy: Callable[[], None] = nobody  # called when a slow script polls again
         self.next_number = FIRST_NUMBER
         self.free_numbers: list[int] = []
 
     def register_socket(self, sock: MemorySocket) -> None:
-        """Give a socket of this server its number."""
+        """Register a socket of this server and assign its number."""
         if self.free_numbers:
             number = self.free_numbers.pop()
         else:
@@ -288,7 +288,7 @@ class MemoryPoller(Poller):
 
 
 class Network:
-    """Knows which server listens where, and which servers a partition separates.
+    """The in-memory network: which server listens where, and which servers are partitioned.
 
     As with TCP, a partition loses nothing: the data arrives when the partition has healed, if the connection
     still exists.
@@ -339,7 +339,7 @@ class Network:
         return ours
 
     def join(self, ours: MemorySocket, listener: MemoryListener) -> None:
-        """Give the listener the other end of a new connection."""
+        """Create the server's end of a new connection and queue it on the listener."""
         theirs = MemorySocket(ours.remote, ours.local)
         theirs.network = self
         ours.peer, theirs.peer = theirs, ours

@@ -26,7 +26,7 @@ def socket_pair() -> tuple[socket.socket, socket.socket]:
 
 
 class Ports:
-    """Sockets that are already bound, and wait for the server that will listen on them."""
+    """Bound sockets, reserved for the servers that will listen on them."""
 
     def __init__(self) -> None:
         self.bound: dict[int, PlainSocket] = {}

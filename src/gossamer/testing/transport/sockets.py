@@ -1,7 +1,7 @@
-"""The client's end of connections without the kernel: a blocking socket, and a pair of asyncio streams.
+"""The client's end of in-memory connections: a blocking socket, and a pair of asyncio streams.
 
-Owns how long a caller waits, and lets time pass for the servers meanwhile. When a send returns, the servers
-have already handled the request.
+Owns client-side waiting, during which the servers' time advances. When a send returns, the servers have already
+handled the request.
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ class ClientSocket(MemorySocket):
 
 
 class ClientReader(asyncio.StreamReader):
-    """The reading half for asyncio. While a client waits for data, the servers' timers go on."""
+    """The asyncio reader. The servers' timers keep running while a client waits for data."""
 
     def __init__(self, world: World) -> None:
         self.event_loop = asyncio.get_running_loop()
@@ -106,7 +106,7 @@ class ClientReader(asyncio.StreamReader):
         self.timer: asyncio.TimerHandle | None = None
 
     def move_here(self) -> None:
-        """Use the current event loop: some programs, such as tests of web pages, have one per request."""
+        """Switch to the current event loop: some programs, such as web application tests, use one per request."""
         self.event_loop = self._loop = asyncio.get_running_loop()
 
     async def _wait_for_data(self, func_name: str) -> None:
@@ -171,11 +171,12 @@ class ClientWriter:
 
     @types.coroutine
     def drain(self) -> Generator[None]:
-        """Everything has been delivered already. Other tasks run all the same, as with a server on a network."""
+        """Yield to other tasks, as with a real server, although everything has already been delivered."""
         yield
 
     def close_with_server(self, connection: Any) -> None:
-        """Keep a connection of the library until the server closes it: dropped earlier, it would warn."""
+        """Keep the library's connection object alive until the server closes it; freed earlier, it would emit a
+        warning."""
 
         def on_arrival() -> None:
             self.on_arrival()
