@@ -1,8 +1,8 @@
-"""CLUSTERSCAN: all keys of a cluster, slot after slot, whatever moves meanwhile (as Valkey 9.1).
+"""CLUSTERSCAN: iterate over all keys of a cluster, slot by slot, even while slots move (as Valkey 9.1).
 
-A cursor is fingerprint-{tag}-place. The tag hashes to the slot that is scanned next: so clients find its node
-by the usual rules, and MOVED sends them on. The place is a position in this process's table of that slot.
-With the fingerprint of another process, the scan of the slot begins again.
+A cursor is fingerprint-{tag}-position. The tag hashes to the next slot to scan, so clients route the command
+by the usual rules and MOVED redirects them. The position refers to this process's table for that slot. If the
+fingerprint is another process's, the scan of the slot restarts.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ SLOTS_A_CALL: Final = 4096
 
 
 class SlotTags:
-    """A short text for each slot, found when it is first needed."""
+    """A short hash tag for each slot, computed on first use."""
 
     def __init__(self) -> None:
         self.found: dict[int, bytes] = {}
@@ -44,12 +44,12 @@ TAGS: Final = SlotTags()
 
 
 def cursor_at(fingerprint: bytes, slot: i64, place: i64) -> bytes:
-    """The cursor that continues at this place of the slot."""
+    """The cursor that resumes at this position in the slot."""
     return b"%b-{%b}-%d" % (fingerprint if place else START, TAGS.tag(slot), place)
 
 
 def parse_cursor(text: bytes) -> tuple[bytes, i64, i64]:
-    """Fingerprint, slot and place. Raises CommandError."""
+    """Fingerprint, slot and position. Raises CommandError."""
     fingerprint, dash, rest = text.partition(b"-")
     end = rest.rfind(b"}")
     place = rest[end + 2 :]
@@ -80,7 +80,7 @@ def slot_option(argv: list[bytes]) -> tuple[i64, list[bytes]]:
 
 
 def is_served(core: Core, slot: i64) -> bool:
-    """Whether this node can scan a slot: its shard serves it."""
+    """Whether this node's shard serves the slot."""
     return core.state.owners[slot] is core.state.my_primary()
 
 

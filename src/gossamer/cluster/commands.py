@@ -59,13 +59,13 @@ def named_node(core: Core, node_id: bytes) -> Node:
 
 
 def shown_line(client: Caller, node: Node) -> bytes:
-    """A node's line with the address for this client."""
+    """A node's CLUSTER NODES line, with the address that suits this client."""
     router = router_of(client)
     ip = node.ip_for(comes_over_ipv6(client))
     return node_line(router.core.state, node, router.port_for(client, node), ip, shown_names(node))
 
 
-# -- what is known ------------------------------------------------------------------------------------------
+# -- cluster state ------------------------------------------------------------------------------------------
 
 
 def help_text(client: Caller, argv: list[bytes]) -> None:
@@ -118,7 +118,7 @@ def count_failure_reports(client: Caller, argv: list[bytes]) -> None:
 
 
 def check_length(argv: list[bytes], most: i64) -> None:
-    """Refuse more arguments than `most`, which the arity in the table lets through. Raises CommandError."""
+    """Reject more than `most` arguments, which the command table's arity allows. Raises CommandError."""
     if len(argv) > most:
         raise CommandError(wrong_shape(argv[1], b"CLUSTER"))
 
@@ -153,7 +153,7 @@ def forget(client: Caller, argv: list[bytes]) -> None:
         and argv[2] not in core.state.nodes
         and membership.is_forgotten(core, argv[2])
     ):
-        client.reply.ok()  # another node has told this one already
+        client.reply.ok()  # already forgotten through gossip
         return
     node = named_node(core, argv[2])
     if node is core.state.myself:
@@ -288,7 +288,7 @@ def asking(client: Caller, argv: list[bytes]) -> None:
     client.reply.ok()
 
 
-# By the name of the subcommand, or of the command.
+# By subcommand or command name.
 HANDLERS: Final[dict[bytes, Handler]] = {
     b"addslots": addslots,
     b"addslotsrange": addslotsrange,

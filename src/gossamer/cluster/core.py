@@ -1,10 +1,10 @@
-"""What all parts of the machine share: the state, the backend, the time, and what settle() has to do.
+"""What all parts of the cluster state machine share: state, backend, time, and the work left for settle().
 
-Owns links (made, greeted, closed), saving, and the head of every message. Decides nothing.
+Owns opening and closing links, saving, and the header of every message. Makes no protocol decisions.
 
-Invariant: what a message promises is in the file before the message leaves. `save_now` saves at once and says
-whether that succeeded. Other changes set `unsaved`, and settle() (machine.py) saves them before the loop
-waits.
+Invariant: a vote or claim is in nodes.conf before the message with it is sent. `save_now` saves at once and
+returns whether it succeeded. Other changes set `unsaved`, and settle() (machine.py) saves them before the
+event loop blocks.
 """
 
 from __future__ import annotations
@@ -36,35 +36,35 @@ STALL_MIN_MS: Final = 500  # node-timeout may be shorter than the time between t
 
 @final
 class Election:
-    """The replica's attempt to take its primary's place."""
+    """A replica's attempt to replace its primary."""
 
     def __init__(self) -> None:
-        self.start_ms: i64 = 0  # when votes are asked for
+        self.start_ms: i64 = 0  # when to request votes
         self.epoch: i64 = 0
-        self.head_start_ms: i64 = 0  # the part of the wait that is for better replicas of the same primary
+        self.head_start_ms: i64 = 0  # the part of the delay that lets better replicas go first
         self.asked: bool = False
-        self.tries: i64 = 0  # attempts before this one that got too few votes
+        self.tries: i64 = 0  # earlier attempts that got too few votes
         self.voters: dict[bytes, None] = {}
-        self.logged_reason: bytes = b""  # why the election does not go on, and when that was last logged
+        self.logged_reason: bytes = b""  # why the election is stalled, as last logged
         self.logged_ms: i64 = 0
 
 
 @final
 class Pace:
-    """How simultaneous failovers are kept apart. Only a simulation changes this, to compare with Valkey."""
+    """How simultaneous failovers are staggered. Only the simulator changes this, to compare with Valkey."""
 
     def __init__(self) -> None:
-        self.notifies_successors: bool = True  # a primary's replicas hear at once that it is suspected
-        self.asks_again: bool = True  # a replica with too few votes asks again before its attempt ends
+        self.notifies_successors: bool = True  # notify a suspected primary's replicas at once
+        self.asks_again: bool = True  # with too few votes, retry before the attempt expires
         self.shard_delay_ms: i64 = 25  # time for one election: a request, a vote on disk, an answer
 
 
 @final
 class ManualFailover:
-    """A failover that an operator asked for, on the replica's side and on the primary's."""
+    """The state of CLUSTER FAILOVER, on the replica and on the primary."""
 
     def __init__(self) -> None:
-        self.end_ms: i64 = 0  # when the failover is given up; 0: none is under way
+        self.end_ms: i64 = 0  # the deadline; 0: none is in progress
         self.can_start: bool = False
         self.replica: Node | None = None  # on the primary: the replica for which writes are paused
         self.offset: i64 = -1  # on the replica: the offset at which the primary paused
@@ -72,7 +72,7 @@ class ManualFailover:
 
 @final
 class Core:
-    """One node's view of the cluster, and its means to act."""
+    """One node's view of the cluster, with its backend and log."""
 
     def __init__(self, state: State, backend: ClusterBackend, event_log: EventLog) -> None:
         self.state: State = state
@@ -80,9 +80,9 @@ class Core:
         self.event_log: EventLog = event_log
         self.now_ms: i64 = 0
         self.started_ms: i64 = 0
-        self.late_ms: i64 = 0  # by how much the next tick is late, after a short standstill
-        self.in_minority_ms: i64 = 0  # when most primaries were last out of reach
-        self.refused_until_ms: i64 = 0  # others have seen this primary replaced (succession.py)
+        self.late_ms: i64 = 0  # how late the next tick is, after a short stall
+        self.in_minority_ms: i64 = 0  # when a majority of primaries was last unreachable
+        self.refused_until_ms: i64 = 0  # do not serve until then: reported as replaced (succession.py)
         self.election: Election = Election()
         self.manual: ManualFailover = ManualFailover()
         self.pace: Pace = Pace()
@@ -90,19 +90,19 @@ class Core:
         self.asked_ms: i64 = 0  # when a replica was last asked to take over
         self.suspects: i64 = 0  # nodes with PFAIL, as of the last tick
         self.new_suspects: list[Node] = []  # since the last tick
-        self.suspect_entries: bytes = b""  # their entries in heartbeats; empty: to be built again
-        self.random: Random64 = Random64(1)  # chooses the nodes to ping and to tell of; start() seeds it
-        self.packets: i64 = 0  # packets with gossip that were sent so far
-        self.left_slots: set[int] = set()  # this replica's primary has lost them, and may not know it
-        self.granted: tuple[i64, bytes] = (0, b"")  # the last epoch granted for a handover, and to whom
-        # what settle() has to do
+        self.suspect_entries: bytes = b""  # their gossip entries; empty: to be rebuilt
+        self.random: Random64 = Random64(1)  # picks nodes to ping and gossip about; start() seeds it
+        self.packets: i64 = 0  # gossip packets sent so far
+        self.left_slots: set[int] = set()  # lost by this replica's primary, which may not know yet
+        self.granted: tuple[i64, bytes] = (0, b"")  # the last epoch granted for a handover, and the node
+        # Work left for settle().
         self.unsaved: bool = False
         self.durable_epochs: tuple[i64, i64] = (-1, -1)  # on disk: last_vote_epoch, own config_epoch
-        self.is_durable: bool = False  # the last write of the file was
+        self.is_durable: bool = False  # the last write of nodes.conf was synced
         self.save_failed: bool = False
         self.look_at_state: bool = False
         self.look_at_failover: bool = False
-        # what INFO tells
+        # Counters for CLUSTER INFO.
         self.sent: list[int] = [0] * TYPE_COUNT
         self.received: list[int] = [0] * TYPE_COUNT
         self.sent_bytes: list[int] = [0] * TYPE_COUNT
@@ -110,11 +110,11 @@ class Core:
         self.links_over_limit: i64 = 0
 
     def begin_event(self, now_ms: i64) -> bool:
-        """Take the time of a new event. False if all links were closed.
+        """Advance the clock for a new event. Return False if all links were closed after a stall.
 
-        A node that stood still for longer than node-timeout (its machine was stopped, a command took long)
-        may have been replaced meanwhile. It takes no writes until it has heard from most others, as after a
-        start. What lies in its links may be as old as its last breath, so they are closed.
+        A node that stalled for longer than node-timeout (a suspended host, a slow command) may have been
+        failed over meanwhile. As after a start, it accepts no writes until it has received packets from a
+        majority. Packets buffered on its links may predate the stall, so the links are closed.
         """
         stood_ms: i64 = now_ms - self.now_ms
         self.now_ms = now_ms
@@ -129,7 +129,7 @@ class Core:
             if node.is_in_handshake():
                 node.created_ms = now_ms
             if node.ping_sent_ms:
-                node.ping_sent_ms = now_ms  # its time to answer begins again
+                node.ping_sent_ms = now_ms  # restart its timeout
             self.close_links_of(node)
         return False
 
@@ -151,7 +151,7 @@ class Core:
         return (self.is_durable and not self.unsaved) or self.save_now()
 
     def save(self) -> bool:
-        """Write the state. Votes and claims are durable at once. The rest is soon: others tell it again."""
+        """Write the state. Votes and claims are synced at once; the rest later, since gossip can restore it."""
         state = self.state
         promised = (state.last_vote_epoch, state.myself.config_epoch)
         return self.write(promised != self.durable_epochs)
@@ -178,21 +178,21 @@ class Core:
         return True
 
     def changed(self) -> None:
-        """Note a change that must be saved, and that may decide whether the cluster is up."""
+        """Mark the state as changed: it must be saved, and cluster_state recomputed."""
         self.unsaved = True
         self.look_at_state = True
 
     # -- links --------------------------------------------------------------------------------------------
 
     def open_link(self, node: Node) -> None:
-        """Begin to connect to a node."""
+        """Start connecting to a node."""
         link = Link(node, False, self.now_ms)
         node.link = link
         node.connected_ms = self.now_ms
         if not self.backend.connect(link):
             node.link = None
             if node.ping_sent_ms == 0:
-                node.ping_sent_ms = self.now_ms  # from here on the node is silent
+                node.ping_sent_ms = self.now_ms  # start its timeout
 
     def close_link(self, link: Link) -> None:
         """Close a link from this side."""
@@ -200,7 +200,7 @@ class Core:
         self.backend.close(link)
 
     def forget_link(self, link: Link) -> None:
-        """Note that a link is gone."""
+        """Detach a closed link from its node."""
         node = link.node
         link.node = None
         link.is_open = False
@@ -218,7 +218,7 @@ class Core:
     # -- messages -----------------------------------------------------------------------------------------
 
     def new_message(self, kind: i64) -> Message:
-        """A message with its head filled in."""
+        """A message with its header filled in."""
         state = self.state
         myself = state.myself
         primary = state.my_primary()
@@ -251,7 +251,7 @@ class Core:
             return
         if message.kind == PING and not link.is_inbound:
             node = link.node
-            if node is not None and node.ping_sent_ms == 0:  # else an older PING waits for its answer
+            if node is not None and node.ping_sent_ms == 0:  # keep the time of the oldest unanswered PING
                 node.ping_sent_ms = self.now_ms
         if message.kind == PING or message.kind == MEET:
             link.pinged_ms = self.now_ms
@@ -260,7 +260,7 @@ class Core:
         self.backend.send(link, message)
 
     def broadcast(self, message: Message) -> None:
-        """Send to every node that is reachable and known."""
+        """Send to every connected node that has finished its handshake."""
         for node in self.state.order:
             link = node.link
             if link is not None and node.flags & (HANDSHAKE | MEETING) == 0:

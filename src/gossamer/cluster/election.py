@@ -1,11 +1,11 @@
-"""How a replica takes the place of its failed primary: when it asks for votes (voting.py grants them), what follows.
+"""The candidate's side of a failover election: when a replica requests votes, and what follows a win.
 
-    the primary has failed -> wait (a moment for all to hear of it, a random part, more for each better replica)
-        -> current epoch + 1, saved -> AUTH_REQUEST to all -> votes of most primaries with slots -> the slots are mine
+    primary is FAIL -> delay (for FAIL to spread, plus a random part, plus more for each better replica)
+        -> current epoch + 1, saved -> AUTH_REQUEST to all -> votes from a majority -> claim the slots
 
-Invariants: a vote counts for the epoch
-in which it was asked for; a replica whose data is too old does not ask for votes. A manual failover needs
-neither the wait nor a failed primary.
+voting.py is the voter's side. Invariants: a vote counts only for the epoch in which it was requested; a
+replica whose data is too old requests no votes. A manual failover needs neither the delay nor a failed
+primary.
 """
 
 from __future__ import annotations
@@ -35,16 +35,16 @@ EXPIRED: Final = b"Failover attempt expired."
 NEEDS_VOTES: Final = b"Waiting for votes, but majority still not reached."
 
 
-# -- standing -----------------------------------------------------------------------------------------------
+# -- requesting votes ---------------------------------------------------------------------------------------
 
 
 def delay_ms(core: Core) -> i64:
-    """The unit of all delays: the time for FAIL to reach all nodes, short where node-timeout is."""
+    """The unit of all election delays: the time for FAIL to reach all nodes, scaled to node-timeout."""
     return max(min(core.state.settings.node_timeout_ms // 30, FIXED_DELAY_MAX_MS), 1)
 
 
 def attempt_ms(core: Core) -> i64:
-    """How long an attempt lives; after twice that another one may begin."""
+    """How long an attempt is valid; a new one may start after twice that time."""
     return max(core.state.settings.node_timeout_ms * 2, ATTEMPT_MIN_MS)
 
 
@@ -58,14 +58,14 @@ def may_stand(core: Core) -> bool:
 
 
 def has_recent_data(core: Core) -> bool:
-    """Whether this replica has heard of its primary lately enough."""
+    """Whether this replica's data is recent enough for a failover (cluster-replica-validity-factor)."""
     settings = core.state.settings
     factor: i64 = settings.replica_validity_factor
     if factor == 0:
         return True
     age_ms: i64 = core.backend.data_age_ms()
     if age_ms > settings.node_timeout_ms:
-        age_ms -= settings.node_timeout_ms  # this was needed to notice the failure
+        age_ms -= settings.node_timeout_ms  # the time needed to detect the failure does not count
     return age_ms <= validity_ms(core)
 
 
@@ -75,7 +75,7 @@ def validity_ms(core: Core) -> i64:
 
 
 def could_stand(core: Core, replica: Node) -> bool:
-    """Whether another replica could be elected with the data that it has, if it is configured like this node."""
+    """Whether another replica's data is recent enough for election, assuming it has this node's settings."""
     if replica.flags & NO_FAILOVER:
         return False
     if not replica.is_failed() or core.state.settings.replica_validity_factor == 0:
@@ -99,9 +99,10 @@ def replicas_before_me(core: Core) -> list[Node]:
 
 
 def head_start_ms(core: Core) -> i64:
-    """How long the replicas get that go first.
+    """The delay that lets better replicas go first.
 
-    One with more data may be of another make, which waits longer before it asks. To overtake it would lose writes.
+    A replica with more data may run Redis or Valkey, which wait longer before requesting votes. Overtaking it
+    would lose writes (scene the_better_replica_is_slow).
     """
     offset: i64 = core.backend.offset()
     wait_ms: i64 = 0
@@ -111,7 +112,7 @@ def head_start_ms(core: Core) -> i64:
 
 
 def rank_of_shard(core: Core) -> i64:
-    """How many other shards without a primary go first, so that not all ask for votes at the same moment."""
+    """How many other failed shards go first, so that their elections do not split the votes."""
     primary = core.state.myself.primary
     assert primary is not None
     rank: i64 = 0
@@ -122,7 +123,7 @@ def rank_of_shard(core: Core) -> i64:
 
 
 def advance(core: Core) -> None:
-    """Take the next step of a failover, if there is one to take."""
+    """Run the next step of a failover, if one is due."""
     core.look_at_failover = False
     if not may_stand(core):
         core.election.logged_reason = b""
@@ -156,7 +157,7 @@ def advance(core: Core) -> None:
 
 
 def has_won(core: Core) -> bool:
-    """Whether most of the nodes that decide have voted for this one."""
+    """Whether a majority has voted for this node."""
     state = core.state
     votes = core.election.voters
     if state.settings.has_voters:
@@ -165,9 +166,9 @@ def has_won(core: Core) -> bool:
 
 
 def retry_timeout_ms(core: Core) -> i64:
-    """How long to wait for votes before asking again, in a new epoch: longer each time.
+    """How long to wait for votes before retrying in a new epoch; doubles each time.
 
-    If two replicas ask at the same moment, each may get half of the votes, or the later epoch gets them all.
+    If two replicas request votes at once, they may split them, or the later epoch gets them all.
     """
     wait_ms: i64 = delay_ms(core) * 2
     tries: i64 = core.election.tries
@@ -178,7 +179,7 @@ def retry_timeout_ms(core: Core) -> i64:
 
 
 def begin(core: Core, tries: i64) -> None:
-    """Set the time to ask for votes. `tries`: how many requests before this one got too few of them."""
+    """Schedule the vote request. `tries`: how many earlier requests got too few votes."""
     election = Election()
     election.tries = tries
     core.election = election
@@ -198,7 +199,7 @@ def begin(core: Core, tries: i64) -> None:
 
 
 def notify_shard(core: Core) -> None:
-    """Tell the other replicas of the same primary the offset of this one."""
+    """Send this replica's offset to the other replicas of its primary, so that they rank correctly."""
     primary = core.state.myself.primary
     assert primary is not None
     for replica in primary.replicas:
@@ -207,7 +208,7 @@ def notify_shard(core: Core) -> None:
 
 
 def ask_for_votes(core: Core) -> None:
-    """Begin a new epoch and ask all nodes for their votes."""
+    """Start a new epoch and request votes from all nodes."""
     state = core.state
     state.current_epoch += 1
     core.election.epoch = state.current_epoch
@@ -216,7 +217,7 @@ def ask_for_votes(core: Core) -> None:
         state.last_vote_epoch = state.current_epoch
         core.election.voters[state.myself.node_id] = None
     if not core.save_now():
-        return  # the next attempt takes another epoch
+        return  # after a crash the epoch could be reused; the next attempt uses a new one
     core.log(LOG_WARNING, b"Starting a failover election for epoch %d." % state.current_epoch)
     request = core.new_message(AUTH_REQUEST)
     if core.manual.end_ms:
@@ -225,7 +226,7 @@ def ask_for_votes(core: Core) -> None:
 
 
 def explain(core: Core, reason: bytes) -> None:
-    """Log why the failover does not go on: each reason once, and again from time to time while it lasts."""
+    """Log why the failover is stalled: when the reason changes, and periodically while it lasts."""
     election = core.election
     if reason == election.logged_reason and core.now_ms - election.logged_ms < RELOG_MS:
         return
@@ -242,7 +243,7 @@ def explain(core: Core, reason: bytes) -> None:
 
 
 def on_vote(core: Core, message: Message, sender: Node) -> None:
-    """Another node has voted for this one."""
+    """Count a vote, unless it answers an earlier request (scene late_votes)."""
     election = core.election
     if election.asked and quorum.has_vote(core.state, sender) and message.current_epoch >= election.epoch:
         election.voters[sender.node_id] = None
@@ -250,7 +251,7 @@ def on_vote(core: Core, message: Message, sender: Node) -> None:
 
 
 def win(core: Core) -> None:
-    # Its primary may have voted in this epoch. A vote of the successor would count their shard twice.
+    # The old primary may have voted in this epoch. If its successor voted too, the shard would count twice.
     core.state.last_vote_epoch = max(core.state.last_vote_epoch, core.election.epoch)
     if not core.save_now():
         return  # after a crash this node would not know that it is the primary
@@ -264,10 +265,10 @@ def win(core: Core) -> None:
 
 
 def inherit_claims(core: Core, old: Node) -> None:
-    """Continue the handovers in which the primary had claimed the slots.
+    """Continue the handovers in which the old primary had claimed the slots.
 
-    It did so only after this replica had the keys. It may also have finished and taken writes since, which
-    replication delivered while the bus did not; to abort would lose them.
+    It claimed them only after this replica had the keys. It may also have finished and accepted writes, which
+    arrived by replication while the bus lagged. Aborting would lose them (scene a_replica_misses_the_end).
     """
     if core.backend.offset() and has_recent_data(core):
         for record in core.state.handovers.values():
@@ -281,7 +282,7 @@ def inherit_claims(core: Core, old: Node) -> None:
 
 
 def replace_primary(core: Core) -> None:
-    """Take the slots of the primary, and tell all nodes."""
+    """Claim the primary's slots and announce that to all nodes."""
     state = core.state
     myself = state.myself
     old = myself.primary

@@ -1,10 +1,10 @@
-"""Epochs: the clock by which claims are ordered.
+"""Epochs: the logical clock that orders slot claims.
 
-    current epoch   the greatest that this node has heard of; it never falls
+    current epoch   the greatest that this node has seen; it never decreases
     config epoch    the epoch of a primary's last election. Of two claims to a slot, the greater epoch wins
 
 Two primaries can get the same config epoch, since some changes are made without a vote (CLUSTER SETSLOT,
-TAKEOVER). Then only one of them takes a new epoch, so that they do not collide again.
+TAKEOVER). Exactly one of them then moves to a new epoch, so that they do not collide again.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ def greatest(core: Core) -> i64:
 
 
 def observe(core: Core, current_epoch: i64) -> None:
-    """A member has told its current epoch: keep the greater one."""
+    """Adopt another node's current epoch if it is greater."""
     if current_epoch > core.state.current_epoch:
         core.state.current_epoch = current_epoch
         core.unsaved = True
 
 
 def next_for_me(core: Core) -> None:
-    """Give this node the next epoch as its own."""
+    """Increment the current epoch and make it this node's config epoch."""
     state = core.state
     state.current_epoch += 1
     state.myself.config_epoch = state.current_epoch
@@ -42,11 +42,11 @@ def next_for_me(core: Core) -> None:
 
 
 def bump_without_consensus(core: Core) -> None:
-    """Give this node a new greatest config epoch.
+    """Give this node a new greatest config epoch, without a vote.
 
-    This node sends the epoch to all before a claim with it is saved. Else, after a crash, a replica would be elected in
-    the same epoch, and this node could come back and win its slots with old data. If none of these packets
-    arrives, succession.py decides for the replica.
+    The epoch is broadcast before any claim with it is saved. Otherwise, after a crash, a replica could be
+    elected in the same epoch, and this node could return and win its slots back with stale data. If none of
+    these packets arrives, succession.py decides in favour of the replica.
     """
     state = core.state
     state.current_epoch = greatest(core) + 1
@@ -67,7 +67,10 @@ def bump(core: Core) -> bool:
 
 
 def wins_collision(myself: Node, sender: Node, claimed: bytes) -> bool:
-    """An elected successor beats the primary that it replaced, which has older data. Else the smaller id wins."""
+    """An elected successor beats the primary that it replaced, which has older data.
+
+    Otherwise the smaller id wins.
+    """
     is_elected: bool = myself.term == myself.config_epoch
     if sender.term != NO_TERM and is_elected != (sender.term == sender.config_epoch):
         if without(claimed, myself.slots) != claimed:
@@ -76,7 +79,7 @@ def wins_collision(myself: Node, sender: Node, claimed: bytes) -> bool:
 
 
 def resolve_collision(core: Core, sender: Node, claimed: bytes) -> None:
-    """If another primary has the same config epoch, one of the two takes a new epoch."""
+    """If another primary has the same config epoch, move one of the two to a new epoch (scene two_takeovers)."""
     myself = core.state.myself
     if not (myself.is_primary() and sender.is_primary()) or sender.config_epoch != myself.config_epoch:
         return

@@ -1,12 +1,12 @@
-"""Which nodes are out of reach, which have failed, and whether the cluster is up.
+"""Failure detection: which nodes are unreachable or have failed, and whether the cluster is up.
 
-    PFAIL   this node has heard nothing from the other for node-timeout, while a PING waits for its answer
-    FAIL    most primaries with slots, or most `cluster-voters`, report the same (a report counts for two
-            node-timeouts); all nodes are told at once
-    up      every slot is served (require-full-coverage), and most primaries with slots are in reach
+    PFAIL   a PING is unanswered, and nothing has arrived from the node for node-timeout
+    FAIL    a majority of the primaries with slots, or of `cluster-voters`, reports PFAIL (a report is valid for
+            two node-timeouts); this is broadcast at once
+    up      every slot is served (require-full-coverage), and a majority is reachable
 
-A primary that comes back from a minority waits before it takes writes again: others may have taken its slots, and are
-about to say so.
+A primary that returns from a minority partition waits before it accepts writes: it may have been failed over,
+and the new owner's claim needs time to arrive (scene a_replaced_primary_returns).
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from gossamer.cluster.nodes import Node, is_suspect
 from gossamer.cluster.reports import Reports
 from gossamer.cluster.wire import FAIL, FAILED, PFAIL
 
-REPORT_TIMEOUTS: Final = 2  # a report counts for this many node-timeouts
-RETURN_TIMEOUTS: Final = 2  # node-timeouts until a failed primary is taken back, if nobody has its slots
+REPORT_TIMEOUTS: Final = 2  # a failure report is valid for this many node-timeouts
+RETURN_TIMEOUTS: Final = 2  # node-timeouts before FAIL is cleared on a primary that still has slots
 WRITABLE_DELAY_MS: Final = 2000  # after the start: a failover may have happened meanwhile
 REJOIN_MIN_MS: Final = 500
 REJOIN_MAX_MS: Final = 5000
@@ -36,7 +36,7 @@ def majority(core: Core) -> i64:
 
 
 def watch(core: Core, node: Node) -> None:
-    """Suspect a node that has been silent for too long while a PING waits."""
+    """Flag a node PFAIL if a PING has gone unanswered for node-timeout."""
     if node.ping_sent_ms == 0 or node.flags & (PFAIL | FAILED):
         return
     silent_ms: i64 = core.now_ms - max(node.ping_sent_ms, node.data_received_ms)
@@ -51,12 +51,12 @@ def watch(core: Core, node: Node) -> None:
 
 
 def report_ms(core: Core) -> i64:
-    """For how long a report counts."""
+    """How long a failure report is valid. Old reports must not add up to a majority (scene an_old_report)."""
     return core.state.settings.node_timeout_ms * REPORT_TIMEOUTS
 
 
 def add_report(core: Core, node: Node, sender: Node) -> bool:
-    """Note that `sender` does not reach a node either; return whether that is new."""
+    """Record `sender`'s failure report about a node; return whether it is new."""
     if node.reports is None:
         node.reports = Reports()
     return node.reports.add(sender.number, core.now_ms, report_ms(core))
@@ -68,7 +68,7 @@ def drop_old_reports(core: Core, node: Node) -> None:
 
 
 def update_failure_flags(core: Core, node: Node) -> None:
-    """Mark a suspect as failed if most primaries with slots do not reach it."""
+    """Turn PFAIL into FAIL if a majority agrees. Fewer must not cause a failover (scene few_miss_a_primary)."""
     if node.flags & PFAIL == 0 or node.flags & FAILED:
         return
     if not most_suspect(core, node):
@@ -81,7 +81,7 @@ def update_failure_flags(core: Core, node: Node) -> None:
 
 
 def most_suspect(core: Core, node: Node) -> bool:
-    """Whether most of the nodes that decide do not reach this suspect."""
+    """Whether a majority reports the node as unreachable."""
     state = core.state
     if state.settings.has_voters:
         return quorum.are_most(state, [state.myself, *reporters(core, node)])
@@ -94,7 +94,7 @@ def most_suspect(core: Core, node: Node) -> bool:
 
 
 def reporters(core: Core, node: Node) -> list[Node]:
-    """The members that lately said that they do not reach `node`."""
+    """The nodes with a valid failure report about `node`."""
     found: list[Node] = []
     drop_old_reports(core, node)
     if node.reports is not None:
@@ -114,7 +114,7 @@ def mark_failed(core: Core, node: Node) -> None:
 
 
 def on_fail(core: Core, sender: Node, about: bytes) -> None:
-    """A member says that most have agreed that the node `about` has failed."""
+    """Handle a FAIL message: a majority has agreed that the node `about` has failed."""
     node = core.state.nodes.get(about)
     if node is None or node is core.state.myself or node.flags & FAILED:
         return
@@ -133,7 +133,10 @@ def on_answer(core: Core, node: Node) -> None:
 
 
 def clear_failure(core: Core, node: Node) -> None:
-    """A failed node answers again. Take it back at once if it has no slots, else if nobody took its place."""
+    """Clear FAIL on a node that answers again: at once if it has no slots, otherwise after a delay.
+
+    Without the delay, a primary that keeps restarting would never be failed over (scene a_crash_loop).
+    """
     if not node.votes():
         kind = b"replica" if node.is_replica() else b"master without slots"
         core.log(LOG_NOTICE, b"Clear FAIL state for node %b: %b is reachable again." % (node.node_id, kind))
@@ -146,15 +149,15 @@ def clear_failure(core: Core, node: Node) -> None:
     core.changed()
 
 
-# -- the cluster as a whole ---------------------------------------------------------------------------------
+# -- cluster_state ------------------------------------------------------------------------------------------
 
 
 def update_state(core: Core) -> None:
-    """Work out whether the cluster is up."""
+    """Recompute whether the cluster is up."""
     core.look_at_state = False
     state = core.state
     reachable: i64 = 0
-    heard: i64 = 0  # primaries heard from since the start: until then this node may be alone
+    heard: i64 = 0  # primaries seen since the start: without a majority this node may be partitioned
     served: i64 = 0  # slots
     state.size = 0
     for node in state.order:
@@ -176,10 +179,10 @@ def update_state(core: Core) -> None:
     is_ok: bool = not state.settings.require_full_coverage or served == SLOT_COUNT
     if not reaches_most:
         is_ok = False
-        if state.size or core.now_ms - core.started_ms > WRITABLE_DELAY_MS:  # else the node is just new
+        if state.size or core.now_ms - core.started_ms > WRITABLE_DELAY_MS:  # otherwise it is just a new node
             core.in_minority_ms = core.now_ms
     elif not heard_most:
-        is_ok = is_ok and state.myself.is_replica()  # it takes no writes, and reads may go on
+        is_ok = is_ok and state.myself.is_replica()  # a replica accepts no writes, so it may serve reads
         if core.now_ms - core.started_ms > WRITABLE_DELAY_MS:
             core.in_minority_ms = core.now_ms
     if core.is_silent or state.is_in_doubt() or core.now_ms < core.refused_until_ms:

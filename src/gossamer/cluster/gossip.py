@@ -1,10 +1,10 @@
-"""Heartbeats: what a PING tells of other nodes, and how far this node believes what others tell.
+"""Heartbeats: the gossip that a PING or PONG carries, and how much of it the receiver trusts.
 
-Owns the choice of entries, the extensions, and the reports of nodes that are out of reach. failure.py decides
-whether a node has failed, and membership.py which nodes may join.
+Owns the choice of gossip entries, the extensions, and reading failure reports. failure.py decides whether a
+node has failed, and membership.py which nodes may join.
 
-    a packet tells of max(3, N / 10) random nodes, and of every node that this one does not reach
-    a PONG that another member received counts as if this node had received it: a large cluster pings little
+    a packet has entries for max(3, N / 10) random nodes, and for every node flagged PFAIL
+    a PONG that another node received counts as received here, so a large cluster sends few PINGs
 """
 
 from __future__ import annotations
@@ -52,15 +52,15 @@ from gossamer.cluster.wire import (
     u32,
 )
 
-FUTURE_MS: Final = 500  # how far a PONG that others received may be ahead of this node's clock
+FUTURE_MS: Final = 500  # how far a gossiped PONG time may be ahead of this node's clock
 ENTRIES_MIN: Final = 3
-SUCCESSORS_NOTIFIED_MAX: Final = 5  # in a tick
+SUCCESSORS_NOTIFIED_MAX: Final = 5  # per tick
 PFAIL_ENTRIES_MAX: Final = 600  # a packet stays below 64 KB
 MORE_NULS: Final = bytes(8)
 KINDS_KNOWN: Final = 64
 
 
-# -- what is said -------------------------------------------------------------------------------------------
+# -- sending ------------------------------------------------------------------------------------------------
 
 
 def send_heartbeat(core: Core, link: Link, kind: i64) -> None:
@@ -83,18 +83,18 @@ def heartbeat(core: Core, link: Link, kind: i64) -> Message:
 
 
 def announce(core: Core) -> None:
-    """Tell every member at once the present role and slots of this node."""
+    """Send this node's current role and slots to every node at once."""
     for node in core.state.order:
         if node.link is not None and not node.is_in_handshake():
             send_heartbeat(core, node.link, PONG)
 
 
 def notify_successors(core: Core) -> None:
-    """Tell the replicas of new suspects at once: a node that hears it from most primaries can declare FAIL.
+    """Send new PFAIL reports straight to the suspects' replicas, which can then declare FAIL.
 
-    By chance alone it takes seconds until most primaries of a large cluster have spoken to any one node. A
-    packet tells of all suspects. So if many are new, it is enough to tell the replicas of a few; every
-    primary chooses the same few.
+    In a large cluster, random gossip needs seconds to bring a majority of reports to any one node. A packet
+    lists all suspects, so if many are new it is enough to notify the replicas of a few; every primary picks
+    the same few.
     """
     suspects = core.new_suspects
     core.new_suspects = []
@@ -114,7 +114,7 @@ def id_of(node: Node) -> bytes:
 
 
 def choose_entries(core: Core) -> bytes:
-    """The entries of some random nodes, then of those that are out of reach."""
+    """Gossip entries for some random nodes, then for those flagged PFAIL."""
     out = BytesWriter()
     order = core.state.order
     count: i64 = len(order)
@@ -144,7 +144,7 @@ def choose_entries(core: Core) -> bytes:
 
 
 def suspects_entries(core: Core) -> bytes:
-    """The entries of the nodes that are out of reach."""
+    """Gossip entries for the nodes flagged PFAIL."""
     out = BytesWriter()
     left: i64 = PFAIL_ENTRIES_MAX
     for node in core.state.order:
@@ -155,7 +155,7 @@ def suspects_entries(core: Core) -> bytes:
 
 
 def put_node(core: Core, out: BytesWriter, node: Node) -> None:
-    """Write the entry of a node."""
+    """Write a node's gossip entry."""
     state = core.state
     put_entry(
         out,
@@ -171,13 +171,13 @@ def put_node(core: Core, out: BytesWriter, node: Node) -> None:
 
 
 def extensions_for(core: Core, node: Node | None) -> list[Extension]:
-    """What this node tells of itself beyond the header, as far as the receiver is known to understand it.
+    """The ping extensions for a receiver, limited to those that it is known to understand.
 
-    Every server since Redis 7.0 knows hostnames, and 7.0 tells its own to everybody, strangers included. Shard ids
-    and names go only to nodes that have sent a shard id: 7.0 logs a warning for each kind that it does not know. By
-    this rule alone two Gossamer nodes would wait for each other. So they begin with a hostname that has more NULs
-    behind it than it needs: no other server sends that, and none minds it. Addresses for clients go to Valkey
-    alone: Redis 8 uses the same number for a secret.
+    Every server since Redis 7.0 understands hostnames, and 7.0 sends its own even to unknown nodes. Shard ids
+    and node names go only to nodes that have sent a shard id, because 7.0 logs a warning for each unknown
+    extension. Under that rule two Gossamer nodes would wait for each other, so they first send a hostname
+    with extra NUL padding, which no other server sends or rejects. Client addresses go only to Valkey: Redis
+    8 uses the same extension number for a secret.
     """
     myself = core.state.myself
     found: list[Extension] = []
@@ -210,11 +210,11 @@ def extensions_for(core: Core, node: Node | None) -> list[Extension]:
     return found
 
 
-# -- what is heard ------------------------------------------------------------------------------------------
+# -- receiving ----------------------------------------------------------------------------------------------
 
 
 def read_gossip(core: Core, message: Message, sender: Node | None) -> None:
-    """Take what a packet says of other nodes; from a stranger (`sender` None) nothing counts."""
+    """Apply a packet's gossip. That of an unknown `sender` is ignored (scene a_stranger_at_an_address)."""
     if sender is None:
         return
     state = core.state
@@ -248,7 +248,7 @@ def read_gossip(core: Core, message: Message, sender: Node | None) -> None:
 
 
 def read_report(core: Core, node: Node, sender: Node, is_suspect: bool) -> None:
-    """A primary says that it reaches a node, or does not."""
+    """Add or withdraw `sender`'s failure report about a node."""
     if is_suspect:
         if failure.add_report(core, node, sender):
             record_report(core, b"Node %b reported node %b as not reachable.", sender, node)
@@ -258,13 +258,13 @@ def read_report(core: Core, node: Node, sender: Node, is_suspect: bool) -> None:
 
 
 def record_report(core: Core, text: bytes, sender: Node, node: Node) -> None:
-    """Log a report, if the log shows it: there may be a hundred thousand of them in a few seconds."""
+    """Log a report if the log level asks for it: a hundred thousand can arrive within seconds."""
     if core.state.settings.log_level <= LOG_VERBOSE:
         core.log(LOG_VERBOSE, text % (sender.node_id, node.node_id))
 
 
 def read_extensions(core: Core, message: Message, sender: Node) -> None:
-    """Read what a node tells of itself."""
+    """Apply the sender's ping extensions."""
     hostname = b""
     human_name = b""
     shard_id = b""
@@ -297,12 +297,12 @@ def read_extensions(core: Core, message: Message, sender: Node) -> None:
         core.unsaved = True
     myself = core.state.myself
     if myself.primary is sender and shard_id and myself.shard_id != shard_id:
-        myself.shard_id = shard_id  # with another id here, Valkey's nodes could not start again
+        myself.shard_id = shard_id  # Valkey nodes refuse to restart with mismatched shard ids
         core.unsaved = True
 
 
 def read_client_address(core: Core, message: Message, sender: Node) -> None:
-    """Read where a node wants its clients sent. What it no longer announces is dropped."""
+    """Read the client addresses that a node announces. Those that it no longer announces are dropped."""
     before = [sender.client_ipv4, sender.client_ipv6, sender.client_port, sender.client_tls_port, sender.zone]
     sender.client_ipv4 = sender.client_ipv6 = sender.zone = b""
     sender.client_port = sender.client_tls_port = 0
@@ -329,13 +329,13 @@ def read_client_address(core: Core, message: Message, sender: Node) -> None:
 
 
 def mask_of(kind: i64) -> i64:
-    """The bit of a kind; kinds are below 62."""
+    """The bit for an extension type; 0 for types from 62 up."""
     bit: i64 = 1
     return bit << kind if kind < 62 else 0
 
 
 def is_name(name: bytes) -> bool:
-    """Whether a name can be written to nodes.conf: a blank, a quote or a line's end would break that file."""
+    """Whether a name can be written to nodes.conf: whitespace, quotes or commas would corrupt the file."""
     for octet in name:
         if octet <= 32 or octet == 34 or octet == 39 or octet == 44 or octet == 127:
             return False

@@ -1,7 +1,8 @@
-"""Slots that this shard has taken with SETSLOT NODE, while their source's shard may still claim them.
+"""Slots that this shard has imported with SETSLOT NODE, while the source's shard may still claim them.
 
-Owns `State.imported`, which nodes.conf keeps. If the source gets a newer epoch before it hears that the move
-has ended, it wins the slot back without the keys. The only copy is here then, and must not be deleted.
+Owns `State.imported`, which is saved in nodes.conf. If the source gets a newer epoch before it learns that
+the migration has ended, it wins the slot back without the keys. The only copy is then here, and must not be
+deleted.
 """
 
 from __future__ import annotations
@@ -13,13 +14,13 @@ from gossamer.cluster.nodes import Node
 
 
 def record(core: Core, source: Node, slot: i64) -> None:
-    """The slot came from `source`. A replica of it could be elected with the old claim too."""
+    """Record that the slot came from `source`, whose replicas could also be elected with the old claim."""
     for node in [source, *source.replicas]:
         core.state.imported.setdefault(node.node_id, set()).add(int(slot))
 
 
 def read_claim(core: Core, sender: Node, claimed: bytes) -> None:
-    """A node that no longer claims a slot for another shard knows that it has moved."""
+    """Drop the slots that `sender` no longer claims for another shard: it knows that they have moved."""
     state = core.state
     before = state.imported.pop(sender.node_id)
     slots = {slot for slot in before if claimed[slot >> 3] >> (slot & 7) & 1}

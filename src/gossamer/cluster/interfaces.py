@@ -1,17 +1,16 @@
-"""What the cluster's machine asks of the world. The server implements it with sockets, files and replication; the
-simulator without.
+"""The interface between the cluster state machine and its environment.
 
-Owns the interface. The other way round, the server calls the machine (machine.py): one call at a time, each
-with the time.
+The server implements it with sockets, files and replication; the simulator in memory. In the other direction,
+the server calls the state machine (machine.py), one call at a time and each with the current time:
 
     start(now_ms)                       once, after nodes.conf was read
     tick(now_ms)                        ten times a second
-    on_connected(link, now_ms)          the other side has accepted a link that `connect` began
+    on_connected(link, now_ms)          the peer has accepted a link started by `connect`
     on_message(link, message, now_ms)   a packet arrived
-    on_lost(link, now_ms)               a link could not be made, or is gone; no more calls about it follow
-    settle(now_ms)                      before the loop waits: do the work that the calls above left for later
+    on_lost(link, now_ms)               a link failed to connect or was closed; no more calls about it follow
+    settle(now_ms)                      before the event loop blocks: do the work deferred by the calls above
 
-`now_ms` never goes back. No method of the backend calls the machine.
+`now_ms` is monotonic. No backend method calls the state machine.
 """
 
 from __future__ import annotations
@@ -24,16 +23,16 @@ from gossamer.cluster.wire import Message
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class ClusterBackend:
-    """Links and messages, the file, the data set, replication."""
+    """Links and messages, nodes.conf, the data set, replication."""
 
     # -- links --------------------------------------------------------------------------------------------
 
     def connect(self, link: Link) -> bool:
-        """Begin to connect to link.node; False if that fails at once."""
+        """Start connecting to link.node; False if that fails at once."""
         raise NotImplementedError
 
     def close(self, link: Link) -> None:
-        """Close a link; the machine hears nothing more of it."""
+        """Close a link; no more events are delivered for it."""
         raise NotImplementedError
 
     def send(self, link: Link, message: Message) -> None:
@@ -41,17 +40,17 @@ class ClusterBackend:
         raise NotImplementedError
 
     def unsent_bytes(self, link: Link) -> i64:
-        """How many bytes wait to be sent, because the other side does not read."""
+        """The size of the link's send buffer."""
         return 0
 
     # -- the file -----------------------------------------------------------------------------------------
 
     def save(self) -> None:
-        """Write the state to nodes.conf; it is durable when this returns. OSError if it is not."""
+        """Write the state to nodes.conf; it is durable when this returns. Raises OSError otherwise."""
         raise NotImplementedError
 
     def save_soon(self) -> None:
-        """Write the state to nodes.conf; it outlives the process at once, a power failure a little later."""
+        """Write the state to nodes.conf and sync it later: it survives a process crash at once."""
         self.save()
 
     # -- replication --------------------------------------------------------------------------------------
@@ -65,11 +64,11 @@ class ClusterBackend:
         self.follow(ip, port)
 
     def promote(self) -> None:
-        """Be a primary, with the data that is here."""
+        """Become a primary and keep the data."""
         raise NotImplementedError
 
     def has_primary(self) -> bool:
-        """Whether replication has been told which server to follow."""
+        """Whether replication is configured with a primary."""
         raise NotImplementedError
 
     def offset(self) -> i64:
@@ -81,11 +80,11 @@ class ClusterBackend:
         return False
 
     def data_age_ms(self) -> i64:
-        """How long a replica has heard nothing from its primary; a huge number before it has its data."""
+        """The time since this replica last received anything from its primary; huge before its first sync."""
         raise NotImplementedError
 
     def ask_to_take_over(self, replica: Node, forced: bool) -> None:
-        """Say CLUSTER FAILOVER to a replica, or CLUSTER FAILOVER FORCE."""
+        """Send CLUSTER FAILOVER to a replica, or CLUSTER FAILOVER FORCE."""
         raise NotImplementedError
 
     def is_loading(self) -> bool:
@@ -93,18 +92,18 @@ class ClusterBackend:
         return False
 
     def lacks_data(self) -> bool:
-        """Whether this server has started with less data than a replica, which should then take over."""
+        """Whether this server has started with less data than a replica, which should then replace it."""
         return False
 
     def forget_replicas(self) -> None:
-        """This node leaves its cluster: what its former replicas have no longer counts for lacks_data()."""
+        """This node is leaving its cluster: its former replicas no longer count for lacks_data()."""
 
     def offset_asked_by(self, replica: Node) -> i64:
-        """Where the data ends that a replica has and this server lacks: it said so when it asked for more."""
+        """The offset in a replica's last PSYNC, if it has data that this server lacks."""
         return 0
 
     def pause_writes(self, until_ms: i64) -> None:
-        """Let clients' writes wait, so that a replica can catch up."""
+        """Pause clients' writes, so that a replica can catch up."""
         raise NotImplementedError
 
     def resume_writes(self) -> None:
@@ -113,42 +112,42 @@ class ClusterBackend:
     # -- the data set -------------------------------------------------------------------------------------
 
     def holds_keys(self, slot: i64) -> bool:
-        """Whether there are keys of a slot here."""
+        """Whether this node has any key in the slot."""
         raise NotImplementedError
 
     def delete_keys(self, slots: list[int]) -> None:
-        """The slots belong to another node now: their keys go."""
+        """Delete the keys of slots that now belong to another node."""
         raise NotImplementedError
 
     def slots_changed(self, slots: list[int]) -> None:
-        """Other nodes serve these slots now: tell clients that wait for keys or listen to channels there."""
+        """Other nodes serve these slots now: notify the clients blocked on their keys or subscribed to them."""
         raise NotImplementedError
 
     def leaves(self, slot: i64) -> None:
-        """New keys of this slot go to another node from now on: what clients have cached may be stale."""
+        """The slot has started migrating, so client-side caches of its keys may become stale."""
 
     def state_changed(self, is_ok: bool) -> None:
-        """The cluster is up, or down."""
+        """cluster_state has changed."""
         raise NotImplementedError
 
     def publish(self, channel: bytes, message: bytes, is_sharded: bool) -> None:
-        """Give a message of another node to the clients of this one."""
+        """Deliver a message published on another node to this node's subscribers."""
         raise NotImplementedError
 
     def keep_arriving(self, slots: list[int]) -> None:
-        """Save which slots' keys still arrive: after a crash this node deletes them. Raises OSError."""
+        """Save which slots are being imported, so that their keys are deleted after a crash. Raises OSError."""
 
     def handovers_changed(self) -> None:
-        """`State.handovers` or `State.unconfirmed` has changed: writes that waited may be able to run."""
+        """`State.handovers` or `State.unconfirmed` has changed: paused writes may be able to run."""
 
     def empty_data(self) -> None:
-        """Forget the whole data set."""
+        """Delete the whole data set."""
         raise NotImplementedError
 
     # -- the rest -----------------------------------------------------------------------------------------
 
     def normal_address(self, text: bytes) -> bytes:
-        """An IP address in its usual spelling; empty if the text is not an address."""
+        """The canonical form of an IP address; empty if the text is not an address."""
         raise NotImplementedError
 
     def random_below(self, limit: i64) -> i64:
@@ -156,5 +155,5 @@ class ClusterBackend:
         raise NotImplementedError
 
     def random_id(self) -> bytes:
-        """40 hexadecimal digits that nobody else has."""
+        """A unique id of 40 hexadecimal digits."""
         raise NotImplementedError

@@ -1,8 +1,9 @@
-"""Keys of slots that a primary has lost, if it ends before it deletes them: its successor does that.
+"""Leftover keys: if a primary loses slots and dies before deleting their keys, its successor deletes them.
 
-Owns `Core.left_slots`. A replica cannot just delete what is in the slots of others when it is promoted: it
-may not know that its primary imports them, and then has the only copy. So it notes the slots that it sees
-go, and forgets them at the first sign that its primary knows. When in doubt, keys stay.
+Owns `Core.left_slots`. A promoted replica cannot simply delete all keys in other nodes' slots: its primary
+may have been importing them, and then this is the only copy. So the replica records the slots that it sees
+its primary lose, and drops them from the list at the first sign that the primary has handled the loss. If
+unsure, it keeps the keys.
 """
 
 from __future__ import annotations
@@ -16,20 +17,20 @@ from gossamer.cluster.core import Core
 from gossamer.engine.dispatch.effects import Effects
 from gossamer.engine.interfaces import WriteFeed
 
-SLOTS_A_TICK: Final = 16  # to look at one can mean to walk thousands of keys
+SLOTS_A_TICK: Final = 16  # checking one slot can walk thousands of keys
 MOVING: Final = frozenset((b"del", b"unlink", b"restore", b"restore-asking"))
 
 
 @final
 class StreamWatch(WriteFeed):
-    """Forgets a slot as soon as the primary deletes or imports a key of it: a tick may come too late."""
+    """Drops a slot from the list as soon as the primary deletes or imports a key in it; a tick may be too late."""
 
     def __init__(self, core: Core, effects: Effects) -> None:
         self.core: Core = core
         self.effects: Effects = effects
 
     def switch(self, on: bool) -> None:
-        """See the primary's writes only while slots may be noted: a feed costs every write."""
+        """Watch the primary's writes only while needed: a feed slows down every write."""
         self.effects.switch_feed(self, on)
 
     def feed(self, db_index: i64, argv: list[bytes]) -> None:
@@ -41,13 +42,13 @@ class StreamWatch(WriteFeed):
 
 
 def keep_claimed(core: Core, claimed: bytes) -> None:
-    """The primary has spoken. What it claims no more it has dealt with, and may import again."""
+    """Drop the slots that the primary no longer claims: it has handled them, and may import them again."""
     if core.left_slots:
         core.left_slots = {slot for slot in core.left_slots if claimed[slot >> 3] >> (slot & 7) & 1}
 
 
 def forget_emptied(core: Core, ticks: i64) -> None:
-    """Keys that come into a slot after it was empty are new ones. Each tick looks at a few slots."""
+    """Drop slots that are empty, since later keys in them are not leftovers. Checks a few slots per tick."""
     if core.left_slots:
         slots = sorted(core.left_slots)
         passes: i64 = (i64(len(slots)) + SLOTS_A_TICK - 1) // SLOTS_A_TICK
@@ -58,7 +59,7 @@ def forget_emptied(core: Core, ticks: i64) -> None:
 
 
 def delete(core: Core) -> None:
-    """This node has replaced its primary: delete the left keys of slots that another node serves."""
+    """After promotion, delete the leftover keys of slots that another node serves."""
     state = core.state
     slots: list[int] = []
     for slot in sorted(core.left_slots):

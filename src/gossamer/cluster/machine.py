@@ -1,9 +1,9 @@
-"""One node of a cluster as a state machine: events come in, and every tick takes the steps that are due.
+"""One cluster node as a state machine, driven by events and ticks.
 
-Owns the order of the steps: in a tick, for a packet, and before the loop waits. interfaces.py lists the calls that
-come in. The other modules decide.
+Owns the order of the steps in a tick, for a packet, and before the event loop blocks. interfaces.py lists the
+incoming calls. The other modules make the decisions.
 
-Invariant: a backend never calls the machine.
+Invariant: a backend method never calls back into the state machine.
 """
 
 from __future__ import annotations
@@ -58,31 +58,31 @@ TICKS_A_SECOND: Final = 10
 SAMPLE: Final = 5
 SEEDS: Final = 1 << 60
 RETRY_MAX_MS: Final = 500  # between two attempts to connect to a node that is down
-CONNECTS_SHARE: Final = 10  # a tick connects again to a tenth of the nodes at most, or to ten
+CONNECTS_SHARE: Final = 10  # a tick reconnects to at most a tenth of the nodes, or ten
 
 
 @final
 class Cluster:
-    """The machine of one node."""
+    """The state machine of one node."""
 
     def __init__(self, state: State, backend: ClusterBackend, event_log: EventLog) -> None:
         self.core: Core = Core(state, backend, event_log)
         self.state: State = state
         self.backend: ClusterBackend = backend
         self.ticks: i64 = 0
-        self.connects_next: i64 = 0  # where in the order of nodes the next iteration begins
+        self.connects_next: i64 = 0  # the index in `order` at which reconnecting resumes
 
     # -- time ---------------------------------------------------------------------------------------------
 
     def start(self, now_ms: i64) -> None:
-        """Once, after the state was read."""
+        """Called once, after nodes.conf was read."""
         self.core.now_ms = now_ms
         self.core.started_ms = now_ms
         self.core.look_at_state = True
         self.core.random.seed(self.backend.random_below(SEEDS))
 
     def tick(self, now_ms: i64) -> None:
-        """Move everything forward."""
+        """Run the periodic steps."""
         core = self.core
         core.begin_event(now_ms)
         self.ticks += 1
@@ -111,7 +111,7 @@ class Cluster:
         self.settle(now_ms)
 
     def settle(self, now_ms: i64) -> None:
-        """Do the work that earlier calls left for later: once, however many asked for it."""
+        """Do the work that earlier calls deferred, once for all of them."""
         core = self.core
         core.now_ms = now_ms
         if core.look_at_failover:
@@ -125,7 +125,7 @@ class Cluster:
             core.save()
 
     def check_all_nodes(self) -> None:
-        """PING, connect to and suspect nodes; drop those that did not finish their handshake in time."""
+        """Ping nodes, reconnect, flag PFAIL, and drop nodes whose handshake has timed out."""
         core = self.core
         handshake_ms: i64 = membership.handshake_ms(core)
         expired: list[Node] = []
@@ -144,7 +144,7 @@ class Cluster:
                 and node.flags & (PFAIL | MYSELF | NO_ADDRESS | HANDSHAKE) == 0
                 and not asks_all
             ):
-                continue  # all is well, as it is with nearly all of them
+                continue  # the common case: a healthy node
             if node.flags & (MYSELF | NO_ADDRESS | HANDSHAKE) == 0:
                 self.look_after(node)
                 if node.link is None:
@@ -155,7 +155,7 @@ class Cluster:
                 if core.now_ms - node.created_ms > handshake_ms:
                     expired.append(node)
                 elif node.link is None:
-                    core.open_link(node)  # a handshake has little time
+                    core.open_link(node)  # no retry delay: the handshake timeout is short
         core.suspects = suspects
         for node in expired:
             membership.drop(core, node)
@@ -167,7 +167,7 @@ class Cluster:
             self.connect_to_members()
 
     def connect_to_members(self) -> None:
-        """Connect to a few nodes in a tick, in turn: nodes that are down must not keep the others waiting."""
+        """Reconnect to a few nodes per tick, round-robin, so that dead nodes do not starve the others."""
         core = self.core
         order = self.state.order
         count: i64 = len(order)
@@ -189,7 +189,7 @@ class Cluster:
         self.connects_next = position
 
     def ping_oldest(self) -> None:
-        """Take a few nodes at random, and PING the one whose last PONG is the oldest."""
+        """Sample a few nodes, and ping the one whose last PONG is the oldest."""
         order = self.state.order
         chosen: Node | None = None
         tries: i64 = SAMPLE
@@ -204,7 +204,7 @@ class Cluster:
             gossip.send_heartbeat(self.core, chosen.link, self.greeting(chosen))
 
     def look_after(self, node: Node) -> None:
-        """PING a node in time, connect again if its link seems dead, and suspect it if it is silent."""
+        """Ping a node when due, reconnect if its link seems dead, and flag it PFAIL if it does not answer."""
         core = self.core
         now_ms: i64 = core.now_ms
         timeout_ms: i64 = self.state.settings.node_timeout_ms
@@ -233,13 +233,14 @@ class Cluster:
             elif core.manual.replica is node and core.manual.end_ms:
                 gossip.send_heartbeat(core, link, PING)
         if core.late_ms and node.ping_sent_ms == now_ms:
-            # The PING counts from when it was due: else a primary that is cut off takes writes for so much longer.
+            # Backdate the PING to when it was due. Otherwise a stall would extend the time for which a
+            # partitioned primary accepts writes.
             due_ms: i64 = node.pong_received_ms + timeout_ms // 2
             node.ping_sent_ms = min(now_ms, max(due_ms, now_ms - core.late_ms))
         failure.watch(core, node)
 
     def free_full_links(self, node: Node) -> None:
-        """Close links whose other side does not read what is sent."""
+        """Close links whose send buffer exceeds the limit."""
         limit: i64 = self.state.settings.link_limit_bytes
         for link in (node.link, node.inbound):
             if link is not None and (link.is_full or self.backend.unsent_bytes(link) > limit):
@@ -251,7 +252,7 @@ class Cluster:
     def greeting(self, node: Node) -> i64:
         """PING, or MEET for a member that has never connected to this node, and so may not know it.
 
-        A member that did connect, and does so no longer, was told to forget this node. MEET would undo that.
+        A node that has stopped connecting may have run CLUSTER FORGET, which a MEET would undo.
         """
         if not node.knows_me and self.core.now_ms - node.created_ms > membership.handshake_ms(self.core) * 2:
             return MEET
@@ -260,7 +261,7 @@ class Cluster:
     # -- links --------------------------------------------------------------------------------------------
 
     def on_connected(self, link: Link, now_ms: i64) -> None:
-        """A link that this node opened is ready: introduce this node."""
+        """An outbound link is connected: send the first PING or MEET."""
         if not self.core.begin_event(now_ms):
             return
         link.is_open = True
@@ -270,17 +271,17 @@ class Cluster:
         gossip.send_heartbeat(self.core, link, MEET if node.flags & MEETING else PING)
 
     def on_lost(self, link: Link, now_ms: i64) -> None:
-        """A link is gone, or could not be made."""
+        """A link was closed, or failed to connect."""
         self.core.begin_event(now_ms)
         node = link.node
         if node is not None and node.link is link and node.ping_sent_ms == 0:
-            node.ping_sent_ms = now_ms  # its silence begins
+            node.ping_sent_ms = now_ms  # start its timeout
         self.core.forget_link(link)
 
     # -- packets ------------------------------------------------------------------------------------------
 
     def on_message(self, link: Link, message: Message, now_ms: i64) -> None:
-        """A packet arrived."""
+        """Handle a packet."""
         core = self.core
         if not core.begin_event(now_ms):
             return
@@ -293,7 +294,7 @@ class Cluster:
         if kind <= MEET:
             self.on_heartbeat(link, message, sender)
         elif sender is None:
-            return  # strangers decide nothing
+            return  # other packets from unknown nodes are ignored
         elif kind == FAIL:
             failure.on_fail(core, sender, message.about)
         elif kind == PUBLISH or kind == PUBLISHSHARD:
@@ -308,7 +309,7 @@ class Cluster:
             manual_failover.on_start(core, link, sender)
 
     def sender_of(self, link: Link, message: Message) -> Node | None:
-        """The member that sent a message; None for a stranger, a node in handshake, and this node itself.
+        """The node that sent a message; None for an unknown node, one in handshake, or this node itself.
 
         The node for which a link was opened proves nothing: another node may have its address by now.
         """
@@ -334,7 +335,7 @@ class Cluster:
         return sender
 
     def read_head(self, message: Message, sender: Node) -> None:
-        """Read the head, which every packet of a member has."""
+        """Apply the header of a packet from a known node."""
         core = self.core
         membership.record_sender(message, sender)
         if message.voters != sender.voters_mark:
@@ -357,7 +358,7 @@ class Cluster:
             if kind == MEET and sender is None and message.sender != self.state.myself.node_id:
                 membership.on_meet(core, link, message)
             if core.unsaved:
-                core.save()  # the answer tells the epoch that was just heard
+                core.save()  # the PONG carries the epoch that was just adopted
             gossip.send_heartbeat(core, link, PONG)
         node = link.node
         if not link.is_inbound and node is not None:
@@ -379,7 +380,7 @@ class Cluster:
             handover.on_heartbeat(core, link, message, sender)
 
     def on_member(self, link: Link, message: Message, sender: Node) -> None:
-        """A heartbeat of a member: its address, role, slots, epoch, and what it says of others."""
+        """Apply a known node's heartbeat: its address, role, slots, epoch and gossip."""
         core = self.core
         told: i64 = NO_FAILOVER | TAKES_LIGHT
         sender.flags = sender.flags & ~told | message.flags & told

@@ -1,10 +1,10 @@
 """CLUSTER FAILOVER: a replica takes over from a working primary, and no write is lost.
 
-    replica: MFSTART -> primary: pauses writes, tells its offset (PAUSED) -> replica: reaches that offset -> asks for
+    replica: MFSTART -> primary: pauses writes, sends its offset (PAUSED) -> replica: reaches that offset -> asks for
     votes with FORCE_ACK -> is the primary
 
-FORCE asks for votes at once (the primary is out of reach), TAKEOVER takes the slots without any vote. Either side
-gives up after `cluster-manual-failover-timeout`.
+FORCE asks for votes at once (the primary is unreachable), TAKEOVER claims the slots without any vote. Either
+side gives up after `cluster-manual-failover-timeout`.
 """
 
 from __future__ import annotations
@@ -40,9 +40,9 @@ def begin(core: Core, forced: bool) -> None:
 
 
 def take_over(core: Core) -> None:
-    """Take the primary's place without any vote."""
+    """CLUSTER FAILOVER TAKEOVER: replace the primary without a vote."""
     core.log(LOG_WARNING, b"Taking over the master (user request).")
-    # the epoch from its time as a primary is not newer than its primary's
+    # Always a new epoch: one left from this node's time as a primary would not outrank its primary's.
     epochs.bump_without_consensus(core)
     election.replace_primary(core)
 
@@ -60,7 +60,7 @@ def on_start(core: Core, link: Link, sender: Node) -> None:
 
 
 def read_offset(core: Core, message: Message, sender: Node) -> None:
-    """On the replica: the primary has paused writes, and tells its offset."""
+    """On the replica: read the offset at which the primary has paused writes."""
     manual = core.manual
     if (
         manual.end_ms

@@ -1,9 +1,8 @@
-"""Which nodes belong to the cluster: how they meet, where they are, and how they are forgotten.
+"""Cluster membership: handshakes, address changes and CLUSTER FORGET.
 
-    MEET      this node connects to an address and learns which node is there; the other side does the same
-              (a handshake each)
-    hearsay   a member tells of a node that is unknown here: this node adds it, unless it was forgotten lately
-    address   belongs to the id: a member that sends from another address has moved, and its replicas follow
+    MEET      this node connects to an address and learns the node's id; the other side does the same
+    gossip    a member mentions a node that is unknown here: it is added, unless it was recently forgotten
+    address   nodes are identified by id: one that sends from a new address has moved, and its replicas follow
 
 If a handshake failed on one side only, just one of the two nodes would know the other. So a member that does
 not connect back is sent MEET again.
@@ -36,24 +35,24 @@ from gossamer.cluster.wire import (
 )
 
 HANDSHAKE_MIN_MS: Final = 1000
-FORGOTTEN_MAX_S: Final = 60  # the longest time that another node may ask for
+FORGOTTEN_MAX_S: Final = 60  # the longest ban that another node may request
 FORGOTTEN_GOSSIPED_MAX: Final = 100  # in one packet
 GOSSIP_FLAGS: Final = PRIMARY | REPLICA
 
 
 def handshake_ms(core: Core) -> i64:
-    """How long a node may take to tell its id."""
+    """The handshake timeout."""
     return max(core.state.settings.node_timeout_ms, HANDSHAKE_MIN_MS)
 
 
-# -- meeting ------------------------------------------------------------------------------------------------
+# -- handshakes ---------------------------------------------------------------------------------------------
 
 
 def meet(core: Core, ip: bytes, port: i64, bus_port: i64) -> bool:
-    """Begin a handshake with the node at this address; False if one is under way already.
+    """Start a handshake with the node at this address; False if one is already in progress.
 
-    One that has no connection yet begins again: it may have been asked for behind a cut, and have no time left.
-    One that has a connection begins again if it times out.
+    An unconnected handshake is restarted: it may date from a partition and be about to time out. A connected
+    one is retried if it times out.
     """
     for node in core.state.order:
         if node.is_in_handshake() and (node.ip, node.port, node.bus_port) == (ip, port, bus_port):
@@ -71,7 +70,7 @@ def meet(core: Core, ip: bytes, port: i64, bus_port: i64) -> bool:
 
 
 def on_meet(core: Core, link: Link, message: Message) -> None:
-    """A stranger has sent MEET: begin a handshake with it, at the address that it names or comes from."""
+    """An unknown node has sent MEET: start a handshake at its announced address, or else its link's."""
     ip = named_address(core, link, message)
     for other in core.state.order:  # a repeated MEET must not cost more than a single one
         if other.is_in_handshake() and other.ip == ip and other.bus_port == message.bus_port:
@@ -86,7 +85,7 @@ def on_meet(core: Core, link: Link, message: Message) -> None:
 
 
 def finish_handshake(core: Core, link: Link, message: Message, sender: Node | None) -> bool:
-    """A node in handshake has told its id. False if that is bad or known already: the newcomer is dropped."""
+    """A node in handshake has sent its id. If that is invalid or already known, drop it and return False."""
     newcomer = link.node
     assert newcomer is not None
     if not is_node_id(message.sender):
@@ -109,7 +108,7 @@ def finish_handshake(core: Core, link: Link, message: Message, sender: Node | No
 
 
 def add_from_gossip(core: Core, entry: GossipEntry) -> None:
-    """Add a node that is not known here, because a member tells of it."""
+    """Add an unknown node that a member has gossiped about."""
     if not core.backend.normal_address(entry.ip) or not is_node_id(entry.node_id):
         return
     node = Node(entry.node_id, entry.flags & GOSSIP_FLAGS, core.now_ms)
@@ -125,7 +124,7 @@ def add_from_gossip(core: Core, entry: GossipEntry) -> None:
 
 
 def read_address(core: Core, link: Link, message: Message, sender: Node) -> None:
-    """A member has sent a PING: take its address from that."""
+    """Update a node's address from its PING."""
     if link is sender.link:
         return  # this side chose the address
     ip = named_address(core, link, message)
@@ -134,14 +133,14 @@ def read_address(core: Core, link: Link, message: Message, sender: Node) -> None
 
 
 def named_address(core: Core, link: Link, message: Message) -> bytes:
-    """The IP address that a node names, else that of its link. To look up a name would block this server."""
+    """A node's announced IP address, or else that of its link. Resolving a name would block this server."""
     if message.ip and core.backend.normal_address(message.ip):
         return message.ip
     return link.peer_ip
 
 
 def read_new_address(core: Core, node: Node, entry: GossipEntry) -> None:
-    """A member tells of a node that this one does not reach: the node may have a new address."""
+    """Adopt a new address that gossip reports for an unreachable node."""
     if entry.flags & NO_ADDRESS or (node.ip, node.port, node.bus_port) == (
         entry.ip,
         entry.port,
@@ -170,7 +169,7 @@ def move_to(core: Core, node: Node, ip: bytes, port: i64, bus_port: i64, plain_p
 
 
 def lose_address(core: Core, node: Node) -> None:
-    """Another node answers at a node's address: the address is wrong."""
+    """Clear a node's address, because a different node answers there."""
     node.flags |= NO_ADDRESS
     node.ip = b""
     node.port = 0
@@ -207,16 +206,16 @@ def is_node_id(text: bytes) -> bool:
 
 
 def drop(core: Core, node: Node) -> None:
-    """A node is no member any more."""
+    """Remove a node from the cluster."""
     if core.manual.replica is node:
-        roles.end_manual_failover(core)  # clients wait for its end
+        roles.end_manual_failover(core)  # unpause clients
     core.close_links_of(node)
     core.suspect_entries = b""
     core.state.remove(node)
 
 
 def forget(core: Core, node: Node, for_ms: i64) -> None:
-    """Drop a node, and for a while do not add it again when members tell of it."""
+    """Remove a node, and for a while ignore gossip about it."""
     core.state.forgotten[node.node_id] = core.now_ms + for_ms
     drop(core, node)
     core.changed()
@@ -233,7 +232,7 @@ def is_forgotten(core: Core, node_id: bytes) -> bool:
 
 
 def forgotten_to_gossip(core: Core) -> list[bytes]:
-    """The nodes that were forgotten last and have not been met again: each one's id, and the seconds that are left."""
+    """Extension data for the most recently forgotten nodes: each one's id and the seconds left of its ban."""
     state = core.state
     found: list[bytes] = []
     for node_id in list(state.forgotten):
@@ -244,7 +243,7 @@ def forgotten_to_gossip(core: Core) -> list[bytes]:
 
 
 def read_forgotten(core: Core, sender: Node, data: bytes) -> None:
-    """Another member was told to forget a node: this one forgets it as well (Redis 7.2 and later)."""
+    """Apply a CLUSTER FORGET that was run on another node (Redis 7.2 and later)."""
     node = core.state.nodes.get(data[:ID_BYTES])
     if node is None or node.flags & MYSELF or node is core.state.myself.primary or len(data) < ID_BYTES + 8:
         return
@@ -255,7 +254,7 @@ def read_forgotten(core: Core, sender: Node, data: bytes) -> None:
 
 
 def record_sender(message: Message, sender: Node) -> None:
-    """Note what every packet tells of its sender."""
+    """Record the sender's capabilities, which every packet carries."""
     sender.supports_handover = message.features & SUPPORTS_HANDOVER != 0
     if message.message_flags & HAS_EXTENSIONS:
         sender.supports_extensions = True

@@ -1,10 +1,9 @@
-"""What one node knows of the cluster: the data of its machine. Decides nothing.
+"""One node's view of the cluster: the data of the state machine, without protocol logic.
 
-Owns the nodes, their links, the owner of each slot, and the settings. Times are milliseconds of the machine's
-clock, which never goes back; 0 means never. nodes.conf and packets hold Unix time: `State.unix_ms()` converts
-to it.
+Owns the nodes, their links, the owner of each slot, and the settings. Times are monotonic milliseconds; 0
+means never. nodes.conf and packets hold Unix time: `State.unix_ms()` converts to it.
 
-Invariants, kept by the methods here and nowhere else: `owners[s] is node` exactly when bit s is set in
+Invariants, maintained only by the methods here: `owners[s] is node` exactly when bit s is set in
 `node.slots`, and `node.slot_count` counts them; a replica is in its primary's `replicas`, once; `nodes` and
 `order` hold the same nodes.
 """
@@ -34,12 +33,12 @@ from gossamer.cluster.wire import (
 )
 
 BUS_PORT_DISTANCE: Final = 10000
-EDGES_MAX: Final = 200  # begins and ends of slot ranges; with more, looking at every slot is quicker
+EDGES_MAX: Final = 200  # range boundaries; with more, scanning every slot is faster
 
 
 @final
 class ClusterSettings:
-    """The cluster-* directives that decide something; the server keeps them up to date."""
+    """The cluster-* directives that the state machine uses; the server keeps them up to date."""
 
     def __init__(self) -> None:
         self.compat: Compat = REDIS_72
@@ -56,15 +55,15 @@ class ClusterSettings:
         self.forgotten_ms: i64 = 60_000
         self.manual_failover_ms: i64 = 5000
         self.kept_migrations: i64 = 1000
-        self.migration_lag_bytes: i64 = 0  # a source pauses writes once no more is unsent; -1: at once
-        self.migration_offer_ms: i64 = 10_000  # for the target to take up a handover
+        self.migration_lag_bytes: i64 = 0  # pause once at most this much is unsent; -1: at once
+        self.migration_offer_ms: i64 = 10_000  # for the target to accept a handover
         self.announced_ip: bytes = b""
         self.voters: dict[bytes, None] = {}  # ids; set by quorum.name_voters
         self.voters_mark: bytes = NO_VOTERS
-        self.former_voters: dict[bytes, None] | None = None  # the former list, while it counts as well
+        self.former_voters: dict[bytes, None] | None = None  # the previous list, during a change
         self.voters_changed_ms: i64 = 0
-        self.has_voters: bool = False  # voters are named, or were a moment ago
-        self.log_level: i64 = 0  # texts below this level need not be built
+        self.has_voters: bool = False  # cluster-voters is set, or was until recently
+        self.log_level: i64 = 0  # log messages below this level need not be formatted
 
 
 @final
@@ -78,7 +77,7 @@ class Link:
         self.is_open: bool = is_inbound  # the other side has accepted it
         self.sent: i64 = 0  # messages
         self.pinged_ms: i64 = created_ms  # when the last PING or MEET was sent on it
-        self.is_full: bool = False  # a packet did not fit under the limit: the next tick closes it
+        self.is_full: bool = False  # the send buffer limit was hit: the next tick closes it
         self.peer_ip: bytes = b""
         self.own_ip: bytes = b""  # this side's address, as the other side sees it
         self.handle: object | None = None  # for the server's or the simulator's own use
@@ -86,19 +85,19 @@ class Link:
 
 @final
 class Node:
-    """A member of the cluster, or one that is being met."""
+    """A member of the cluster, or a node in handshake."""
 
     def __init__(self, node_id: bytes, flags: i64, created_ms: i64) -> None:
-        # what every tick and packet reads stands together: a large cluster does not fit into the CPU's caches
+        # Fields read on every tick and packet are adjacent: a large cluster does not fit in the CPU caches.
         self.flags: i64 = flags
         self.link: Link | None = None  # the link that this node opened
-        self.ping_sent_ms: i64 = 0  # of the PING that waits for its answer
-        self.pong_received_ms: i64 = 0  # by this node, or by another member that told of it
-        self.gossiped: i64 = 0  # the number of the last packet that told of it
+        self.ping_sent_ms: i64 = 0  # of the oldest unanswered PING
+        self.pong_received_ms: i64 = 0  # by this node, or by another according to gossip
+        self.gossiped: i64 = 0  # the number of the last packet that gossiped about it
         self.slot_count: i64 = 0
-        self.reports: Reports | None = None  # of other members that do not reach it
+        self.reports: Reports | None = None  # failure reports from other nodes
         self.node_id: bytes = node_id
-        # where it is, and what it is called
+        # addresses and names
         self.ip: bytes = b""
         self.port: i64 = 0
         self.bus_port: i64 = 0
@@ -111,15 +110,15 @@ class Node:
         self.client_port: i64 = 0
         self.client_tls_port: i64 = 0
         self.zone: bytes = b""
-        # what it serves
+        # slots and role
         self.config_epoch: i64 = 0
         self.slots: bytes = NO_SLOTS  # never changed in place, since packets carry the same object
         self.formatted_slots: bytes = b""  # the bitmap for which slots_text was built
         self.slots_text: bytes = b""
         self.primary: Node | None = None
         self.replicas: list[Node] = []
-        # how it is
-        self.number: i64 = -1  # a small number, which no other present node has
+        # health and protocol state
+        self.number: i64 = -1  # a small number, unique among the current nodes
         self.created_ms: i64 = created_ms
         self.connected_ms: i64 = 0  # when this node last tried to connect to it
         self.inbound: Link | None = None  # the link that the other node opened
@@ -128,16 +127,16 @@ class Node:
         self.data_received_ms: i64 = 0
         self.failed_ms: i64 = 0  # when it was marked as failed
         self.voted_ms: i64 = 0  # when this node last voted for a replica of it
-        self.voted_for: bytes = b""  # and for which
+        self.voted_for: bytes = b""  # and for which replica
         self.orphaned_ms: i64 = 0  # since when it has had no replica
-        self.offset: i64 = 0  # of replication
+        self.offset: i64 = 0  # replication offset
         self.offset_ms: i64 = 0
-        self.voters_mark: bytes = b""  # which cluster-voters it has, as it last told
+        self.voters_mark: bytes = b""  # the hash of its cluster-voters, from its last packet
         self.supports_extensions: bool = False
         self.supports_handover: bool = False
-        self.term: i64 = 0  # succession.py; NO_TERM once it is known to have none
-        self.replaced_epoch: i64 = 0  # of the failover that replaced it, while it may not know
-        self.sent_extensions: i64 = 0  # a bit for each kind that it has sent
+        self.term: i64 = 0  # see succession.py; NO_TERM for Redis and Valkey nodes
+        self.replaced_epoch: i64 = 0  # of the failover that replaced it, until it has noticed
+        self.sent_extensions: i64 = 0  # a bit for each extension type that it has sent
 
     def ip_for(self, over_ipv6: bool) -> bytes:
         """The address for clients that use IPv4 or IPv6: Valkey's nodes may announce one for each."""
@@ -162,7 +161,7 @@ class Node:
         return self.slots[slot >> 3] & (1 << (slot & 7)) != 0
 
     def votes(self) -> bool:
-        """Whether it is a primary with slots, and so counts when the cluster decides."""
+        """Whether it is a primary with slots, and so counts towards a majority."""
         return self.flags & PRIMARY != 0 and self.slot_count > 0
 
     def working_replicas(self) -> i64:
@@ -176,7 +175,7 @@ class Node:
 def ranges_in(bitmap: bytes) -> list[tuple[int, int]]:
     """The slots whose bits are set, as ranges (first, last). Quick if there are few ranges."""
     bits = int.from_bytes(bitmap, "little")
-    edges = bits ^ (bits + bits)  # set where a range begins, and just behind where one ends
+    edges = bits ^ (bits + bits)  # set at the first slot of each range, and just after its last
     if edges.bit_count() > EDGES_MAX:
         return ranges_of(slots_of(bitmap))
     ranges: list[tuple[int, int]] = []
@@ -222,18 +221,18 @@ def ranges_of(slots: list[int]) -> list[tuple[int, int]]:
 
 @final
 class UnconfirmedClaim:
-    """Slots that this node has taken, while their sources may not know it (unheard.py)."""
+    """Slots that this node has claimed, but whose sources have not confirmed it (migration/unconfirmed.py)."""
 
     def __init__(self, former_epoch: i64) -> None:
-        self.former_epoch: i64 = former_epoch  # this node's config epoch before
+        self.former_epoch: i64 = former_epoch  # this node's config epoch before the claim
         self.slots: bytes = NO_SLOTS
         self.sources: set[bytes] = set()
         self.made_ms: i64 = 0
-        # after a start
+        # used after a restart
         self.in_doubt: bool = False
         self.hides_epoch: bool = False
         self.answered: set[bytes] = set()
-        self.replicas: list[Node] = []  # this node's, as the file had them
+        self.replicas: list[Node] = []  # this node's replicas according to nodes.conf
 
 
 @final
@@ -242,19 +241,19 @@ class State:
 
     def __init__(self, myself: Node) -> None:
         self.settings: ClusterSettings = ClusterSettings()
-        self.unix_offset_ms: i64 = 0  # Unix time minus the machine's time
+        self.unix_offset_ms: i64 = 0  # Unix time minus monotonic time
         self.myself: Node = myself
         self.nodes: dict[bytes, Node] = {}
         self.order: list[Node] = []
         self.numbered: list[Node | None] = []  # by Node.number
         self.owners: list[Node | None] = [None] * SLOT_COUNT
-        self.not_claimed: set[i64] = set()  # slots that their owner no longer claims, while nobody else does
+        self.not_claimed: set[i64] = set()  # slots that their owner has stopped claiming and no other claims
         self.migrating: dict[i64, Node] = {}
         self.importing: dict[i64, Node] = {}
-        self.forgotten: dict[bytes, i64] = {}  # ids that gossip may not bring back, and until when
+        self.forgotten: dict[bytes, i64] = {}  # ids that gossip must not re-add, and until when
         self.unconfirmed: UnconfirmedClaim | None = None
-        self.handovers: dict[bytes, Handover] = {}  # by name; a replica has its primary's
-        self.imported: dict[bytes, set[int]] = {}  # imported.py: slots, by the id of who may still claim them
+        self.handovers: dict[bytes, Handover] = {}  # by name; a replica copies its primary's
+        self.imported: dict[bytes, set[int]] = {}  # see imported.py: node id -> slots it may still claim
         self.current_epoch: i64 = 0
         self.last_vote_epoch: i64 = 0
         self.is_ok: bool = False
@@ -262,7 +261,7 @@ class State:
         self.add(myself)
 
     def unix_ms(self, at_ms: i64) -> i64:
-        """The Unix time of a moment; 0 stays 0."""
+        """Convert a monotonic time to Unix time; 0 stays 0."""
         return at_ms + self.unix_offset_ms if at_ms else 0
 
     # -- members ------------------------------------------------------------------------------------------
@@ -297,7 +296,7 @@ class State:
                 other.reports.drop(node.number)
 
     def rename(self, node: Node, node_id: bytes) -> None:
-        """Change a node's id, as when a node in handshake has told its own."""
+        """Change a node's id, as at the end of a handshake."""
         del self.nodes[node.node_id]
         node.node_id = node_id
         self.nodes[node_id] = node
@@ -346,7 +345,7 @@ class State:
         self.assign_ranges(node, ranges_of(slots), bitmap)
 
     def assign_ranges(self, node: Node, ranges: list[tuple[int, int]], bitmap: bytes) -> None:
-        """Give ranges of slots to a node. `bitmap`: its claim, an object that is reused if it matches."""
+        """Give slot ranges to a node. `bitmap` is its claim; the object is reused if it equals the result."""
         losers: dict[Node | None, None] = {}
         taken = 0
         for first, last in ranges:
@@ -377,7 +376,7 @@ class State:
         return None
 
     def has_unconfirmed_claim(self, but: bytes) -> bool:
-        """Whether a new epoch would also renew a claim to slots that their source may be taking back."""
+        """Whether a new epoch would also renew a claim to slots that their source may be reclaiming."""
         slots = self.myself.slots
         for record in self.handovers.values():
             if record.name != but and not record.is_source and without(slots, record.bitmap) != slots:
@@ -389,23 +388,23 @@ class State:
         return not self.myself.owns(slot) and self.handover_of(slot) is None
 
     def is_in_doubt(self) -> bool:
-        """Whether this node has started with a claim that it may have to give up."""
+        """Whether this node has restarted with an unconfirmed claim and is still verifying it."""
         return self.unconfirmed is not None and self.unconfirmed.in_doubt
 
     def without_doubted(self, bitmap: bytes) -> bytes:
-        """These slots, less those of a claim in doubt."""
+        """These slots, minus those of a claim that is being verified."""
         claim = self.unconfirmed
         return without(bitmap, claim.slots) if claim is not None and claim.in_doubt else bitmap
 
     def epoch_of(self, node: Node) -> i64:
-        """The config epoch that counts for a node: not yet that of a claim in doubt."""
+        """A node's effective config epoch: this node's former one during the first round of verifying a claim."""
         claim = self.unconfirmed
         if claim is not None and claim.hides_epoch and node is self.myself:
             return claim.former_epoch
         return node.config_epoch
 
     def follow_successor(self, old: Node, new: Node) -> None:
-        """`new` has replaced the primary `old`: slots on their way to or from `old` go on with `new`."""
+        """`new` has replaced the primary `old`: point migrating and importing slots at `new`."""
         for open_slots in (self.migrating, self.importing):
             for slot in [slot for slot, other in open_slots.items() if other is old]:
                 open_slots[slot] = new
@@ -428,10 +427,10 @@ def with_bit(bitmap: bytes, slot: i64, on: bool) -> bytes:
 
 
 def new_myself(node_id: bytes, created_ms: i64) -> Node:
-    """This node, as it begins: a primary without slots."""
+    """A new node's own entry: a primary without slots."""
     return Node(node_id, PRIMARY | MYSELF, created_ms)
 
 
 def is_suspect(node: Node) -> bool:
-    """Whether this node, or the cluster, considers a node out of reach."""
+    """Whether a node is flagged PFAIL or FAIL."""
     return node.flags & (FAILED | PFAIL) != 0

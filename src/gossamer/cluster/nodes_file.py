@@ -1,8 +1,8 @@
-"""nodes.conf, and CLUSTER NODES: the same lines.
+"""The line format shared by nodes.conf and CLUSTER NODES.
 
-Owns the text of a node's line, and the reading of the file. The text depends on the server version that may
-read the file afterwards: Redis 7.2 and Valkey do not start if they find an unknown field, and Redis 7.0 takes
-everything behind the first comma as the hostname.
+Owns formatting and parsing. The format depends on the server version that may read the file afterwards: Redis
+7.2 and Valkey do not start if they find an unknown field, and Redis 7.0 reads everything after the first
+comma as the hostname.
 
     ID ip:port@bus[,hostname[,shard-id=...]...] flags primary|- ping pong epoch connected 0-99 200 [5->-ID] [7-<-ID]
     vars currentEpoch 6 lastVoteEpoch 5 [term 4] [replaced-ID EPOCH]... [unclaimed-FIRST-SLOT LAST-SLOT]...
@@ -10,9 +10,8 @@ everything behind the first comma as the hostname.
 
 Redis and Valkey skip a variable that they do not know; earlier Gossamer releases do if its value is a number.
 
-Invariant: what `file_text` writes, `read_file` reads to the same state, at whatever moment the file was
-written. A file that cannot be understood is refused, and the error names the line: a node that guesses its
-slots would lose writes.
+Invariant: `read_file` restores the state that `file_text` wrote, whenever it was written. A file that cannot
+be parsed is rejected, and the error names the line: a node that guesses its slots would lose writes.
 """
 
 from __future__ import annotations
@@ -65,7 +64,7 @@ def flags_text(flags: i64) -> bytes:
 
 
 def further_names(node: Node, compat: Compat) -> bytes:
-    """The text behind the ports: the hostname, and since 7.2 fields with names."""
+    """The text after the ports: the hostname and, since 7.2, named fields."""
     if not compat.since_72:
         return b"," + node.hostname if node.hostname else b""
     fields = [b",", node.hostname]
@@ -115,7 +114,7 @@ def node_line(state: State, node: Node, port: i64, ip: bytes, names: bytes) -> b
 
 
 def slots_text(node: Node) -> bytes:
-    """The node's slots as text, built again only after a change: every slot that moves rewrites the file."""
+    """The node's slots as text. Cached, because every slot that moves rewrites the file."""
     if node.formatted_slots is not node.slots:
         node.formatted_slots = node.slots
         ranges = ranges_in(node.slots)
@@ -124,12 +123,12 @@ def slots_text(node: Node) -> bytes:
 
 
 def shown_names(node: Node) -> bytes:
-    """Clients are told the hostname alone."""
+    """CLUSTER NODES shows only the hostname."""
     return b"," + node.hostname if node.hostname else b""
 
 
 def file_text(state: State) -> bytes:
-    """The whole file."""
+    """The contents of nodes.conf."""
     compat = state.settings.compat
     lines = [
         node_line(state, node, node.port, node.ip, further_names(node, compat))
@@ -157,13 +156,13 @@ def file_text(state: State) -> bytes:
 
 
 def open_slots_text(state: State) -> bytes:
-    """The moving slots, as in a snapshot for replicas (Valkey 8): 7>id moves to that node, 7<id from it."""
+    """The open slots, as in a snapshot for replicas (Valkey 8): 7>id is migrating, 7<id is importing."""
     leaving = [b"%d>%b," % (slot, node.node_id) for slot, node in state.migrating.items()]
     return b"".join(leaving + [b"%d<%b," % (slot, node.node_id) for slot, node in state.importing.items()])
 
 
 def read_open_slots(state: State, text: bytes) -> None:
-    """Take over the primary's moving slots; entries that make no sense here are ignored."""
+    """Adopt the primary's migrating and importing slots; invalid entries are ignored."""
     state.close_slots()
     for item in text.split(b","):
         open_slots = state.migrating if b">" in item else state.importing
@@ -199,7 +198,7 @@ def read_file(text: bytes, now_ms: i64) -> State | None:
     if not rows:
         return None
     if b"lastvoteepoch" not in epochs:
-        # This is the last line. A file without it was cut off, and this node might vote twice in one epoch.
+        # This is the last line. A file without it was truncated, and this node might vote twice in one epoch.
         raise ConfigError("Unrecoverable error: corrupted cluster config file: the line vars is missing")
     state = build_state(rows, epochs, now_ms)
     for name, value, number in migrations:
@@ -208,7 +207,7 @@ def read_file(text: bytes, now_ms: i64) -> State | None:
 
 
 def read_migration(state: State, name: bytes, value: bytes, number: int) -> None:
-    """One of the variables about slots that were changing their owner when this node stopped."""
+    """Parse a variable about slots that were changing owner when this node stopped."""
     if name == b"unheardClaim":
         claim = claim_of(value, number)
         claim.replicas = list(state.myself.replicas)
@@ -217,7 +216,7 @@ def read_migration(state: State, name: bytes, value: bytes, number: int) -> None
         record = read_record(value)
         if record is None:
             raise damaged(number, "a malformed handover record")
-        if record.stage != FENCED:  # the restart may have cost keys, so the other side's copy is preferred
+        if record.stage != FENCED:  # the restart may have lost keys: prefer the other side's copy
             record.abort()
         state.handovers[record.name] = record
     else:
@@ -229,7 +228,7 @@ def read_migration(state: State, name: bytes, value: bytes, number: int) -> None
 
 
 def claim_of(text: bytes, number: int) -> UnconfirmedClaim:
-    """A claim that was unheard when this node ended: it is in doubt now."""
+    """Parse a claim that was unconfirmed when this node stopped, and now has to be verified."""
     words = text.split(b",")
     if len(words) < 3 or not read_bitmap(words[1]):
         raise damaged(number, "a claim that is none")
@@ -289,7 +288,7 @@ def build_state(rows: list[list[bytes]], epochs: dict[bytes, i64], now_ms: i64) 
 
 
 def read_unclaimed(state: State, variables: dict[bytes, i64]) -> None:
-    """The slots that the node on whose line they are has stopped claiming."""
+    """Restore the slots that their listed owner has stopped claiming."""
     for name, last in variables.items():
         kind, _, first = name.partition(b"-")
         if kind == b"unclaimed":
@@ -336,7 +335,7 @@ def is_port(text: bytes) -> bool:
 
 
 def read_names(node: Node, names: list[bytes]) -> None:
-    """The hostname first, then fields with names; fields of later versions are ignored."""
+    """The hostname first, then named fields; fields of later versions are ignored."""
     for index, text in enumerate(names):
         name, equals, value = text.partition(b"=")
         if index == 0 and not equals:
@@ -383,7 +382,7 @@ def slot_of(text: bytes, number: int) -> i64:
 
 
 def other_node(state: State, node_id: bytes, number: int) -> Node:
-    """A node that a line names. Without a line of its own, only its id is known."""
+    """A node that a line refers to. If it has no line of its own, only its id is known."""
     if not is_node_id(node_id):
         raise damaged(number, "the id of a node that is none")
     node = state.nodes.get(node_id)

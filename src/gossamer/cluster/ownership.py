@@ -1,13 +1,13 @@
-"""Which node owns which slot: claims of primaries are compared with what is known, by config epoch.
+"""Slot ownership: primaries' claims are compared with the known owners by config epoch.
 
-    a slot goes to a primary that claims it with a greater config epoch than its owner's, or if nobody has it
-    if a slot that this node imports gets another owner, the import goes on from that one
-    if a slot goes back to a source that never gave it up, its keys stay, and the import is open again
-    so do keys that are left in a migrating slot when its target takes it
-    a node whose claim is old is told of the newer one (UPDATE)
+- A slot goes to a primary that claims it with a greater config epoch than its owner's, or if it has no owner.
+- If a slot that this node is importing changes owner, the import continues from the new owner.
+- If a slot returns to a source that never gave it up, its keys are kept and the slot is importing again. The
+  same holds for keys left in a migrating slot when the target claims it.
+- A node with a stale claim is sent the newer one (UPDATE).
 
-A primary whose last slot went to another one becomes its replica; a primary that lost only some of its slots
-deletes their keys. For the slots of a handover both wait for its end (migration/handover.py).
+A primary that loses its last slot becomes a replica of the new owner; one that loses only some slots deletes
+their keys. For the slots of a handover, both are deferred until it ends (migration/handover.py).
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ OCTETS: Final = 2048
 
 
 def read_claim(core: Core, message: Message, sender: Node) -> None:
-    """A heartbeat says what the sender's shard serves."""
+    """Apply the slot claim in a heartbeat."""
     if sender is core.state.myself.primary:
         left_keys.keep_claimed(core, message.slots)
     if core.state.imported and sender.node_id in core.state.imported:
@@ -36,7 +36,7 @@ def read_claim(core: Core, message: Message, sender: Node) -> None:
         adopt_released(core, message, sender)
     primary = sender if sender.is_primary() else sender.primary
     if primary is None or primary.slots is message.slots or primary.slots == message.slots:
-        if primary is sender and core.state.not_claimed:  # it may claim again what it had left out
+        if primary is sender and core.state.not_claimed:  # it may have resumed claiming some slots
             core.state.not_claimed = {slot for slot in core.state.not_claimed if not sender.owns(slot)}
         return
     if sender.is_primary():
@@ -50,9 +50,10 @@ def read_claim(core: Core, message: Message, sender: Node) -> None:
 
 
 def record_given_up(state: State, message: Message, sender: Node) -> None:
-    """A packet of any kind raises its sender's config epoch. That must not cover slots which it has given up.
+    """Mark the slots that the sender has given up, before a packet of any type raises its config epoch.
 
-    An UPDATE with them would make their real owner delete its keys.
+    Otherwise an UPDATE would list them under the new epoch, and their real owner would delete its keys (scene
+    a_bystander_hears_only_the_epoch).
     """
     if message.primary == NO_ID:
         for slot in slots_of(without(sender.slots, message.slots)):
@@ -60,7 +61,7 @@ def record_given_up(state: State, message: Message, sender: Node) -> None:
 
 
 def adopt_released(core: Core, message: Message, source: Node) -> None:
-    """Finish an import whose SETSLOT NODE reached only the source. One packet may be stale; this is the second."""
+    """Finish an import whose SETSLOT NODE reached only the source. Needs two packets, as one may be stale."""
     state = core.state
     if not (state.settings.compat.replicates_setslot and state.myself.is_primary() and source.is_primary()):
         return
@@ -81,7 +82,7 @@ def adopt_released(core: Core, message: Message, source: Node) -> None:
 
 
 def has_only_copy(core: Core, claimant: Node, slot: i64) -> bool:
-    """Whether a node wins a slot of this shard in the middle of a key-by-key move, without the keys that are here."""
+    """Whether `claimant` wins a slot in the middle of a key-by-key migration, while keys of it are here."""
     is_moving = imported.is_from(core, claimant, slot) or core.state.migrating.get(slot) is claimant
     return is_moving and core.backend.holds_keys(slot)
 
@@ -94,7 +95,7 @@ def apply_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> No
         return
     if state.is_in_doubt() and config_epoch <= myself.config_epoch:
         doubted = without(myself.slots, state.without_doubted(myself.slots))
-        claimed = without(claimed, doubted)  # unheard.py decides on these
+        claimed = without(claimed, doubted)  # migration/unconfirmed.py decides on these
     taken = slots_won(state, node, succession.claim_epoch(node, config_epoch), claimed)
     if not taken:
         return
@@ -136,7 +137,7 @@ def apply_claim(core: Core, node: Node, config_epoch: i64, claimed: bytes) -> No
 
 
 def transfer(state: State, node: Node, taken: list[int], claimed: bytes, losers: list[Node]) -> None:
-    """Record the slots' new owner. Open moves continue with it."""
+    """Record the slots' new owner. Open migrations continue with it."""
     had_no_slots: bool = node.slot_count == 0
     state.assign_slots(node, taken, claimed)
     for slot in taken:
@@ -152,7 +153,7 @@ def transfer(state: State, node: Node, taken: list[int], claimed: bytes, losers:
 
 
 def slots_won(state: State, node: Node, config_epoch: i64, claimed: bytes) -> list[int]:
-    """The slots that a claim takes from other nodes. Notes which ones the node has stopped claiming."""
+    """The slots that a claim wins from other nodes. Also records those that the node has stopped claiming."""
     taken: list[int] = []
     index: i64 = 0
     while index < OCTETS:
@@ -183,7 +184,7 @@ def is_replaced(state: State, primary: Node, node: Node) -> bool:
     """Whether this shard's primary has nothing left after `node` took slots from it.
 
     The slots of a handover do not count: a successor may know better who owns them. The other shard of the
-    handover is no successor: to replicate it would delete the keys before the outcome is known.
+    handover is not a successor: replicating it would delete the keys before the outcome is known.
     """
     left = primary.slots
     for record in state.handovers.values():
@@ -194,7 +195,7 @@ def is_replaced(state: State, primary: Node, node: Node) -> bool:
 
 
 def follow_the_slots(core: Core, node: Node, my_primary: Node, from_us: i64, lost: list[int]) -> None:
-    """After slots went to `node`: this node may have nothing left to serve."""
+    """After slots went to `node`: become its replica if none are left, otherwise delete the lost keys."""
     state = core.state
     if (
         from_us
@@ -209,14 +210,14 @@ def follow_the_slots(core: Core, node: Node, my_primary: Node, from_us: i64, los
     elif my_primary is not state.myself:
         core.left_slots.update(lost)
     elif lost:
-        # The replicas hear it first. Else one could be elected for these slots, and have no keys of them.
+        # Notify the replicas first. Otherwise one could be elected for these slots without their keys.
         for replica in my_primary.replicas:
             send_update(core, replica, node)
         core.backend.delete_keys(lost)
 
 
 def answer_old_claim(core: Core, message: Message, sender: Node) -> None:
-    """If a slot that the sender claims has a newer owner, tell the sender."""
+    """Send an UPDATE if a slot that the sender claims has a newer owner (scene a_replaced_primary_returns)."""
     claimed = without(message.slots, sender.slots) if sender.is_primary() else message.slots
     for slot in slots_of(claimed):
         owner = core.state.owners[slot]
@@ -232,7 +233,7 @@ def answer_old_claim(core: Core, message: Message, sender: Node) -> None:
 
 
 def send_update(core: Core, receiver: Node, owner: Node, features: i64 = 0) -> None:
-    """Tell a node what another one claims."""
+    """Send `owner`'s claim to `receiver`."""
     if receiver.link is not None:
         update = update_about(core, owner)
         update.features |= features
@@ -245,13 +246,13 @@ def update_about(core: Core, owner: Node) -> Message:
     update.about = owner.node_id
     update.about_epoch = owner.config_epoch
     update.about_slots = owner.slots
-    if core.state.not_claimed:  # its present epoch says nothing about slots that it has given up
+    if core.state.not_claimed:  # its current epoch does not cover slots that it has given up
         update.about_slots = without(owner.slots, bitmap_of([int(slot) for slot in core.state.not_claimed]))
     return update
 
 
 def on_update(core: Core, message: Message) -> None:
-    """Another node knows of a newer claim."""
+    """Handle an UPDATE: another node knows of a newer claim."""
     node = core.state.nodes.get(message.about)
     myself = core.state.myself
     if node is None or node is myself:
@@ -271,7 +272,7 @@ def on_update(core: Core, message: Message) -> None:
 
 
 def assign_fenced(core: Core, node: Node, claimed: bytes) -> None:
-    """This node knew the owner's epoch but not its claim. A handover must not take such slots for abandoned."""
+    """Apply a claim whose epoch was already known, so that a handover does not treat its slots as abandoned."""
     state = core.state
     for record in state.handovers.values():
         slots = [slot for slot in slots_of(common(record.bitmap, claimed)) if state.is_unclaimed(slot)]

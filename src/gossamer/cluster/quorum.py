@@ -1,17 +1,16 @@
-"""Which nodes decide that a node has failed, which one replaces it, and which may take writes: usually most
-primaries with slots.
+"""Majorities: which nodes decide on failures, failovers and write availability.
 
-Clusters of one or two shards have no majority left when one primary fails; `cluster-voters` names nodes that
-decide instead.
+By default these are the primaries with slots. A cluster of one or two shards has no majority left when one
+primary fails, so `cluster-voters` can list other nodes instead.
 
-Any two majorities of one list have a node in common, whichever nodes serve the slots. These rules keep that
-true between nodes with different lists, and with other servers, which have no list:
+Any two majorities of one list overlap, whichever nodes serve the slots. These rules keep that true between
+nodes with different lists, and with Redis and Valkey, which have no list (scene two_ways_to_count):
 
-    every packet says which list its sender has (in bytes that other servers leave alone)
-    while a primary with slots has another list than this node, both majorities are needed: of the list, and of the
-    primaries with slots, by which that primary may decide
-    no node votes for a replica with another list than its own, nor if the replica's primary had another list
-    after a change a majority of the former list is needed as well, until most of that know of the change
+- Every packet carries a hash of its sender's list, in bytes that other servers ignore.
+- While a primary with slots has a different list, two majorities are needed: of the list, and of the
+  primaries with slots, which that primary may be counting.
+- No node votes for a replica if that replica, or its primary, has a different list.
+- After a change, a majority of the previous list is also needed until most of its nodes know of the change.
 """
 
 from __future__ import annotations
@@ -25,11 +24,11 @@ from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node, State
 from gossamer.cluster.wire import NO_VOTERS, VOTERS_BYTES
 
-KEPT_TIMEOUTS: Final = 2  # a former list counts as well for this many node-timeouts
+KEPT_TIMEOUTS: Final = 2  # the previous list still applies for this many node-timeouts
 
 
 def name_voters(state: State, names: list[bytes], now_ms: i64) -> None:
-    """Let these nodes decide from now on; with none, the primaries with slots. `now_ms` 0: before the start."""
+    """Set cluster-voters; empty means the primaries with slots. `now_ms` is 0 during startup."""
     settings = state.settings
     if list(settings.voters) == names:
         return
@@ -42,7 +41,7 @@ def name_voters(state: State, names: list[bytes], now_ms: i64) -> None:
 
 
 def drop_former(core: Core, reaches_most: bool) -> None:
-    """Drop a former list once most nodes were in reach for long enough: they know of the new one."""
+    """Drop the previous list once a majority has been reachable for long enough to know the new one."""
     settings = core.state.settings
     if settings.former_voters is None:
         return
@@ -58,20 +57,20 @@ def drop_former(core: Core, reaches_most: bool) -> None:
 
 
 def mark_of(names: list[bytes]) -> bytes:
-    """The mark of a list in packets: the same for the same nodes in any order."""
+    """The hash of a voter list, as sent in packets; independent of the order."""
     import hashlib
 
     return hashlib.sha256(b",".join(sorted(names))).digest()[:VOTERS_BYTES]
 
 
 def has_vote(state: State, node: Node) -> bool:
-    """Whether a node counts when the cluster decides."""
+    """Whether a node counts towards a majority."""
     names = state.settings.voters
     return node.node_id in names if names else node.votes()
 
 
 def are_most(state: State, nodes: list[Node]) -> bool:
-    """Whether these nodes are enough to decide, with named voters or without."""
+    """Whether these nodes form a majority, with or without cluster-voters."""
     settings = state.settings
     serving: i64 = 0
     for node in nodes:
@@ -98,14 +97,14 @@ def all_count_alike(state: State) -> bool:
 
 
 def on_mark(core: Core, sender: Node, mark: bytes) -> None:
-    """A member says which list it has."""
+    """Record the hash of the sender's voter list."""
     sender.voters_mark = mark
     core.look_at_state = True
     compare_mark(core, sender)
 
 
 def compare_mark(core: Core, node: Node) -> None:
-    """Log if another primary's list keeps this one from deciding alone."""
+    """Warn if a primary has a different list, so that a majority of the voters is not enough."""
     settings = core.state.settings
     if settings.voters and node.votes() and node.voters_mark != settings.voters_mark:
         text = b"Master %b has other cluster-voters: until it has these, most masters must agree as well."
@@ -113,12 +112,12 @@ def compare_mark(core: Core, node: Node) -> None:
 
 
 def refusal_of(core: Core, mark: bytes, primary: Node) -> bytes:
-    """Why this node does not vote for a replica whose list has this mark; empty if it may vote."""
+    """Why this node refuses its vote to a replica whose list has this hash; empty if it may vote."""
     mine = core.state.settings.voters_mark
     if not core.state.settings.voters:
         return b""  # a replica with a list needs this vote and those of its voters
     if primary is core.state.myself and core.is_silent:
-        return b""  # this node has asked the replica to take over, and takes no writes
+        return b""  # this node has asked the replica to replace it, and accepts no writes
     if mark != mine:
         return b"it counts other voters (cluster-voters)"
     if primary.voters_mark and primary.voters_mark != mine:

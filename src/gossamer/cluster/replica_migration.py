@@ -1,4 +1,4 @@
-"""A shard that has no replica left gets one from the shard that has most replicas.
+"""Replica migration: a shard without replicas gets one from the shard that has the most.
 
 The replica with the smallest id moves. It goes to a primary that once had replicas, and has had none for five
 seconds. `cluster-migration-barrier` replicas stay with the old primary.
@@ -20,7 +20,7 @@ ORPHAN_MS: Final = 5000
 
 
 def look(core: Core) -> None:
-    """Move this replica where it is needed more; called once a second on a replica."""
+    """Move this replica to an orphaned primary if needed; called once a second."""
     state = core.state
     myself = state.myself
     most: i64 = 0

@@ -21,7 +21,7 @@ from gossamer.resp.writer import ReplyWriter
 
 
 def owned_ranges(state: State) -> list[tuple[int, int, Node]]:
-    """Neighbouring slots with one owner, in order."""
+    """The runs of consecutive slots with one owner, in order."""
     found: list[tuple[int, int, Node]] = []
     owners = state.owners
     first: i64 = 0
@@ -60,7 +60,7 @@ def put_slots(core: Core, router: Router, client: Client) -> None:
 
 
 def put_place(router: Router, client: Client, node: Node) -> None:
-    """A node's endpoint, port and id, and the address and name that the endpoint does not tell."""
+    """A node's endpoint, port and id, plus its IP address and hostname unless they are the endpoint."""
     reply = client.reply
     kind = router.endpoint_type
     reply.array(4)

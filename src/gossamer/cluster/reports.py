@@ -1,9 +1,10 @@
-"""Which other nodes do not reach a node, and when they last said so.
+"""Failure reports: which other nodes have reported a node as unreachable, and when.
 
-When a part of a large cluster fails, every node hears of each failed node from hundreds of others, again and
-again. So a report is one byte here, at the index of the reporter's number (`Node.number`).
+When part of a large cluster fails, every node repeatedly gets reports about each failed node from hundreds of
+others. So a report is stored as one byte, indexed by the reporter's `Node.number`.
 
-Invariants: a report counts for `lasts_ms`, exact to a sixteenth of that; `count` is how many bytes are not 0.
+Invariants: a report is valid for `lasts_ms`, to a precision of one sixteenth; `count` is the number of
+nonzero bytes.
 """
 
 from __future__ import annotations
@@ -13,13 +14,13 @@ from typing import Final, final
 from librt.vecs import append, vec
 from mypy_extensions import i64, u8
 
-PARTS: Final = 16  # into which the time of a report is divided
-LATEST: Final = 250  # the latest time that a byte holds, in parts
+PARTS: Final = 16  # time units per `lasts_ms`
+LATEST: Final = 250  # the largest timestamp stored in a byte, in those units
 
 
 @final
 class Reports:
-    """The reports about one node. `lasts_ms`: how long each report counts."""
+    """The reports about one node. `lasts_ms`: how long each report is valid."""
 
     def __init__(self) -> None:
         self.begun_ms: i64 = 0
@@ -27,7 +28,7 @@ class Reports:
         self.count: i64 = 0
 
     def add(self, number: i64, now_ms: i64, lasts_ms: i64) -> bool:
-        """Note a node's report, and return whether it is new."""
+        """Record a node's report, and return whether it is new."""
         part_ms: i64 = lasts_ms // PARTS + 1
         if self.count == 0:
             self.begun_ms = now_ms
@@ -45,7 +46,7 @@ class Reports:
         return is_new
 
     def begin_later(self, parts: i64, part_ms: i64) -> None:
-        """Count time from a later moment. The caller has dropped all older reports."""
+        """Move the time base forward. The caller has dropped all older reports."""
         if self.count == 0:
             self.begun_ms += parts * part_ms
             return
@@ -66,7 +67,7 @@ class Reports:
         return True
 
     def drop_older(self, now_ms: i64, lasts_ms: i64) -> None:
-        """Drop the reports that no longer count."""
+        """Drop the expired reports."""
         oldest: i64 = (now_ms - lasts_ms - self.begun_ms) // (lasts_ms // PARTS + 1) + 1
         if oldest <= 1:
             return
@@ -79,7 +80,7 @@ class Reports:
             index += 1
 
     def numbers(self) -> list[int]:
-        """The numbers of the nodes whose reports there are."""
+        """The numbers of the reporting nodes."""
         found: list[int] = []
         index: i64 = 0
         while index < i64(len(self.told)):

@@ -1,7 +1,7 @@
-"""Primary or replica: which role other nodes report, and which one this node takes.
+"""Roles: those that other nodes report, and this node's own changes between primary and replica.
 
-Invariants: a replica has no slots; the moving slots that it knows of are its primary's. This node's flags,
-its place in the cluster and its replication change together, and only here.
+Invariants: a replica has no slots; its migrating and importing slots are its primary's. This node's flags,
+its position in the cluster and its replication change together, and only here.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from gossamer.cluster.wire import MIGRATE_TO, NO_ID, PRIMARY, REPLICA, Message, 
 
 
 def read_role(core: Core, message: Message, sender: Node) -> None:
-    """A heartbeat says which primary its sender replicates, or that it is one."""
+    """Apply the role in a heartbeat: primary, or replica of which node."""
     state = core.state
     if message.primary == NO_ID:
         record_primary(core, sender)
@@ -31,7 +31,7 @@ def read_role(core: Core, message: Message, sender: Node) -> None:
 
 
 def give_up_slots(core: Core, message: Message, sender: Node, primary: Node | None) -> None:
-    """A primary became a replica: the slots in its claim go to its new primary, before that has spoken."""
+    """A primary has become a replica: assign its slots to its new primary, without waiting for that one's claim."""
     state = core.state
     if primary is None or primary is state.myself or primary is sender:
         for slot in slots_of(sender.slots):
@@ -87,7 +87,7 @@ def follow(core: Core, primary: Node) -> None:
 
 
 def leave_replica(core: Core) -> None:
-    """If this node replicates a replica, it changes to the primary: the replica between them may fail."""
+    """If this node's primary is itself a replica, replicate its primary instead: the middle node may fail."""
     primary = core.state.myself.primary
     grand = None if primary is None else primary.primary
     if grand is None or grand is core.state.myself:
@@ -104,7 +104,7 @@ def promote(core: Core) -> None:
 
 
 def end_manual_failover(core: Core) -> None:
-    """End a manual failover. If clients' writes were paused for it, they go on."""
+    """End a manual failover, and resume writes if they were paused for it."""
     if core.manual.replica is not None:
         core.backend.resume_writes()
     core.manual = ManualFailover()

@@ -1,17 +1,15 @@
-"""Whether a request runs on this node: the same rules for commands, transactions, scripts and blocked
-clients.
+"""Request routing: the same rules for commands, transactions, scripts and blocked clients.
 
-    slot        keys of            answer
-    mine        one slot           run
-    mine        several slots      CROSSSLOT
-    another's   one slot           MOVED; on a replica that has the slot, reads run after READONLY
-    nobody's                       CLUSTERDOWN
-    leaving     all keys here run, none ASK, some TRYAGAIN
-    arriving    after ASKING as mine, but several keys of which one is missing: TRYAGAIN
+    slot        result
+    own         run; CROSSSLOT if the keys are in several slots
+    another's   MOVED; on a replica of the owner, reads run after READONLY
+    unassigned  CLUSTERDOWN
+    migrating   run if all keys are here, ASK if none is, TRYAGAIN if some are
+    importing   run after ASKING; TRYAGAIN if one of several keys is missing
     fenced      a handover is undecided: writes get TRYAGAIN
 
-Invariant: to answer changes nothing in the cluster. While a slot moves, a key is on one of two nodes, and the
-answer leads the client there.
+Invariant: routing changes no cluster state. While a slot migrates, a key is on one of two nodes, and the
+redirection leads the client there.
 """
 
 from __future__ import annotations
@@ -75,7 +73,7 @@ class KeysOfRequest:
         self.first: bytes = b""
         self.differ: bool = False  # the keys are in several slots
         self.several: bool = False
-        self.only_channels: bool = False  # of a transaction: it names shard channels, and no key
+        self.only_channels: bool = False  # a transaction that names shard channels but no key
         self.positions: list[bytes] = []  # the keys themselves, for a slot that is moving
 
     def add(self, key: bytes) -> None:
@@ -91,14 +89,14 @@ class KeysOfRequest:
 
 @final
 class Router(ClusterRouting):
-    """Decides for one node which requests it runs, and where others are sent."""
+    """Decides which requests this node runs, and where the others are redirected."""
 
     def __init__(self, core: Core, engine: Engine) -> None:
         self.core: Core = core
         self.engine: Engine = engine
         self.keyspace: KeyspaceState = engine.state
         self.slot_jobs: SlotJobs = SlotJobs(core, engine)
-        self.fingerprint: bytes = core.backend.random_id()[:8]  # stands for the order of keys in this process
+        self.fingerprint: bytes = core.backend.random_id()[:8]  # identifies this process's key order
         self.usage: SlotUsage = SlotUsage(engine)
         self.request_slot: i64 = -1  # of the request that was checked last
         self.script_crosses: bool = False  # that request ran a script that may use several slots
@@ -106,8 +104,8 @@ class Router(ClusterRouting):
         self.endpoint_type: i64 = ENDPOINT_IP
         self.lost_kind: i64 = -1
         self.closes_where_lost: bool = False
-        self.caller_asks: bool = False  # the client that runs a script or transaction said ASKING
-        self.bus_is_encrypted: bool = False  # then clients are told the port with or without TLS
+        self.caller_asks: bool = False  # the client running a script or transaction sent ASKING
+        self.bus_is_encrypted: bool = False  # if so, the port in replies depends on the client's TLS
 
     def info_text(self) -> bytes:
         return info.info_text(self.core, len(self.slot_jobs.active()))
@@ -115,7 +113,7 @@ class Router(ClusterRouting):
     def run_arriving(self, client: Client, argv: list[bytes]) -> None:
         self.slot_jobs.run(client, argv)
 
-    # -- what slots cost ----------------------------------------------------------------------------------
+    # -- slot statistics ----------------------------------------------------------------------------------
 
     def record_cost(
         self, client: Client, command: Command, argv: list[bytes], elapsed_us: i64, replied: i64
@@ -126,7 +124,8 @@ class Router(ClusterRouting):
         slot: i64 = self.request_slot
         if command.single_key > 0:
             slot = key_slot(argv[command.single_key])
-        elif not is_exec and command.name not in RUNNING_SCRIPTS:  # a woken command was routed long ago
+        # An unblocked command: request_slot is stale.
+        elif not is_exec and command.name not in RUNNING_SCRIPTS:
             slot = self.keys_of(client, command, argv).slot
         if slot < 0:
             return
@@ -135,7 +134,7 @@ class Router(ClusterRouting):
         usage.bytes_out[slot] += replied
         if self.script_crosses and command.name in RUNNING_SCRIPTS:  # as Valkey
             return
-        if client.block_keys is None:  # else it is counted when it runs again
+        if client.block_keys is None:  # otherwise it is counted when it runs again
             usage.bytes_in[slot] += client.transport.inline_bytes(argv) or wire_bytes(argv)
         if is_exec:
             usage.bytes_in[slot] += self.queued_bytes
@@ -170,7 +169,7 @@ class Router(ClusterRouting):
             self.keyspace.routed_key = key
             self.keyspace.routed_slot = slot
             state = self.core.state
-            # The bits of its own slots stay in the cache of the processor; the list of all owners does not.
+            # The node's slot bitmap stays in the CPU cache; the list of all owners does not.
             if state.is_ok and state.myself.owns(slot) and not state.migrating and not state.handovers:
                 return None
         self.queued_bytes = 0
@@ -202,7 +201,7 @@ class Router(ClusterRouting):
         return keys
 
     def answer(self, client: Client, command: Command, keys: KeysOfRequest, writes: bool) -> bytes | None:
-        """The error that tells where requests for these keys are served; None if they run here."""
+        """The redirection or error for a request with these keys; None if it runs here."""
         state = self.core.state
         slot = keys.slot
         owner = state.owners[slot]
@@ -223,7 +222,7 @@ class Router(ClusterRouting):
         leaves_for = state.migrating.get(slot) if knows_moves else None
         arrives: bool = leaves_for is None and slot in state.importing
         if on_replica and not client.reads_replica:
-            pass  # the primary decides: the client is sent there
+            pass  # redirect to the primary, which decides
         elif leaves_for is not None or arrives:
             if command.name == b"migrate" and not on_replica:
                 return None
@@ -247,7 +246,7 @@ class Router(ClusterRouting):
             return False
         if writes or command.name in RUNNING_SCRIPTS:
             return not self.slot_jobs.holds_writes or self.engine.scripts.running is not None
-        return record.stage == ABORTED and not record.is_source  # a restart may have cost keys
+        return record.stage == ABORTED and not record.is_source  # a restart may have lost keys
 
     def refusal_when_down(self, is_channel: bool, writes: bool) -> bytes | None:
         settings = self.core.state.settings
@@ -264,13 +263,13 @@ class Router(ClusterRouting):
                 missing += 1
         return missing
 
-    # -- where a node is ----------------------------------------------------------------------------------
+    # -- node addresses -----------------------------------------------------------------------------------
 
     def place(self, client: Client, slot: i64, node: Node) -> bytes:
         return b"%d %b:%d" % (slot, self.endpoint(client, node), self.port_for(client, node))
 
     def endpoint(self, client: Client, node: Node) -> bytes:
-        """The host that clients are told for a node; empty: the host by which they reached this one."""
+        """A node's host as given to clients; empty means the host by which they reached this node."""
         if self.endpoint_type == ENDPOINT_IP:
             return node.ip_for(comes_over_ipv6(client))
         if self.endpoint_type == ENDPOINT_HOSTNAME:
@@ -278,7 +277,7 @@ class Router(ClusterRouting):
         return b""
 
     def port_for(self, client: Client, node: Node) -> i64:
-        """The port that a client is told for a node: with TLS or without, as its own connection."""
+        """A node's port as given to a client: TLS or plain, like the client's own connection."""
         announced: i64 = node.client_tls_port if client.transport.is_encrypted() else node.client_port
         if announced:
             return announced
@@ -308,7 +307,7 @@ class Router(ClusterRouting):
                 takes_light: bool = node.flags & TAKES_LIGHT != 0 and link.sent > 0
                 core.send(link, light if takes_light else heavy)
 
-    # -- faults on demand ---------------------------------------------------------------------------------
+    # -- fault injection ----------------------------------------------------------------------------------
 
     def close_links(self, direction: bytes, node_id: bytes) -> None:
         core = self.core
@@ -331,7 +330,7 @@ class Router(ClusterRouting):
         self.closes_where_lost = on
 
     def loses(self, link: Link, kind: i64) -> bool:
-        """Whether a test wants a packet of this type lost."""
+        """Whether a test has asked for packets of this type to be dropped."""
         if self.lost_kind != kind and self.lost_kind != ALL_KINDS:
             return False
         if self.closes_where_lost:

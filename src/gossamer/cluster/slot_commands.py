@@ -25,11 +25,11 @@ BAD_SLOT: Final = b"ERR Invalid or out of range slot"
 BAD_SETSLOT: Final = b"ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP"
 
 REPLICAS_TIMEOUT_MS: Final = 2000
-VERSION_THAT_FOLLOWS: Final = 8  # of Valkey: since then replicas obey SETSLOT
+VERSION_THAT_FOLLOWS: Final = 8  # the first Valkey version whose replicas apply SETSLOT
 
 
 def router_of(client: Caller) -> Router:
-    """This server as a node of a cluster."""
+    """This server's router. Raises CommandError if cluster mode is off."""
     router = client.engine.backends.cluster
     if not isinstance(router, Router):
         raise CommandError(b"ERR This instance has cluster support disabled")
@@ -46,7 +46,7 @@ def slot_argument(text: bytes) -> i64:
     return to_int64(text)
 
 
-# -- giving and taking --------------------------------------------------------------------------------------
+# -- adding and deleting slots ------------------------------------------------------------------------------
 
 
 def checked(core: Core, slots: list[int], taking: bool) -> list[int]:
@@ -84,7 +84,7 @@ def single_slots(argv: list[bytes]) -> list[int]:
 
 
 def ranged_slots(argv: list[bytes]) -> list[int]:
-    """Pairs of a first and a last slot."""
+    """Expand pairs of first and last slot."""
     slots: list[int] = []
     for index in range(2, len(argv), 2):
         first: i64 = slot_argument(argv[index])
@@ -198,8 +198,7 @@ def primary_argument(core: Core, node_id: bytes, unknown: bytes) -> Node:
 def setslot(client: Caller, argv: list[bytes]) -> None:
     """SETSLOT slot IMPORTING id | MIGRATING id | STABLE | NODE id [TIMEOUT ms]; TIMEOUT only as Valkey.
 
-    As in Valkey, the replicas hear of it first: a replica that replaces this node can then go on with the
-    move.
+    As in Valkey, it is replicated first, so that a promoted replica can continue the migration.
     """
     core = core_of(client)
     state = core.state
@@ -251,7 +250,7 @@ def check_no_job(client: Caller, slot: i64) -> None:
 
 
 def timeout_option(client: Caller, argv: list[bytes], words: i64) -> i64:
-    """How long replicas may take to confirm. Unknown words are ignored. Raises CommandError."""
+    """How long replicas may take to confirm. Unknown arguments are ignored. Raises CommandError."""
     timeout_ms: i64 = REPLICAS_TIMEOUT_MS
     for index in range(words, len(argv)):
         if argv[index].lower() == b"timeout":
@@ -287,7 +286,7 @@ def check_empty(core: Core, slot: i64, target: Node) -> None:
 
 
 def give(core: Core, slot: i64, node: Node) -> None:
-    """End a move: the slot belongs to `node` from now on."""
+    """End a migration: the slot belongs to `node` from now on."""
     state = core.state
     myself = state.myself
     was_ours: bool = state.owners[slot] is state.my_primary()

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 @final
 class SlotUsage(WriteFeed):
-    """The counters. As a feed it counts the bytes that replicas are sent."""
+    """The counters. As a write feed it counts the bytes sent to replicas."""
 
     def __init__(self, engine: Engine) -> None:
         self.engine: Engine = engine
@@ -48,7 +48,7 @@ class SlotUsage(WriteFeed):
                 self.bytes_out[key_slot(argv[reference.position])] += replicas * wire_bytes(argv)
 
     def record_shard_message(self, channel: bytes, message: bytes) -> None:
-        """A message goes to this node's subscribers of a shard channel."""
+        """Count a message delivered to this node's subscribers of a shard channel."""
         subscribers = self.engine.pubsub.shard_channels.get(channel)
         if self.is_on and subscribers is not None:
             self.bytes_out[key_slot(channel)] += len(subscribers) * wire_bytes(

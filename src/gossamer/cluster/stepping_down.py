@@ -1,11 +1,9 @@
-"""A primary gives its place to a replica: before it shuts down, and when it came back with less data than its
-replicas.
+"""A primary steps down in favour of a replica: before shutdown, and after restarting with less data than it.
 
-The bus has no message for this. So the primary sends CLUSTER FAILOVER to the replica, as an operator would:
-that works with every kind of server. Before a shutdown this is an ordinary manual failover, which loses no
-write. A primary without its data says FORCE, since there is nothing to wait for. Meanwhile it sends no
-heartbeats: if the command does not arrive, the others mark this primary as failed, and a replica takes over
-by itself.
+The bus has no message for this, so the primary sends CLUSTER FAILOVER to the replica, as an operator would;
+that works with Redis and Valkey too. Before a shutdown this is an ordinary manual failover, which loses no
+write. A primary that has lost its data adds FORCE, since there is nothing to wait for. It also stops sending
+heartbeats: if the command does not arrive, the others flag it FAIL and an automatic failover follows.
 """
 
 from __future__ import annotations
@@ -25,15 +23,15 @@ MARGIN_MS: Final = 500  # after the timeout of an attempt
 def successor(core: Core, with_data: bool) -> Node | None:
     """The replica with the most data; among equals the one with the smaller id, as in elections.
 
-    `with_data`: the replica must already have this shard's data, since it will get none from this node. One that was
-    started again meanwhile has it too, and tells only when it asks for more.
+    `with_data`: the replica must already have this shard's data, since it will get none from this node. A
+    replica that has restarted has it too, but reveals its offset only in PSYNC.
     """
     best: Node | None = None
     most: i64 = 0
     heard_after_ms: i64 = core.now_ms - core.state.settings.node_timeout_ms
     for replica in core.state.myself.replicas:
         if replica.flags & NO_FAILOVER or replica.offset_ms == 0 or replica.offset_ms < heard_after_ms:
-            continue  # flags tell nothing: a silent node gets no answers, which would clear them
+            continue  # PFAIL and FAIL are stale here: without PINGs no PONG clears them
         offset: i64 = replica.offset
         if with_data:
             offset = max(offset, core.backend.offset_asked_by(replica))
@@ -56,7 +54,7 @@ def ask(core: Core, forced: bool) -> bool:
 
 
 def look_at_data(core: Core) -> None:
-    """At every tick: whether this primary lacks data that its replicas have, and what to do about it."""
+    """At every tick: step down if this primary lacks data that its replicas have."""
     lacks: bool = core.state.myself.votes() and core.backend.lacks_data()
     if lacks != core.is_silent:
         core.is_silent = lacks

@@ -1,13 +1,14 @@
-"""Keeps a primary that was replaced in a failover from winning its slots back with old data.
+"""Keeps a primary that was replaced in a failover from winning its slots back with stale data.
 
-It can reach any config epoch without a vote while it is cut off: by SETSLOT NODE, BUMPEPOCH or a collision.
+While partitioned, it can reach any config epoch without a vote: by SETSLOT NODE, BUMPEPOCH or a collision.
 
     term        the epoch in which a node last won a vote, took over or became a replica; its packets carry it
     replaced    the epoch of the failover in which this node saw another one lose all its slots
 
-Until its term reaches that epoch or it drops the claim, the replaced node takes no slot from an owner as new as
-the failover. It is told to stop serving, and the owner takes a greater epoch, which settles it for all nodes.
-Both numbers are in nodes.conf. Redis and Valkey nodes have no term, so only their config epochs count.
+Until its term reaches that epoch or it drops the claim, the replaced node wins no slot from an owner whose
+epoch is at least the failover's. It gets an UPDATE that stops it from serving, and the owner moves to a
+greater epoch, which settles the conflict on all nodes. Both numbers are in nodes.conf. Redis and Valkey nodes
+have no term, so only their config epochs count. The scenes are in tests/sim/cluster/succession_scenes.py.
 """
 
 from __future__ import annotations
@@ -50,12 +51,14 @@ def forget_replaced(core: Core, node: Node) -> None:
 
 
 def claim_epoch(node: Node, config_epoch: i64) -> i64:
-    """The epoch with which a node's claim counts."""
+    """The effective epoch of a node's claim."""
     return min(config_epoch, node.replaced_epoch) if node.replaced_epoch else config_epoch
 
 
 def candidate_epoch(primary: Node, request: Message) -> i64:
-    """The epoch with which a replica's claim counts: it has data as old as its primary's."""
+    """The effective epoch of a candidate's claim: its data is as stale as its primary's (scene
+    a_stale_replica_stands).
+    """
     if primary.replaced_epoch and request.term < primary.replaced_epoch:
         return min(request.config_epoch, primary.replaced_epoch - 1)
     return request.config_epoch
@@ -87,7 +90,9 @@ def defend(core: Core, node: Node, claimed: bytes) -> None:
 
 
 def on_refusal(core: Core) -> None:
-    """Another node has seen this one replaced. Writes here would be lost, also while the successor is down."""
+    """Stop serving: another node reports this one as replaced, so writes would be lost (scene
+    the_successor_is_down).
+    """
     if core.now_ms >= core.refused_until_ms:
         core.log(LOG_WARNING, b"This node was replaced in a failover. Waiting for its successor.")
     core.refused_until_ms = core.now_ms + core.state.settings.node_timeout_ms

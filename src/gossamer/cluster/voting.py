@@ -1,6 +1,7 @@
 """Grants or refuses this node's vote. election.py is the candidate's side; quorum.py counts.
 
-Invariant: a node votes once in an epoch, and the vote is in nodes.conf before it is sent.
+Invariant: a node votes once in an epoch, and the vote is in nodes.conf before it is sent. The scenes that
+comments name are in tests/sim/cluster/.
 """
 
 from __future__ import annotations
@@ -15,11 +16,11 @@ from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node
 from gossamer.cluster.wire import AUTH_ACK, FORCE_ACK, Message, slots_of
 
-VOTE_TIMEOUTS: Final = 2  # node-timeouts after a vote until another replica of that primary gets one
+VOTE_TIMEOUTS: Final = 2  # node-timeouts between votes for different replicas of one primary
 
 
 def on_request(core: Core, message: Message, sender: Node) -> None:
-    """A replica asks for this node's vote."""
+    """Handle AUTH_REQUEST: a replica requests this node's vote."""
     state = core.state
     if not quorum.has_vote(state, state.myself):
         return
@@ -33,14 +34,15 @@ def on_request(core: Core, message: Message, sender: Node) -> None:
             and known.config_epoch > message.config_epoch
             and not state.is_in_doubt()
         ):
-            ownership.send_update(core, sender, known)  # its primary may be unable to tell it the newer epoch
+            ownership.send_update(core, sender, known)  # its failed primary cannot send it the newer epoch
         return
     primary = sender.primary
     assert primary is not None
     before: i64 = state.last_vote_epoch
     state.last_vote_epoch = state.current_epoch
+    # Save before sending: after a crash this node could otherwise vote again in the same epoch.
     if not core.save_now():
-        state.last_vote_epoch = before  # no other node has heard of this vote, so it can still be given
+        state.last_vote_epoch = before  # the vote was never sent, so it can still be cast
         return
     primary.voted_ms = core.now_ms
     primary.voted_for = sender.node_id
@@ -55,26 +57,36 @@ def refusal_of(core: Core, message: Message, sender: Node) -> bytes:
     current: i64 = state.current_epoch
     primary = sender.primary
     if message.current_epoch < current:
+        # A delayed request. Its winner would claim the slots with an epoch that may already be in use.
         return b"reqEpoch (%d) < curEpoch(%d)" % (message.current_epoch, current)
     if state.last_vote_epoch == current:
+        # A second vote could give two candidates a majority in one epoch (scene two_voters_stand).
         return b"already voted for epoch %d" % current
     if sender.is_primary():
         return b"it is a master node"
     if primary is None:
         return b"I don't know its master"
     if not primary.is_failed() and message.message_flags & FORCE_ACK == 0:
+        # A replica that merely cannot reach its primary must not replace it: the primary still accepts
+        # writes, which would be lost (scene few_miss_a_primary).
         return b"its master is up"
+    # Majorities of different voter lists need not overlap (scene two_ways_to_count).
     refusal = quorum.refusal_of(core, message.voters, primary)
     if refusal:
         return refusal
     wait_ms: i64 = core.state.settings.node_timeout_ms * VOTE_TIMEOUTS - (core.now_ms - primary.voted_ms)
     if primary.voted_ms and wait_ms > 0 and primary.voted_for != sender.node_id:
+        # The replica that got the last vote may have won. A second winner in a later epoch would discard the
+        # writes that the first has accepted.
         return b"can't vote about this master before %d milliseconds" % wait_ms
     return claim_refusal(core, message, succession.candidate_epoch(primary, message))
 
 
 def claim_refusal(core: Core, message: Message, config_epoch: i64) -> bytes:
-    """Refuse if another node has a newer claim to a slot that the replica would take; empty if none has."""
+    """Refuse if a slot in the request has a newer owner; empty if none has.
+
+    The replica's election would give it the greatest epoch, and it would win that slot back with stale keys.
+    """
     for slot in slots_of(core.state.without_doubted(message.slots)):
         owner = core.state.owners[slot]
         if (
@@ -88,13 +100,15 @@ def claim_refusal(core: Core, message: Message, config_epoch: i64) -> bytes:
 
 
 def grant_epoch(core: Core, primary: Node, epoch: i64) -> bool:
-    """Vote for the config epoch that a primary needs for a slot handover. The question may be repeated."""
+    """Vote for the config epoch that a primary needs for a slot handover. The request may be repeated."""
     state = core.state
     if not quorum.has_vote(state, state.myself) or (
         core.granted[0] == epoch and core.granted[1] == primary.node_id
     ):
         return True
     if primary.is_failed() or not state.last_vote_epoch < epoch <= state.current_epoch:
+        # A failed primary must not outrank the replica that is replacing it, and an epoch gets only one vote,
+        # whether for a failover or a handover.
         return False
     state.last_vote_epoch = epoch
     if not core.save_now():

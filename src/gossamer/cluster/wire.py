@@ -1,7 +1,7 @@
-"""The packets of the cluster bus: bytes to Message and back. Knows no node and decides nothing.
+"""The cluster bus wire format: bytes to Message and back, without protocol logic.
 
 Owns the layout and the rule that every count is checked against the length before it is used. A packet is a
-header of 2,256 bytes and what belongs to its type; numbers are big-endian.
+header of 2,256 bytes and a payload that depends on its type; numbers are big-endian.
 
        0 "RCmb"          12 type u16             40 sender id[40]        2214 extensions u16     2250 flags u16
        4 length u32      14 gossip entries u16   80 slots[2048]          2216 unused[30]*        2252 state u8
@@ -9,16 +9,17 @@ header of 2,256 bytes and what belongs to its type; numbers are big-endian.
       10 port u16        24 config epoch u64   2168 ip[46]               2248 bus port u16       2256 payload
                          32 offset u64
 
-* The first eight bytes say which `cluster-voters` the sender has, the ninth its features, the next eight a term;
-  other servers neither set nor read them.
+* The first eight bytes are a hash of the sender's `cluster-voters`, the ninth its features, the next eight a
+  term; other servers neither set nor read them.
 
-Slot s is bit s % 8, from the lowest, of byte s / 8. Gossip entries have 104 bytes each; behind them stand extensions:
-length u32 (all of it, a multiple of 8), type u16, 0 u16, data.
+Slot s is bit s % 8, from the lowest, of byte s / 8. Gossip entries have 104 bytes each; extensions follow
+them: length u32 (including this header, a multiple of 8), type u16, 0 u16, data.
 
-A light packet (Valkey 8 and later, PUBLISH alone) has a header of 16 bytes, and 0x8000 set in its type.
+A light packet (Valkey 8 and later, only for PUBLISH) has a header of 16 bytes, and 0x8000 set in its type.
 
-Invariant: decode(encode(message)) is equal, and encode(decode(packet)) is the packet, for whatever a real server
-sends. Messages and entries are never changed once they are made: a simulator hands them on as they are.
+Invariant: decode(encode(message)) equals the message, and encode(decode(packet)) is the packet, for whatever
+a real server sends. Messages and entries are immutable, because the simulator delivers the objects
+themselves.
 """
 
 from __future__ import annotations
@@ -43,22 +44,21 @@ SLOTS_BYTES: Final = 2048
 HEADER_BYTES: Final = 2256
 LIGHT_HEADER_BYTES: Final = 16
 GOSSIP_BYTES: Final = 104
-PING_AT: Final = 40  # in an entry of gossip
+PING_AT: Final = 40  # offsets within a gossip entry
 PONG_AT: Final = 44
 FLAGS_AT: Final = 98
 EXTENSION_HEAD_BYTES: Final = 8
-FRAME_HEAD_BYTES: Final = 14  # needed to tell the length and the type of a packet
+FRAME_HEAD_BYTES: Final = 14  # enough to read a packet's length and type
 PACKET_MAX_BYTES: Final = 1 << 30
 VERSION: Final = 1
 SIGNATURE: Final = b"RCmb"
 NO_ID: Final = bytes(ID_BYTES)
-IP_ENDS: Final = tuple(
-    [bytes(IP_BYTES - size) for size in range(IP_BYTES + 1)]
-)  # behind an IP of so many bytes
+# The padding after an IP address of each length.
+IP_ENDS: Final = tuple([bytes(IP_BYTES - size) for size in range(IP_BYTES + 1)])
 NO_SLOTS: Final = bytes(SLOTS_BYTES)
 VOTERS_BYTES: Final = 8
 NO_VOTERS: Final = bytes(VOTERS_BYTES)
-EPOCH_MAX: Final = 1 << 62  # more failovers than can ever happen; a greater number is no epoch
+EPOCH_MAX: Final = 1 << 62  # more failovers than can ever happen; a greater epoch is invalid
 
 # Types.
 PING: Final = 0
@@ -123,17 +123,17 @@ EXT_HANDOVER_ANSWER: Final = 0x4701
 
 @final
 class BadPacket(Exception):
-    """A packet that is to be ignored; the text says why."""
+    """A packet that must be ignored; the message gives the reason."""
 
 
 @final
 class BadStream(Exception):
-    """Bytes that are no packets: the link is to be closed."""
+    """Bytes that do not form a packet: the link must be closed."""
 
 
 @final
 class GossipEntry:
-    """What one node says of another one."""
+    """One node's view of another, as sent in a heartbeat."""
 
     def __init__(
         self,
@@ -158,7 +158,7 @@ class GossipEntry:
 
 @final
 class Extension:
-    """Something that not every version knows. `data` is padded with NUL to a multiple of 8."""
+    """A ping extension. `data` is padded with NUL to a multiple of 8."""
 
     def __init__(self, kind: i64, data: bytes) -> None:
         self.kind: i64 = kind
@@ -170,13 +170,13 @@ class Extension:
 
 
 def text_extension(kind: i64, text: bytes) -> Extension:
-    """A text with at least one NUL behind it."""
+    """An extension holding NUL-terminated text."""
     return Extension(kind, text.ljust((len(text) // 8 + 1) * 8, b"\0"))
 
 
 @final
 class Message:
-    """One packet. The fields from `about` on belong to single types."""
+    """One packet. The fields from `about` on are used only by some types."""
 
     def __init__(self, kind: i64, sender: bytes) -> None:
         self.kind: i64 = kind
@@ -185,7 +185,7 @@ class Message:
         self.port: i64 = 0
         self.bus_port: i64 = 0
         self.plain_port: i64 = 0  # the port without TLS, if `port` is the one with TLS
-        self.ip: bytes = b""  # empty: take it from the socket
+        self.ip: bytes = b""  # empty: use the socket's peer address
         self.flags: i64 = 0
         self.state: i64 = 0  # of the cluster as the sender sees it: 0 ok, 1 fail
         self.message_flags: i64 = 0
@@ -194,10 +194,10 @@ class Message:
         self.offset: i64 = 0
         self.slots: bytes = NO_SLOTS
         self.primary: bytes = NO_ID  # which node the sender replicates
-        self.voters: bytes = NO_VOTERS  # which list of voters the sender has
+        self.voters: bytes = NO_VOTERS  # the hash of the sender's cluster-voters
         self.features: i64 = 0
         self.term: i64 = NO_TERM  # of the sender's primary; in an UPDATE, of the node that it is about
-        self.gossip: bytes = b""  # entries as they travel, GOSSIP_BYTES each
+        self.gossip: bytes = b""  # encoded entries, GOSSIP_BYTES each
         self.extensions: list[Extension] = []
         self.about: bytes = NO_ID  # FAIL, UPDATE: the node that it is about
         self.about_epoch: i64 = 0  # UPDATE
@@ -210,7 +210,7 @@ class Message:
 
 
 def frame_bytes(data: bytes, start: i64) -> i64:
-    """The length of the packet that begins at `start`; 0 while too few bytes are there. Raises BadStream."""
+    """The length of the packet that begins at `start`; 0 while its header is incomplete. Raises BadStream."""
     size: i64 = i64(len(data)) - start
     if size < FRAME_HEAD_BYTES:
         if not SIGNATURE.startswith(data[start : start + 4]):
@@ -262,12 +262,12 @@ def slots_of(bitmap: bytes) -> list[int]:
 
 
 def text_at(data: bytes, start: i64, size: i64) -> bytes:
-    """A text in a field of fixed size."""
+    """A NUL-terminated string in a fixed-size field."""
     return data[start : start + size].partition(b"\0")[0]
 
 
 def decode(data: bytes) -> Message:
-    """One whole packet, as long as frame_bytes() says. Raises BadPacket."""
+    """Decode one complete packet, of the length that frame_bytes() returned. Raises BadPacket."""
     kind: i64 = u16(data, 12)
     if kind & LIGHT:
         return decode_light(data, kind & ~LIGHT)
@@ -404,7 +404,7 @@ def put_entry(
     flags: i64,
     plain_port: i64,
 ) -> None:
-    """An entry of gossip; the fields are those of GossipEntry. A large cluster writes thousands in a second."""
+    """Write a gossip entry (the fields of GossipEntry). A large cluster writes thousands per second."""
     out.write(node_id)
     put_u32(out, ping_sent_s)
     put_u32(out, pong_received_s)
@@ -416,7 +416,7 @@ def put_entry(
 
 
 def payload_bytes(message: Message) -> i64:
-    """How long the part behind the header is."""
+    """The length of the packet after its header."""
     kind = message.kind
     size: i64 = 0
     if kind <= MEET:
@@ -435,7 +435,6 @@ def payload_bytes(message: Message) -> i64:
 
 
 def encode(message: Message) -> bytes:
-    """The packet."""
     out = BytesWriter()
     out.write(SIGNATURE)
     if message.is_light:

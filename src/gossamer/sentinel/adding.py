@@ -1,7 +1,7 @@
-"""How instances are added: a primary to watch, its replicas, the other Sentinels.
+"""Adding instances: a primary to monitor, its replicas, other Sentinels.
 
-Owns the reasons why an instance cannot be added. Must not know what asks for it (configuration, commands,
-INFO, hello).
+Owns the reasons why an instance cannot be added. Must not know the caller (configuration, commands, INFO,
+hello).
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ def add_primary(
     quorum: int,
     now_ms: int,
 ) -> Instance:
-    """Watch a primary (no event, nothing saved); InstanceError if that is impossible."""
+    """Monitor a primary (no event, nothing saved); InstanceError if that is impossible."""
     if quorum <= 0:
         raise InstanceError(BAD_QUORUM)
     if name in state.primaries:
@@ -67,7 +67,7 @@ def add_primary(
 def add_replica(
     state: SentinelState, backend: SentinelBackend, primary: Instance, host: bytes, port: int, now_ms: int
 ) -> Instance:
-    """Note a replica of a primary; InstanceError if it is known already or has no address."""
+    """Add a replica of a primary; InstanceError if it is known already or has no address."""
     address = resolve_address(state, backend, host, port, True)
     key = state.key_of(address)
     if key in primary.replicas:
@@ -87,7 +87,7 @@ def add_sentinel(
     run_id: bytes,
     now_ms: int,
 ) -> Instance:
-    """Note another Sentinel of a primary; it shares the link of its entry under another primary."""
+    """Add another Sentinel of a primary; it shares the link of its entry under another primary."""
     if run_id in primary.sentinels:
         raise InstanceError(DUPLICATE_SENTINEL)
     address = resolve_address(state, backend, host, port, True)

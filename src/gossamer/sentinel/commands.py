@@ -1,9 +1,9 @@
-"""What clients and other Sentinels say to a Sentinel: SENTINEL, PUBLISH of hello messages, ROLE.
+"""The commands of a Sentinel: SENTINEL, PUBLISH of hello messages, ROLE.
 
-Owns the replies and their order. Settings (SET, CONFIG, DEBUG) are in settings.py. A handler gets the
-machine, the whole command and the writer; `now_ms` is the machine's. Must not know which client asks.
+Owns the replies and their order. SET, CONFIG and DEBUG are in settings.py. A handler gets the state machine,
+the full argv and the reply writer. Must not know which client is calling.
 
-    SUBCOMMANDS[b"ckquorum"] = Subcommand(handler, arity)     arity as COMMAND tells it: SENTINEL CKQUORUM m is 3
+    SUBCOMMANDS[b"ckquorum"] = Subcommand(handler, arity)     arity as in COMMAND: SENTINEL CKQUORUM m is 3
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ ONLY_HELLO: Final = b"ERR Only HELLO messages are accepted by Sentinel instances
 
 
 class Subcommand:
-    """One subcommand of SENTINEL; `arity` counts all words, SENTINEL included; -3: at least 3."""
+    """One subcommand of SENTINEL; `arity` counts all arguments, SENTINEL included; -3: at least 3."""
 
     def __init__(self, handler: Handler, arity: int) -> None:
         self.handler: Handler = handler
@@ -60,7 +60,8 @@ def sentinel(core: SentinelCore, argv: list[bytes], reply: ReplyWriter) -> None:
         found.handler(core, argv, reply)
 
 
-# -- what is known --------------------------------------------------------------------------------------------
+# -- queries
+# --------------------------------------------------------------------------------------------------
 
 
 def put_instances(core: SentinelCore, instances: list[Instance], reply: ReplyWriter) -> None:
@@ -186,7 +187,8 @@ def myid(core: SentinelCore, argv: list[bytes], reply: ReplyWriter) -> None:
     reply.bulk(core.state.my_id)
 
 
-# -- what is done ---------------------------------------------------------------------------------------------
+# -- actions
+# --------------------------------------------------------------------------------------------------
 
 
 def monitor(core: SentinelCore, argv: list[bytes], reply: ReplyWriter) -> None:
@@ -211,7 +213,8 @@ def monitor(core: SentinelCore, argv: list[bytes], reply: ReplyWriter) -> None:
     except InstanceError as refusal:
         reply.error(b"ERR " + refusal.reason)
         return
-    # This primary may have been watched before, and voted on: so no vote is given in an epoch that has begun.
+    # This primary may have been monitored and voted on before, so cast no vote in an epoch that has already
+    # begun.
     primary.leader_epoch = state.current_epoch
     saved = core.save()
     core.event(LOG_WARNING, b"+monitor", primary, b" quorum %d" % primary.quorum)

@@ -1,11 +1,11 @@
 """The `sentinel` lines of sentinel.conf: read into a SentinelState, and written from it.
 
-Owns: the directives, the order in which they take effect, the texts of refusals (redis-sentinel's), the rows of a
-rewritten file. Must not know: the file (config/file.py keeps the user's lines, order and comments), nor when
-it is written.
+Owns: the directives, the order in which they take effect, the error messages (redis-sentinel's), the rows of
+a rewritten file. Must not know: the file (config/file.py keeps the user's lines, order and comments), nor
+when it is written.
 
     sentinel monitor <name> <host> <port> <quorum>        first: the others name a primary
-    sentinel known-replica <name> <host> <port>           state: written as it is learned
+    sentinel known-replica <name> <host> <port>           state: written as it is discovered
 
 Invariants: what rows() writes, load() reads into an equal state. A row replaces the line with the same
 directive for the same primary, so that comments stay with their lines. A word with blanks or quotes is
@@ -46,7 +46,7 @@ NO_PRIMARY: Final = "No such master with specified name."
 BAD_TIME: Final = "negative or zero time parameter."
 IDENTITY_DIGITS: Final = 40
 
-# How many words follow the directive, and when it is read: 0 before, 1 with, 2 after `monitor`.
+# Per directive: the allowed argument counts, and when it is applied (0 before, 1 with, 2 after `monitor`).
 _SHAPES: Final[dict[bytes, tuple[tuple[int, ...], int]]] = {
     b"announce-ip": ((1,), 0),
     b"announce-port": ((1,), 0),
@@ -92,7 +92,7 @@ class SentinelConfig(SentinelLines):
     # -- reading ------------------------------------------------------------------------------------------
 
     def apply_line(self, number: int, line: bytes, words: list[bytes]) -> None:
-        """Keep a line until the whole file is read. load() refuses lines that are no directive."""
+        """Queue a line until the whole file is read. load() rejects unknown directives."""
         shape = _SHAPES.get(name_of(words))
         self.queues[shape[1] if shape is not None else 2].append((number, line, words))
 
@@ -154,7 +154,7 @@ class SentinelConfig(SentinelLines):
 
 
 def name_of(words: list[bytes]) -> bytes:
-    """The directive that a line names, under its present name."""
+    """A line's directive, with aliases resolved."""
     name = words[1].lower()
     return _ALIASES.get(name, name)
 
@@ -248,7 +248,7 @@ class Reader:
             primary.auth_user = word
         elif name == b"config-epoch":
             primary.config_epoch = loose_integer(word)
-            # This epoch has begun, whatever the line current-epoch says.
+            # The current epoch is never below a config epoch, whatever the current-epoch line holds.
             self.state.current_epoch = max(self.state.current_epoch, primary.config_epoch)
         elif name == b"leader-epoch":
             primary.leader_epoch = loose_integer(word)
@@ -260,7 +260,7 @@ class Reader:
             primary.primary_reboot_down_after_ms = period_ms
 
     def read_list(self, primary: Instance, name: bytes, words: list[bytes]) -> None:
-        """A directive that may occur many times. A replica or Sentinel that is known already is no error."""
+        """A directive that may occur many times. A replica or Sentinel that is known already is not an error."""
         if name == b"rename-command":
             old = words[1].upper()
             if old in primary.renamed_commands:
@@ -301,7 +301,7 @@ def yes_or_no(word: bytes, what: str) -> bool:
 
 
 def loose_integer(word: bytes) -> int:
-    """The number at the beginning of a word, 0 if there is none: redis-sentinel reads its file so."""
+    """The integer prefix of a word, or 0 if there is none, as redis-sentinel parses its file."""
     sign = word[:1] if word[:1] in (b"-", b"+") else b""
     digits = word[len(sign) :]
     size = len(digits) - len(digits.lstrip(b"0123456789"))

@@ -1,12 +1,12 @@
-"""What all parts of the Sentinel share: the state, the backend, the time of the present call, events, saving.
+"""What all parts of the Sentinel share: the state, the backend, the current time, events, saving.
 
-Owns the text of an event, where it is sent, and whether the file is up to date.
-Must not know what the events mean.
+Owns the text of an event, where it is sent, and whether the file is up to date. Must not know what the events
+mean.
 
-Invariants: `now_ms` is the time given to the outermost call. `save()` tells whether the file holds the state
-now; if not, the caller takes back what it must not promise. The machine's tick repeats a failed save. News
-that came from other servers is saved together within a second, so that they cannot keep this Sentinel busy
-with saving.
+Invariants: `now_ms` is the time given to the outermost call. `save()` returns whether the file now holds the
+state; if not, the caller rolls back any change that must be durable. The tick retries a failed save. Changes
+learned from other servers are saved in batches, once a second, so that they cannot keep this Sentinel busy
+writing.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ SAVE_FAILED: Final = b"ERR Failed to save config file. Check server logs."
 
 
 class SentinelCore:
-    """Handed to every function of this package."""
+    """Passed to every function of this package."""
 
     def __init__(self, state: SentinelState, backend: SentinelBackend, event_log: EventLog) -> None:
         self.state: SentinelState = state
@@ -57,11 +57,11 @@ class SentinelCore:
         )
 
     def event(self, level: int, kind: bytes, instance: Instance, more: bytes = b"") -> None:
-        """Something happened to an instance; `more` follows its description."""
+        """Emit an event about an instance; `more` follows its description."""
         self.announce(level, kind, self.describe(instance) + more, instance)
 
     def announce(self, level: int, kind: bytes, text: bytes, instance: Instance | None) -> None:
-        """Something happened: log it, tell subscribers, and, if it is a warning, the notification script."""
+        """Emit an event: log it, publish it and, if it is a warning, run the notification script."""
         backend = self.backend
         self.log(level, kind + b" " + text)
         if level != LOG_DEBUG:
@@ -102,7 +102,7 @@ class SentinelCore:
         return True
 
     def save_if_due(self) -> None:
-        """Repeat a failed save, or save what was learned."""
+        """Retry a failed save, or save pending changes."""
         is_due = self.has_unsaved_changes and not 0 <= self.now_ms - self.saved_ms < SAVE_CHANGES_MS
         if (self.unsaved or is_due) and self.may_save():
             self.save()
@@ -114,7 +114,7 @@ class SentinelCore:
     # -- addresses ----------------------------------------------------------------------------------------
 
     def is_host(self, address: Address, host: bytes) -> bool:
-        """Whether a host, as another server or a client named it, is that of this address."""
+        """Whether a host name or IP address from another server or a client refers to this address."""
         if host == address.ip or host == address.hostname:
             return True
         lowered = host.lower()
@@ -126,7 +126,7 @@ class SentinelCore:
         return instance.address.port == port and self.is_host(instance.address, host)
 
     def primary_at(self, host: bytes, port: int) -> Instance | None:
-        """The watched primary at an address."""
+        """The monitored primary at an address."""
         candidates = [each for each in self.state.primaries.values() if each.address.port == port]
         for primary in candidates:
             if host in (primary.address.ip, primary.address.hostname):

@@ -1,6 +1,7 @@
-"""What INFO reveals about the data sets of a group, and what follows from it for a failover.
+"""Compares the data sets of a primary and its replicas, from INFO, to choose well in a failover.
 
-Offsets of different histories cannot be compared, and a replica that restarted from its AOF may report none.
+Offsets of different replication histories cannot be compared, and a replica that restarted from its AOF may
+report none.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ def read_info(instance: Instance, lines: list[bytes]) -> None:
 
 
 def refuses_primary(core: SentinelCore, replica: Instance) -> bool:
-    """Whether a replica with `safe-start-guard` has just reported that its primary has a poorer data set."""
+    """Whether a replica with `safe-start-guard` has just reported that its primary has less data than it has."""
     primary = replica.primary
     return (
         replica.refuses_primary
@@ -39,9 +40,10 @@ def refuses_primary(core: SentinelCore, replica: Instance) -> bool:
 
 
 def has_lost_data(core: SentinelCore, primary: Instance) -> bool:
-    """Whether a primary counts as down for its data set. A guarded one decides that itself, and fails PING.
+    """Whether a primary counts as down because it restarted without its data.
 
-    One that has run for long has too many writes of its own to give way to a replica that comes late.
+    One with `safe-start-guard` detects that itself, and fails PING. One that has been up for long has too
+    many new writes to be replaced by a replica that shows up late.
     """
     if not primary.is_unguarded_restart or primary.role_reported != ROLE_PRIMARY:
         return False
@@ -51,9 +53,9 @@ def has_lost_data(core: SentinelCore, primary: Instance) -> bool:
 
 
 def is_poorer(core: SentinelCore, replica: Instance, others: list[Instance]) -> bool:
-    """Whether a replica should be passed over, whatever its priority and offset.
+    """Whether a replica should be skipped, whatever its priority and offset.
 
-    That is so if it followed a primary that lost its data, or has followed none and lacks most of the keys.
+    That is so if it synced from a primary that lost its data, or has never synced and lacks most of the keys.
     """
     primary = replica.primary
     if refuses_primary(core, replica) or primary is None:

@@ -1,14 +1,14 @@
-"""An old primary that comes back after a failover is told at once that it is a replica now.
+"""Demotes an old primary as soon as it returns after a failover.
 
-Until then it takes writes that will be lost. A Sentinel that only sees a primary where it expects a replica
-has to wait for some seconds (roles.py: put_back), as its own configuration may be the old one. Here the
-Sentinel asks the others instead: a majority says in which epoch each voted last for this primary.
+Until then it accepts writes that will be lost. A Sentinel that merely sees a primary where it expects a
+replica has to wait some seconds (roles.py: put_back), because its own configuration may be the stale one.
+Here it asks the other Sentinels instead for the epoch of their last vote about this primary.
 
-Owns when the order is given, and the checks before it.
+Owns when REPLICAOF is sent, and the checks before it.
 
-Invariants: the order is given only if a majority, asked a moment ago, has not voted since the last failover
-that this Sentinel knows of. So no later leader was elected that could have made the old primary a primary
-again. No leader chooses it now either, as a deposed primary is the last choice (failover.py: preference).
+Invariant: REPLICAOF is sent only if a majority, asked a moment ago, has not voted since the last failover
+that this Sentinel knows of. So no later leader can have promoted the old primary again. No leader picks it
+now either, since a deposed primary is the last choice (failover.py: preference).
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ ORDER_AGAIN_MS: Final = 2000
 
 
 def pursue(core: SentinelCore, primary: Instance, old: Instance) -> None:
-    """Take the next step towards the order; called at every tick until the old primary is a replica."""
+    """Run the next step of the demotion; called at every tick until the old primary is a replica."""
     if old.role_reported != ROLE_PRIMARY or old.link.disconnected or primary.flags & FAILOVER_IN_PROGRESS:
         return
     if not primary_looks_sane(core, primary) or is_recent(core, old.replica_reconf_sent_ms, ORDER_AGAIN_MS):
@@ -53,7 +53,7 @@ def is_recent(core: SentinelCore, at_ms: int, limit_ms: int) -> bool:
 
 
 def ask_for_votes(core: SentinelCore, primary: Instance) -> None:
-    """Ask all other Sentinels for their last vote. Epoch 0 is over, so none of them votes now."""
+    """Ask the other Sentinels for their last vote. The request uses epoch 0, so none casts a new one."""
     words = [b"SENTINEL", b"is-master-down-by-addr", core.state.announced(primary.address)]
     words += [b"%d" % primary.address.port, b"0", core.state.my_id]
     for sentinel in primary.sentinels.values():
@@ -62,7 +62,7 @@ def ask_for_votes(core: SentinelCore, primary: Instance) -> None:
 
 
 def no_vote_since(core: SentinelCore, primary: Instance) -> bool:
-    """Whether a majority, with this Sentinel, has not voted in a later epoch than the configuration's.
+    """Whether a majority, including this Sentinel, has not voted in a later epoch than the configuration's.
 
     A Sentinel that answers epoch 0 may not know the primary by this address, and does not count.
     """
@@ -71,7 +71,7 @@ def no_vote_since(core: SentinelCore, primary: Instance) -> bool:
         return False
     agree = 1
     for sentinel in primary.sentinels.values():
-        if is_recent(core, sentinel.last_vote_logged_ms, ANSWERS_VALID_MS):
+        if is_recent(core, sentinel.last_vote_reported_ms, ANSWERS_VALID_MS):
             if sentinel.last_vote_epoch > epoch:
                 return False
             agree += 1

@@ -1,13 +1,13 @@
 """A failover, from the decision to try one to the new address.
 
     WAIT_START -> SELECT_SLAVE -> SEND_SLAVEOF_NOONE -> WAIT_PROMOTION -> RECONF_SLAVES -> UPDATE_CONFIG
-     elected?      which one?       the order             INFO (roles.py)   the others        the switch
+     elected?      which one?       REPLICAOF NO ONE      INFO (roles.py)   other replicas    +switch-master
 
 Owns when a failover starts, which replica is chosen, and every way in which it ends. Must not know how votes
 are counted.
 
 Invariants: the epoch of a failover is durable before any vote is asked for it; until the promotion is known,
-a failover can be given up without a trace; from then on the configuration is a new one, and the failover is
+a failover can be aborted without effect; from then on the configuration is a new one, and the failover is
 completed.
 """
 
@@ -49,9 +49,9 @@ SANE_PING_PERIODS: Final = 5
 SANE_INFO_PERIODS: Final = 3
 INFO_WAIT_MS: Final = 300  # how long to wait for newer INFO from the replicas
 FIRST_INFO_WAIT_MS: Final = 2000  # how long to wait until any replica is eligible
-LINK_DOWN_FACTOR: Final = 10  # for how many down-after periods a replica may have been without its primary
+LINK_DOWN_FACTOR: Final = 10  # the longest that a candidate's link may be down, in down-after periods
 
-# -- the beginning ------------------------------------------------------------------------------------------
+# -- starting -----------------------------------------------------------------------------------------------
 
 
 def start_if_needed(core: SentinelCore, primary: Instance) -> bool:
@@ -69,7 +69,7 @@ def start_if_needed(core: SentinelCore, primary: Instance) -> bool:
 
 
 def may_retry_early(core: SentinelCore, primary: Instance) -> bool:
-    """Whether the last failover, this Sentinel's, found no replica, and one that has the lost data is there now."""
+    """Whether this Sentinel's last failover found no replica, and one with the lost data is now eligible."""
     return (
         primary.found_no_replica
         and primary.leader_epoch == primary.failover_epoch
@@ -118,11 +118,11 @@ def timed_out(core: SentinelCore, primary: Instance) -> bool:
     return core.now_ms - primary.failover_state_changed_ms > primary.failover_timeout_ms
 
 
-# -- the choice ---------------------------------------------------------------------------------------------
+# -- choosing a replica -------------------------------------------------------------------------------------
 
 
 def is_eligible(core: SentinelCore, primary: Instance, replica: Instance) -> bool:
-    """Whether a replica is alive, known well enough, and not too far behind to be promoted."""
+    """Whether a replica can be promoted: it is reachable, its INFO is recent, and it is not too far behind."""
     now, timings = core.now_ms, core.state.timings
     primary_is_down = bool(primary.flags & SUBJECTIVELY_DOWN)
     if replica.flags & (SUBJECTIVELY_DOWN | OBJECTIVELY_DOWN) or replica.link.disconnected:
@@ -191,7 +191,7 @@ def wait_start(core: SentinelCore, primary: Instance) -> None:
 def awaits_info(core: SentinelCore, primary: Instance, limit_ms: int) -> bool:
     """Whether a replica still has to answer the INFO that was sent when the choice began.
 
-    What is known of a replica may be ten seconds old. By that the wrong replica might be chosen, or none.
+    The cached INFO may be ten seconds old, which could lead to choosing the wrong replica, or none.
     """
     entered_ms = primary.failover_state_changed_ms
     if not 0 <= core.now_ms - entered_ms < limit_ms:
@@ -231,7 +231,7 @@ def send_slaveof_noone(core: SentinelCore, primary: Instance) -> None:
     if order_replication(core, replica, None):
         core.event(LOG_NOTICE, b"+failover-state-wait-promotion", replica)
         enter(core, primary, FAILOVER_WAIT_PROMOTION)
-        send(core, replica, [mapped(replica, b"INFO")], REQUEST_INFO)  # answered after the order
+        send(core, replica, [mapped(replica, b"INFO")], REQUEST_INFO)  # answered after REPLICAOF
 
 
 def wait_promotion(core: SentinelCore, primary: Instance) -> None:
@@ -268,7 +268,7 @@ def reconf_slaves(core: SentinelCore, primary: Instance) -> None:
 
 
 def awaits_later_leader(core: SentinelCore, primary: Instance) -> bool:
-    """Whether this leader has just voted for a later one. An order could demote what that one promotes."""
+    """Whether this leader has just voted in a later epoch. Its REPLICAOF could demote that leader's choice."""
     is_recent = core.now_ms - primary.voted_ms < core.state.timings.publish_period
     return is_recent and primary.leader_epoch > primary.failover_epoch
 
@@ -277,7 +277,7 @@ def detect_end(core: SentinelCore, primary: Instance) -> None:
     """End the failover when the other replicas follow, or when it has taken too long.
 
     If the promoted replica goes down now, it is waited for, but no longer than the timeout: only a Sentinel
-    that watches its address can agree with others that it is down. (redis-sentinel waits for ever, and its
+    that monitors its address can agree with others that it is down. (redis-sentinel waits for ever, and its
     vote is missing.)
     """
     promoted = primary.promoted_replica
@@ -293,7 +293,7 @@ def detect_end(core: SentinelCore, primary: Instance) -> None:
     enter(core, primary, FAILOVER_UPDATE_CONFIG)
     if not is_late:
         return
-    for replica in primary.replicas.values():  # order all that can be reached: this is the last chance
+    for replica in primary.replicas.values():  # last chance: reconfigure every reachable replica
         if replica.flags & (PROMOTED | RECONF_DONE | RECONF_SENT) or replica.link.disconnected:
             continue
         if order_replication(core, replica, promoted.address):
@@ -302,7 +302,7 @@ def detect_end(core: SentinelCore, primary: Instance) -> None:
 
 
 def switch_to_promoted(core: SentinelCore, primary: Instance) -> None:
-    """End a failover: from now on the promoted replica is watched as the primary."""
+    """End a failover: from now on the promoted replica is monitored as the primary."""
     address = (primary.promoted_replica or primary).address
     hello.announce_switch(core, primary, primary.address, address)
     change_address(core, primary, address)
@@ -318,7 +318,7 @@ STEPS: Final[dict[int, Callable[[SentinelCore, Instance], None]]] = {
 
 
 def advance(core: SentinelCore, primary: Instance) -> None:
-    """Take the next step of a failover, and the steps after it that need not wait."""
+    """Run the next step of a failover, and any further steps that need no waiting."""
     while primary.flags & FAILOVER_IN_PROGRESS:
         step = STEPS.get(primary.failover_state)
         if step is None:

@@ -2,13 +2,13 @@
 
     ip,port,runid,current_epoch,name,master_ip,master_port,config_epoch
 
-Published on __sentinel__:hello of every watched server, and sent straight to other Sentinels as PUBLISH.
+Published on __sentinel__:hello of every monitored server, and sent straight to other Sentinels as PUBLISH.
 Owns the text of a message, and what a received message changes.
 
-Invariants: one Sentinel, known by its run id, stands once under each primary; no two stand under one address. A
-configuration is taken over only from a greater config epoch, so all Sentinels end at the greatest. Any client
-that may publish can invent Sentinels. So only a limited number is remembered, none is saved before it has
-answered, and the file is written once a second at most.
+Invariants: one Sentinel, known by its run id, is listed once under each primary; no two share an address. A
+configuration is adopted only from a greater config epoch, so all Sentinels converge on the greatest. Any
+client that may publish can invent Sentinels. So only a limited number is remembered, none is saved before it
+has answered, and the file is written once a second at most.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from gossamer.sentinel.links import close_link, mapped, release, send
 from gossamer.sentinel.resetting import change_address
 
 UNREACHABLE_MS: Final = 60_000
-REDIS_RETRY_MS: Final = 1250  # in this time after an attempt to connect, a redis-sentinel makes the next
+REDIS_RETRY_MS: Final = 1250  # a redis-sentinel retries a connection within this time
 LONGEST_HOLD_MS: Final = 300
 
 
@@ -57,12 +57,12 @@ class Hello:
 
 
 def number(text: bytes) -> int:
-    """A decimal that is not negative, or -1."""
+    """A non-negative decimal integer, or -1."""
     return int(to_int64(text)) if is_int64(text) else -1
 
 
 def parse(message: bytes) -> Hello | None:
-    """Read a hello message; None if it is none."""
+    """Parse a hello message; None if it is malformed."""
     fields = message.split(b",")
     if len(fields) != 8:
         return None
@@ -196,7 +196,7 @@ def last_hello(sentinel: Instance) -> int:
 
 
 def forget_unreachable(core: SentinelCore, primary: Instance, sentinel: Instance) -> None:
-    """Forget a Sentinel that never answered and is heard of no more: majorities must not count it."""
+    """Forget a Sentinel that never answered and has stopped sending hellos: majorities must not count it."""
     if not sentinel.link.is_proven and abs(core.now_ms - sentinel.last_hello_ms) > UNREACHABLE_MS:
         core.log(LOG_NOTICE, b"Forgetting a Sentinel that has never answered: " + core.describe(sentinel))
         forget_sentinel(core, primary, sentinel.run_id)
@@ -209,7 +209,7 @@ def forget_sentinel(core: SentinelCore, primary: Instance, run_id: bytes) -> Non
 
 
 def forget_others_at(core: SentinelCore, primary: Instance, hello: Hello) -> None:
-    """Forget another Sentinel at this address: it has a new run id, or a new address that it will tell."""
+    """Forget another Sentinel at this address: it has a new run id, or a new address that it will announce."""
     for other in list(primary.sentinels.values()):
         if core.is_at(other, hello.ip, hello.port):
             core.event(LOG_NOTICE, b"+sentinel-invalid-addr", other)
@@ -243,9 +243,9 @@ def adopt_current_epoch(core: SentinelCore, primary: Instance, epoch: int) -> No
 def adopt_configuration(core: SentinelCore, primary: Instance, sentinel: Instance, hello: Hello) -> None:
     """Accept a newer configuration, whatever this Sentinel is doing.
 
-    That may come during a failover of its own, and name the address that it still watches: then its own
-    failover is over. (redis-sentinel goes on under the newer epoch, so that one epoch has two addresses for
-    ever.)
+    It may arrive during this Sentinel's own failover and name the address that is still monitored; that
+    failover is then over. (redis-sentinel continues under the newer epoch, which leaves one epoch with two
+    addresses for good.)
     """
     if hello.config_epoch <= primary.config_epoch:
         return

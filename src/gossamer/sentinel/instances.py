@@ -1,11 +1,11 @@
-"""What a Sentinel knows: the primaries that it watches, the replicas and the other Sentinels of each, the links.
+"""A Sentinel's state: the primaries that it monitors, the replicas and other Sentinels of each, the links.
 
-Owns the data and its vocabulary (flags, states, defaults). Must not know when anything changes (monitoring,
-hello, voting, failover), nor how the file holds it (config.py).
+Owns the data and its constants (flags, states, defaults). Must not know when anything changes (monitoring,
+hello, voting, failover), nor the file format (config.py).
 
-Invariants: a replica stands in `primary.replicas` under its announced `ip:port`, a Sentinel in `primary.sentinels`
-under its run id, a primary in `SentinelState.primaries` under its name. Sentinels with one run id share one Link.
-Times are milliseconds of the machine's clock; 0 means never.
+Invariants: `primary.replicas` is keyed by announced `ip:port`, `primary.sentinels` by run id, and
+`SentinelState.primaries` by name. Sentinels with the same run id share one InstanceLink. Times are in
+milliseconds; 0 means never.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ OBJECTIVELY_DOWN: Final = 1 << 1
 PRIMARY: Final = 1 << 2
 REPLICA: Final = 1 << 3
 SENTINEL: Final = 1 << 4
-# "disconnected" is printed here; it is the link's state and no flag
-PRIMARY_DOWN: Final = 1 << 5  # of a Sentinel: it says that the primary is down
+# "disconnected" is printed here; it is the link's state, not a flag
+PRIMARY_DOWN: Final = 1 << 5  # of a Sentinel: it reports the primary as down
 FAILOVER_IN_PROGRESS: Final = 1 << 6
 PROMOTED: Final = 1 << 7
 RECONF_SENT: Final = 1 << 8
@@ -61,11 +61,11 @@ ELECTION_TIMEOUT_MS: Final = 10_000
 MAX_DESYNC_MS: Final = 1000
 MAX_PENDING_COMMANDS: Final = 100
 HELLO_CHANNEL: Final = b"__sentinel__:hello"
-MAX_SENTINELS: Final = 100  # others, of one primary: any client that may publish can invent some
-MAX_REPLICAS: Final = 500  # of one primary
-EPOCH_MAX: Final = 1 << 62  # more failovers than can ever happen; a greater number is no epoch
+MAX_SENTINELS: Final = 100  # per primary: any client that may publish can invent Sentinels
+MAX_REPLICAS: Final = 500  # per primary
+EPOCH_MAX: Final = 1 << 62  # more failovers than can ever happen; a greater epoch is invalid
 
-# The timings that SENTINEL DEBUG can change, under the names that it takes.
+# The timings that SENTINEL DEBUG can change, by their argument names.
 DEBUG_TIMINGS: Final = (
     b"info-period", b"ping-period", b"ask-period", b"publish-period", b"default-down-after",
     b"default-failover-timeout", b"tilt-trigger", b"tilt-period", b"slave-reconf-timeout",
@@ -110,7 +110,7 @@ class Address:
 class Request:
     """A command that was sent and waits for its reply: the token that SentinelBackend.send carries.
 
-    `kind` is one of the REQUEST_ constants; the machine alone looks inside.
+    `kind` is one of the REQUEST_ constants; only the state machine reads the fields.
     """
 
     def __init__(self, kind: int, instance: Instance) -> None:
@@ -118,7 +118,7 @@ class Request:
         self.instance: Instance = instance
         self.address: Address = (
             instance.primary or instance
-        ).address  # of the primary, at the time of asking
+        ).address  # the primary's address when the request was sent
 
 
 REQUEST_IGNORED: Final = 0
@@ -129,9 +129,9 @@ REQUEST_IS_DOWN: Final = 4
 
 
 class Connection:
-    """One attempt at one TCP connection. The machine makes a new object for each attempt.
+    """One attempt at one TCP connection. The state machine creates a new object for each attempt.
 
-    The server or the simulator may keep an object of its own in `handle`. `instance` tells host and port
+    The server or the simulator may keep an object of its own in `handle`. `instance` gives host and port
     (`instance.address.ip`, `.port`) at the time of opening; a link that is shared keeps the instance that
     opened it.
     """
@@ -156,22 +156,23 @@ class InstanceLink:
     def __init__(self, now_ms: int) -> None:
         self.users: list[Instance] = []  # the instances that share it
         self.disconnected: bool = True
-        self.is_proven: bool = False  # to a Sentinel: it has answered, now or before the last start
+        self.is_proven: bool = False  # to a Sentinel: it has answered, possibly before a restart
         self.commands: Connection | None = None
         self.messages: Connection | None = None
         self.pending_commands: int = 0  # sent and not answered
         self.last_reconnect_ms: int = 0
-        self.timed_out_attempts: int = 0  # attempts in a row that were neither accepted nor refused
+        self.timed_out_attempts: int = 0  # consecutive connection attempts that timed out
         self.last_message_ms: int = 0  # anything that arrived on `messages`
         self.last_available_ms: int = now_ms  # the last good answer to a PING
-        # since when an answer is awaited (the oldest PING without a good answer, or a lost link); 0: none is
+        # Since when a reply is outstanding (the oldest PING without a valid reply, or a lost link); 0: none
+        # is.
         self.oldest_ping_ms: int = now_ms
         self.last_ping_ms: int = 0
         self.last_pong_ms: int = now_ms  # the last answer of any kind to a PING
 
 
 class Instance:
-    """A watched primary, a replica of one, or another Sentinel of one."""
+    """A monitored primary, a replica of one, or another Sentinel of one."""
 
     def __init__(
         self, kind: int, name: bytes, address: Address, primary: Instance | None, now_ms: int
@@ -193,7 +194,7 @@ class Instance:
         self.subjectively_down_since_ms: int = 0
         self.objectively_down_since_ms: int = 0
         self.info_refreshed_ms: int = 0
-        # what INFO told
+        # from INFO
         self.info: bytes = b""
         self.role_reported: bytes = ROLE_REPLICA if kind & REPLICA else ROLE_PRIMARY
         self.role_reported_ms: int = now_ms
@@ -223,13 +224,13 @@ class Instance:
         # of a primary: its replicas and the other Sentinels
         self.replicas: dict[bytes, Instance] = {}
         self.sentinels: dict[bytes, Instance] = {}
-        # votes: of a primary, this Sentinel's own for its failover; of another Sentinel, the one it told
+        # Votes. On a primary: this Sentinel's own vote. On another Sentinel: the vote that it reported.
         self.leader: bytes = b""  # a run id; empty: nobody
         self.leader_epoch: int = 0
         self.voted_ms: int = 0  # when this Sentinel last voted about this primary
-        self.last_vote_epoch: int = 0  # of another Sentinel: the last epoch in which it voted, as it said
-        self.last_vote_logged_ms: int = 0
-        # of a replica: it was the primary before, and has not reported to be a replica since
+        self.last_vote_epoch: int = 0  # of another Sentinel: the epoch of its last reported vote
+        self.last_vote_reported_ms: int = 0
+        # of a replica: it was the primary, and has not yet reported role:slave
         self.is_deposed: bool = False
         self.votes_asked_ms: int = 0
         # the failover of a primary
@@ -263,7 +264,7 @@ class SentinelState:
     """
 
     def __init__(self) -> None:
-        self.my_id: bytes = b""  # 40 hexadecimal digits; empty: to be made at the start
+        self.my_id: bytes = b""  # 40 hexadecimal digits; empty: generated at startup
         self.current_epoch: int = 0
         self.primaries: dict[bytes, Instance] = {}
         self.timings: Timings = Timings()

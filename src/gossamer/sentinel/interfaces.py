@@ -1,15 +1,16 @@
-"""What the Sentinel asks of the world. The process implements it with sockets and files, the simulator without.
+"""The interface between the Sentinel state machine and its environment.
 
-Owns the interface and the values that pass through it. What comes in are calls of the machine (machine.py):
+The server implements it with sockets and files, the simulator in memory. In the other direction, they call
+the state machine (machine.py):
 
     machine.start(now_ms)                            once, after the state was read from sentinel.conf
-    machine.tick(now_ms) -> int                      again after as many ms as it returned; takes due steps
+    machine.tick(now_ms) -> int                      again after as many ms as it returned; runs due steps
     machine.on_reply(connection, request, reply, now_ms)   the answer to a `send` of the commands connection, in order
     machine.on_message(connection, value, now_ms)    anything that arrives on the messages connection
     machine.on_connected(connection, now_ms)         the other side has accepted it
-    machine.on_lost(connection, reason, now_ms)      it could not be made or is gone; no more calls about it
+    machine.on_lost(connection, reason, now_ms)      it failed to connect or was closed; no more calls about it
 
-`now_ms` is one clock for all of them (the wall clock, as the machine looks for jumps in it: TILT).
+`now_ms` is one clock for all of them (the wall clock, because a jump in it triggers TILT).
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ Reply = object
 
 
 class ScriptJob:
-    """A script that waits or runs, as SENTINEL PENDING-SCRIPTS shows it."""
+    """A queued or running script, as SENTINEL PENDING-SCRIPTS shows it."""
 
     def __init__(self, argv: list[bytes]) -> None:
         self.argv: list[bytes] = argv  # the path and the arguments
@@ -37,7 +38,7 @@ class ScriptJob:
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class SentinelBackend:
-    """Only `resolve` and `save` may block for long. No method calls the machine before it has returned."""
+    """Only `resolve` and `save` may block for long. No method calls back into the state machine."""
 
     def open(self, connection: Connection) -> None:
         """Begin to connect to connection.instance.address; commands may be sent at once, and wait for it.
@@ -48,7 +49,7 @@ class SentinelBackend:
         raise NotImplementedError
 
     def close(self, connection: Connection) -> None:
-        """Close a connection. The machine hears nothing more of it, and its requests are forgotten."""
+        """Close a connection. No more events are delivered for it, and its pending requests are dropped."""
         raise NotImplementedError
 
     def send(self, connection: Connection, argv: list[bytes], request: Request) -> bool:
@@ -56,11 +57,11 @@ class SentinelBackend:
         raise NotImplementedError
 
     def local_host(self, connection: Connection) -> bytes:
-        """This side's address of the connection as the other side sees it; empty until it is made."""
+        """This side's address of the connection as the other side sees it; empty until it is connected."""
         raise NotImplementedError
 
     def publish(self, channel: bytes, message: bytes) -> None:
-        """Give an event to the clients that subscribe to its type (SUBSCRIBE, PSUBSCRIBE)."""
+        """Publish an event to the clients that subscribe to its type."""
         raise NotImplementedError
 
     def save(self) -> None:
@@ -76,7 +77,7 @@ class SentinelBackend:
         raise NotImplementedError
 
     def is_executable(self, path: bytes) -> bool:
-        """Whether a file is there that this process may run."""
+        """Whether the file exists and this process may execute it."""
         raise NotImplementedError
 
     def random_below(self, limit: int) -> int:
@@ -92,7 +93,7 @@ class SentinelBackend:
         raise NotImplementedError
 
     def time_text(self, at_ms: int) -> bytes:
-        """A time for people, in the local zone: Mon Nov 23 07:30:00 2026."""
+        """A human-readable local time: Mon Nov 23 07:30:00 2026."""
         raise NotImplementedError
 
     def resolve(self, host: bytes, names: bool) -> bytes | None:

@@ -1,12 +1,12 @@
-"""The connections to an instance: made, authenticated, used, given up.
+"""The connections to an instance: opening, authenticating, sending, closing.
 
-Owns when an attempt is made, and what is sent first on a connection. Must not know what replies mean.
+Owns when to connect, and what is sent first on a connection. Must not know what replies mean.
 
-A server that is gone is tried several times before it can count as down: so a server that restarts quickly is
-heard in time. (redis-sentinel tries once a second, which may be too late.)
+An unreachable server is tried several times before it can count as down, so that one that restarts quickly is
+noticed in time. (redis-sentinel tries once a second, which may be too late.)
 
-Invariants: a link is not `disconnected` exactly while every connection that it needs was opened and none is known to
-be lost; `pending_commands` counts what was sent on the present commands connection and not answered.
+Invariants: a link is `disconnected` unless every connection that it needs was opened and none is known to be
+lost; `pending_commands` counts the unanswered commands on the current commands connection.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from gossamer.sentinel.instances import (
     Request,
 )
 
-TRIES_BEFORE_DOWN: Final = 10  # of a server, in `down-after-milliseconds`
+TRIES_BEFORE_DOWN: Final = 10  # connection attempts per `down-after-milliseconds`
 LONGEST_CONNECT_MS: Final = 2000
 _PURPOSES: Final = (b"cmd", b"pubsub")
 
@@ -70,11 +70,10 @@ def retry_ms(core: SentinelCore, instance: Instance) -> int:
 
 
 def abort_slow_connect(core: SentinelCore, instance: Instance, connection: Connection | None) -> None:
-    """Give up an attempt to connect that is not accepted in time, so that a new one is made.
+    """Abort a connection attempt that is not accepted in time, so that a new one is made.
 
-    The kernel repeats its own attempts at ever longer intervals: a network that works again would be noticed
-    many seconds late. Each attempt here may last longer than the one before, so that a slow network gets its
-    time.
+    The kernel retries with exponential backoff, so a restored network would be noticed many seconds late.
+    Each attempt here may last longer than the one before, to allow for a slow network.
     """
     if connection is None or connection.made:
         return
@@ -175,10 +174,10 @@ def greeting(core: SentinelCore, instance: Instance, purpose: int) -> list[list[
 
 
 def forget(core: SentinelCore, connection: Connection) -> bool:
-    """Note that a connection is gone; False if its link no longer used it.
+    """Detach a lost connection; False if its link no longer used it.
 
-    After the loss of the commands connection an answer is awaited from now on, not from the last answer: that
-    may already be as old as `down-after-milliseconds`.
+    After losing the commands connection, the down timer starts now and not at the last reply, which may
+    already be `down-after-milliseconds` old.
     """
     link = connection.link
     if link.commands is connection:
@@ -205,7 +204,7 @@ def close_link(core: SentinelCore, link: InstanceLink) -> None:
 
 
 def release(core: SentinelCore, instance: Instance) -> None:
-    """Stop watching an instance. Its link is closed when no other instance shares it."""
+    """Stop monitoring an instance. Its link is closed when no other instance shares it."""
     instance.removed = True
     link = instance.link
     if instance in link.users:

@@ -1,11 +1,10 @@
-"""The Sentinel as one state machine: events come in, and every tick takes the steps that are due.
+"""The Sentinel as a state machine, driven by events and ticks.
 
-Owns the order of the steps in a tick, TILT, and which part gets a reply. Has no socket, clock, random numbers
-or file of its own: interfaces.py lists the calls in both directions.
+Owns the order of the steps in a tick, TILT, and dispatching replies. Has no socket, clock, random numbers or
+file of its own: interfaces.py lists the calls in both directions.
 
-Invariants: a tick finds every instance in the state in which the last call left it; a backend never calls the
-machine. In TILT (the clock jumped, or this process stood still) everything is watched, but nothing is
-decided.
+Invariants: state changes only during calls to the state machine; a backend never calls back into it. In TILT
+(the clock jumped, or this process stalled) monitoring continues, but no action is taken.
 """
 
 from __future__ import annotations
@@ -52,9 +51,9 @@ class Sentinel(SentinelCore):
             self.event(LOG_WARNING, b"+monitor", primary, b" quorum %d" % primary.quorum)
 
     def tick(self, now_ms: int) -> int:
-        """Take the steps that are due; return in how many ms the next tick is due.
+        """Run the steps that are due; return the delay in ms until the next tick.
 
-        That time is random, so that Sentinels that started together do not ask for votes together for ever.
+        The delay is random, so that Sentinels that started together do not keep splitting the vote.
         """
         self.now_ms = now_ms
         self.check_tilt()
@@ -93,7 +92,7 @@ class Sentinel(SentinelCore):
             failover.switch_to_promoted(self, primary)
 
     def decide(self, primary: Instance) -> None:
-        """Decide whether a primary is down and whether to begin a failover, and take the next step of one."""
+        """Decide whether a primary is down and whether to begin a failover, and run the next step of one."""
         voting.check_objectively_down(self, primary)
         if failover.start_if_needed(self, primary):
             voting.ask_others(self, primary, True)
@@ -102,8 +101,7 @@ class Sentinel(SentinelCore):
     def handle(self, instance: Instance) -> None:
         """The steps that are the same for all three kinds of instances.
 
-        An instance is judged by what was heard before it is tried again: a new attempt needs time for its
-        answer.
+        The down check comes before reconnecting, because a new attempt needs time to get its reply.
         """
         if not self.state.tilt:
             monitoring.check_subjectively_down(self, instance)
@@ -111,7 +109,7 @@ class Sentinel(SentinelCore):
             links.reconnect(self, instance)
         monitoring.send_periodic(self, instance)
 
-    # -- what arrives -------------------------------------------------------------------------------------
+    # -- incoming events ----------------------------------------------------------------------------------
 
     def on_reply(self, connection: Connection, request: Request, reply: Reply, now_ms: int) -> None:
         """The answer to a command that was sent."""
@@ -168,6 +166,6 @@ class Sentinel(SentinelCore):
             connection.link.timed_out_attempts = 0
 
     def on_lost(self, connection: Connection, reason: str, now_ms: int) -> None:
-        """A connection could not be made, or is gone."""
+        """A connection failed to connect, or was closed."""
         self.now_ms = now_ms
         links.forget(self, connection)

@@ -1,7 +1,6 @@
-"""How instances are watched: what is sent to them and when, what their answers to PING mean, when they count
-as down.
+"""Monitoring instances: what is sent to them and when, their replies to PING, and when they count as down.
 
-Owns the periods, restarts of links that have gone quiet, and "subjectively down". Must not know about votes.
+Owns the periods, reconnecting idle links, and "subjectively down". Must not know about votes.
 """
 
 from __future__ import annotations
@@ -55,7 +54,7 @@ def send_periodic(core: SentinelCore, instance: Instance) -> None:
         return
     now = core.now_ms
     timings = core.state.timings
-    # A time in the future was noted before the clock was put back: then the command is due.
+    # A time in the future means that the clock was set back: the command is due then.
     if not instance.flags & SENTINEL and (
         abs(now - instance.info_refreshed_ms) > info_period_ms(core, instance)
     ):
@@ -88,7 +87,7 @@ def on_ping_reply(core: SentinelCore, instance: Instance, reply: Reply) -> None:
     ):
         instance.flags |= SCRIPT_KILL_SENT
     elif text.startswith(b"NOAUTH") and link.commands is not None:
-        # The login may work by now, or the host name may lead to another server than when it was tried.
+        # AUTH may succeed by now, or the host name may resolve to another server.
         if core.now_ms - link.commands.opened_ms > core.state.timings.ping_period:
             close_link(core, link)
     link.last_pong_ms = core.now_ms
@@ -97,7 +96,7 @@ def on_ping_reply(core: SentinelCore, instance: Instance, reply: Reply) -> None:
 def restart_quiet_links(core: SentinelCore, instance: Instance) -> None:
     """Close connections that may be dead: new ones are tried before the instance counts as down.
 
-    This is done once when an instance falls silent, then every fifteen seconds: if it is busy, new
+    This is done once when an instance stops answering, then every fifteen seconds: if it is busy, new
     connections have to wait as well.
     """
     link = instance.link
@@ -127,7 +126,7 @@ def restart_quiet_links(core: SentinelCore, instance: Instance) -> None:
 
 
 def silent_ms(core: SentinelCore, instance: Instance) -> int:
-    """For how long an instance has owed an answer."""
+    """How long a reply from the instance has been outstanding."""
     since_ms = instance.link.oldest_ping_ms
     return core.now_ms - since_ms if since_ms else 0
 

@@ -1,6 +1,6 @@
 """Replies that several commands share: an instance as SENTINEL MASTER shows it, the help text.
 
-Owns the fields, their order and when each is there.
+Owns the fields, their order and when each is present.
 """
 
 from __future__ import annotations

@@ -33,9 +33,7 @@ def reset_primary(core: SentinelCore, primary: Instance, with_sentinels: bool, t
         for sentinel in primary.sentinels.values():
             release(core, sentinel)
         primary.sentinels = {}
-    for (
-        sentinel
-    ) in primary.sentinels.values():  # what they said was about another server, or before the reset
+    for sentinel in primary.sentinels.values():  # their replies predate the reset
         sentinel.flags &= ~PRIMARY_DOWN
         sentinel.leader = b""
     close_link(core, primary.link)

@@ -1,11 +1,11 @@
-"""What follows from the role that a server reports: a promotion has happened, or a replica must be corrected.
+"""Acts on the role that a server reports: completes a promotion, or corrects a misconfigured replica.
 
-Owns the orders that are given to servers (REPLICAOF in a transaction) and when one is given outside a failover.
+Owns the REPLICAOF transaction sent to servers, and when it is sent outside a failover.
 
-Invariants: during a failover of this Sentinel, only the failover gives orders. (redis-sentinel makes replicas
-follow the old primary then, if that comes back.) Outside a failover an order is given only while the primary
-looks sane from here, and after a wait. The wait is longer than the newest configuration needs to reach all
-Sentinels: a Sentinel with an old one must not undo it.
+Invariants: during this Sentinel's failover, only the failover reconfigures servers. (redis-sentinel points
+replicas at the old primary if that returns meanwhile.) Outside a failover, REPLICAOF is sent only while the
+primary looks healthy, and after a delay. The delay is long enough for the newest configuration to reach all
+Sentinels, so that one with a stale configuration does not undo it.
 """
 
 from __future__ import annotations
@@ -39,10 +39,10 @@ CRASH_TEXT: Final = b"Sentinel CRASH because of SENTINEL simulate-failure"
 
 
 def order_replication(core: SentinelCore, instance: Instance, address: Address | None) -> bool:
-    """Make a server a replica of an address, or a primary (None); return whether the order was sent.
+    """Make a server a replica of an address, or a primary (None); return whether that was sent.
 
-    One transaction changes its role, rewrites its file and disconnects its clients, so that none goes on
-    writing to a server that is no primary.
+    One transaction changes its role, rewrites its file and disconnects its clients, so that none keeps
+    writing to a demoted server.
     """
     target = [core.state.announced(address), b"%d" % address.port] if address is not None else [b"NO", b"ONE"]
     client = mapped(instance, b"CLIENT")
@@ -75,7 +75,7 @@ def react(core: SentinelCore, instance: Instance, role: bytes) -> None:
     """React to an INFO that was read; in TILT, do nothing."""
     primary = instance.primary
     if core.state.tilt or primary is None or not instance.flags & REPLICA:
-        return  # a primary that says that it is a replica counts as down after a while (monitoring.py)
+        return  # a primary that reports role:slave counts as down after a while (monitoring.py)
     if role == ROLE_PRIMARY:
         if is_awaited_promotion(primary, instance):
             complete_promotion(core, primary, instance)
@@ -98,7 +98,7 @@ def is_awaited_promotion(primary: Instance, replica: Instance) -> bool:
 def complete_promotion(core: SentinelCore, primary: Instance, replica: Instance) -> None:
     """The chosen replica is a primary: from here on the configuration has this failover's epoch.
 
-    This is durable before anyone else is told. If saving fails, the next INFO tries again, until the failover
+    This is durable before it is announced. If saving fails, the next INFO tries again, until the failover
     times out.
     """
     before = primary.config_epoch
@@ -114,7 +114,7 @@ def complete_promotion(core: SentinelCore, primary: Instance, replica: Instance)
         core.backend.exit(CRASH_TEXT)
         return
     if primary.flags & FORCE_FAILOVER and order_replication(core, primary, replica.address):
-        # the old primary is alive and takes writes that will be lost: do not wait
+        # The old primary is alive and accepts writes that will be lost: demote it now.
         core.log(LOG_NOTICE, b"The old primary was told to follow: " + core.describe(replica))
     core.event(LOG_WARNING, b"+failover-state-reconf-slaves", primary)
     core.report_reconfiguration(primary, b"leader", primary.address, replica.address)
@@ -122,7 +122,7 @@ def complete_promotion(core: SentinelCore, primary: Instance, replica: Instance)
 
 
 def put_back(core: SentinelCore, primary: Instance, replica: Instance) -> None:
-    """A replica reports to be a primary (the old one, or promoted by hand): make it a replica again."""
+    """Demote a replica that reports role:master (the old primary, or one promoted by hand)."""
     wait_ms = core.state.timings.publish_period * 4
     if (
         not replica.flags & PROMOTED
@@ -135,7 +135,7 @@ def put_back(core: SentinelCore, primary: Instance, replica: Instance) -> None:
 
 
 def follows(core: SentinelCore, replica: Instance, other: Instance) -> bool:
-    """Whether a replica says that it replicates another instance."""
+    """Whether a replica reports `other` as its primary."""
     return core.is_at(other, replica.replica_primary_host, replica.replica_primary_port)
 
 
@@ -154,7 +154,7 @@ def fix_replica_config(core: SentinelCore, primary: Instance, replica: Instance)
 
 
 def follow_reconfiguration(core: SentinelCore, primary: Instance, replica: Instance) -> None:
-    """Note how far a replica is: it follows the promoted one first, then its link is up."""
+    """Track a replica's reconfiguration: first it reports the new primary, then its link is up."""
     promoted = primary.promoted_replica
     if replica.role_reported != ROLE_REPLICA or promoted is None:
         return

@@ -1,6 +1,6 @@
-"""What INFO tells of a watched server, read into its Instance, and what follows at once: replicas found, a reboot.
+"""Parses a monitored server's INFO into its Instance, discovering replicas and detecting reboots.
 
-Owns the reading. roles.py decides what a role means and what is done about it.
+roles.py decides what a role means and what is done about it.
 
     role:master                                   role:slave
     slave0:ip=10.0.0.2,port=6379,state=online,..  master_host:10.0.0.1    master_port:6379
@@ -131,7 +131,7 @@ def apply_replica_of_primary(core: SentinelCore, primary: Instance, value: bytes
 
 
 def is_known(primary: Instance, host: bytes, port: int) -> bool:
-    """Whether a replica is known by this very name."""
+    """Whether a replica is known under exactly this host and port."""
     if b"%s:%d" % (host, port) in primary.replicas:
         return True
     return any(

@@ -1,7 +1,7 @@
 """Settings at run time: SENTINEL SET of a primary, SENTINEL CONFIG of the Sentinel, SENTINEL DEBUG of its timings.
 
-Owns the options, their checks and texts. Invariants: options are applied in order, so those before a wrong
-one stay in force; a change is in the file before the reply.
+Owns the options, their validation and error messages. Invariants: options are applied in order, so those
+before an invalid one stay in force; a change is in the file before the reply.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ def set_options(core: SentinelCore, argv: list[bytes], reply: ReplyWriter) -> No
 def set_option(
     core: SentinelCore, primary: Instance, word: bytes, option: bytes, arguments: list[bytes]
 ) -> bytes:
-    """Apply one option; return what is wrong with it, or nothing."""
+    """Apply one option; return the error, or an empty string."""
     value = arguments[0]
     if option in _NUMBERS:
         is_number, number = parse_int64(value)
@@ -117,7 +117,7 @@ def set_number(primary: Instance, option: bytes, number: int) -> None:
 
 
 def set_script(core: SentinelCore, primary: Instance, option: bytes, path: bytes) -> bytes:
-    """Set or, with an empty path, remove a script; return what is wrong, or nothing."""
+    """Set or, with an empty path, remove a script; return the error, or an empty string."""
     if core.state.deny_scripts_reconfig:
         return SCRIPTS_DENIED
     notifies = option == b"notification-script"
@@ -227,7 +227,7 @@ def unknown_setting(word: bytes) -> bytes:
 
 
 def setting_problem(option: bytes, word: bytes, value: bytes) -> bytes:
-    """What is wrong with a value, or nothing."""
+    """The error for an invalid value, or an empty string."""
     fits = True
     if option in (b"resolve-hostnames", b"announce-hostnames"):
         fits = value.lower() in (b"yes", b"no")

@@ -4,9 +4,10 @@ Owns both sides of SENTINEL IS-MASTER-DOWN-BY-ADDR, "objectively down", votes an
 
 Invariants, on which "one leader per epoch" rests:
 
-1. A vote is for one epoch and one primary, is given once, and is durable before it is told.
-2. Votes are asked for, and counted, in the epoch of the failover that they are for, whatever has become the current
-   epoch meanwhile. (redis-sentinel asks in its current epoch; then votes of two epochs may add up to one leader.)
+1. A vote is for one epoch and one primary, is given once, and is durable before it is sent.
+2. Votes are asked for, and counted, in the epoch of the failover that they are for, whatever has become the
+   current epoch meanwhile. (redis-sentinel asks in its current epoch; then votes of two epochs may add up to
+   one leader.)
 3. A leader has the votes of a majority of all known Sentinels, and of at least `quorum`.
 """
 
@@ -31,7 +32,7 @@ NOBODY = b"*"
 ASK_VALIDITY_PERIODS = 5
 NEW_PRIMARY_MS = 3000
 
-# -- down, as several see it --------------------------------------------------------------------------------
+# -- objectively down ---------------------------------------------------------------------------------------
 
 
 def check_objectively_down(core: SentinelCore, primary: Instance) -> None:
@@ -50,7 +51,7 @@ def check_objectively_down(core: SentinelCore, primary: Instance) -> None:
 
 
 def forget_old_replies(core: SentinelCore, primary: Instance) -> None:
-    """Drop what other Sentinels answered more than some seconds ago. In TILT none is asked again."""
+    """Expire other Sentinels' replies after a few seconds. In TILT they are not refreshed."""
     valid_ms = core.state.timings.ask_period * ASK_VALIDITY_PERIODS
     for sentinel in primary.sentinels.values():
         if abs(core.now_ms - sentinel.last_primary_down_reply_ms) > valid_ms:
@@ -98,7 +99,7 @@ def on_is_down_reply(core: SentinelCore, sentinel: Instance, reply: Reply) -> No
         sentinel.flags &= ~PRIMARY_DOWN
     if epoch > 0:  # it knows this primary, and was asked for a vote
         sentinel.last_vote_epoch = epoch
-        sentinel.last_vote_logged_ms = core.now_ms
+        sentinel.last_vote_reported_ms = core.now_ms
     if leader != NOBODY:
         if sentinel.leader_epoch != epoch:
             core.log(LOG_VERBOSE, b"%s voted for %s %d" % (sentinel.name, leader, epoch))
@@ -112,7 +113,7 @@ def on_is_down_reply(core: SentinelCore, sentinel: Instance, reply: Reply) -> No
 def vote(core: SentinelCore, primary: Instance, epoch: int, candidate: bytes) -> tuple[bytes, int]:
     """Vote for a candidate if this Sentinel has not voted in that epoch; return its last vote and its epoch.
 
-    A vote that cannot be made durable is not given.
+    A vote that cannot be made durable is not cast.
     """
     state = core.state
     before = (state.current_epoch, primary.leader, primary.leader_epoch)
@@ -141,10 +142,10 @@ def vote(core: SentinelCore, primary: Instance, epoch: int, candidate: bytes) ->
 
 
 def is_new_and_alive(core: SentinelCore, primary: Instance) -> bool:
-    """Whether a primary was promoted a moment ago and has answered since: it gets no vote against it yet.
+    """Whether a primary was promoted a moment ago and has answered since: if so, no vote for a failover is cast.
 
     A redis-sentinel may consider it down for a moment: it tries to connect only once a second, and still
-    counts what others said of the old primary. If the primary stays down, that Sentinel asks again and gets
+    counts others' reports about the old primary. If the primary stays down, that Sentinel asks again and gets
     the vote.
     """
     since_ms = primary.switched_ms
@@ -172,7 +173,7 @@ def answer(
 
 
 def elected_leader(core: SentinelCore, primary: Instance, epoch: int) -> bytes:
-    """The winner of an epoch, or empty. This Sentinel's own vote counts, and is given now if it was not."""
+    """The winner of an epoch, or empty. This Sentinel's own vote counts, and is cast now if necessary."""
     counts: dict[bytes, int] = {}
     for sentinel in primary.sentinels.values():
         if sentinel.leader and sentinel.leader_epoch == epoch:

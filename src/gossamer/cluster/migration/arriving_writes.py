@@ -1,6 +1,7 @@
-"""The requests that the source of an atomic migration sends to its target: whether they run, and how.
+"""Validates and runs the commands that the source of an atomic migration sends to the target.
 
-They pass none of the flags of engine/dispatch/admission.py. Must not know the steps of a migration (migration/jobs.py).
+They bypass the checks of engine/dispatch/admission.py. Must not know the steps of a migration
+(migration/jobs.py).
 """
 
 from __future__ import annotations
@@ -39,17 +40,17 @@ def is_allowed(client: Client, command: Command, argv: list[bytes], slots: froze
 
 
 def has_memory(engine: Engine, command: Command) -> bool:
-    """Evict before a command that adds to the memory; False if that stays above `maxmemory`."""
+    """Evict before a command that may use memory; False if usage stays above `maxmemory`."""
     if engine.server_flags.bits & SERVER_MAXMEMORY and command.flags & DENYOOM:
         return engine.backends.hooks.free_memory()
     return True
 
 
 def run(engine: Engine, client: Client, argv: list[bytes]) -> None:
-    """Run a write, for which no key has expired."""
+    """Run a write with expiry disabled."""
     state = engine.state
     before = (state.expires_now, state.hides_expired, state.expiry_paused)
-    state.expires_now = state.hides_expired = state.expiry_paused = False  # the source says what expires
+    state.expires_now = state.hides_expired = state.expiry_paused = False  # the source decides
     try:
         engine.process(client, argv)
     finally:

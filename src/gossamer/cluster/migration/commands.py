@@ -1,4 +1,4 @@
-"""The subcommands of CLUSTER for atomic migration: what users say, and what the two nodes say to each other."""
+"""The CLUSTER subcommands for atomic migration: those for users, and those between the two nodes."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ ALREADY_IMPORTED: Final = b"ERR Slot is already being imported on the target by 
 
 
 def slot_ranges(client: Caller, argv: list[bytes], index: i64) -> tuple[SlotRanges, i64, Node | None]:
-    """The slot ranges up to the next word, that word's index, and the slots' owner. Raises CommandError."""
+    """The slot ranges up to the next keyword, its index, and the slots' owner. Raises CommandError."""
     state = core_of(client).state
     ranges: SlotRanges = []
     owner: Node | None = None
@@ -163,13 +163,13 @@ def getslotmigrations(client: Caller, argv: list[bytes]) -> None:
 def syncslots(client: Caller, argv: list[bytes]) -> None:
     """SYNCSLOTS ESTABLISH | FINISH | ACK | SNAPSHOT-EOF | PAUSED | FAILOVER-GRANTED"""
     jobs = router_of(client).slot_jobs
-    client.propagate_nothing()  # replicas are told separately
+    client.propagate_nothing()  # replicas are notified separately
     word = argv[2].lower()
     if word == b"capa" and b"handover" in [name.lower() for name in argv[FIRST_WORD:]]:
         word = b"capa handover"
     if word == b"establish":
         establish(client, argv)
-    elif word == b"capa" and not client.brings_own_data:  # a tool asks
+    elif word == b"capa" and not client.brings_own_data:  # sent by a tool
         client.reply.bulk_array([b"handover"])
     elif word == b"conf" and client.state.is_replaying():
         read_task(client, argv)
@@ -178,13 +178,13 @@ def syncslots(client: Caller, argv: list[bytes]) -> None:
     elif not jobs.on_source_word(client, word):
         text = b"ERR CLUSTER SYNCSLOTS %b should only be used by slot migration clients"
         raise CommandError(text % argv[2].upper())
-    elif word == b"snapshot-eof":  # Valkey goes on in database 0 without a SELECT
+    elif word == b"snapshot-eof":  # Valkey continues in database 0 without a SELECT
         client.db = client.engine.keyspace.databases[0]
 
 
 def establish(client: Caller, argv: list[bytes]) -> None:
     """ESTABLISH SOURCE id NAME name SLOTSRANGE first last [first last ...]"""
-    is_told: bool = client.brings_own_data  # this is a replica, and its primary tells of an import
+    is_told: bool = client.brings_own_data  # this is a replica, and its primary is announcing an import
     if not is_told:
         check_ready(client)
         if client.engine.loop_state.depth > 0:
@@ -243,7 +243,7 @@ def request_for(jobs: SlotJobs, job: MigrationJob) -> MigrationJob | None:
 
 
 def finish(client: Caller, argv: list[bytes]) -> None:
-    """FINISH STATE state NAME name [MESSAGE message]: a primary tells its replicas."""
+    """FINISH STATE state NAME name [MESSAGE message]: from a primary to its replicas."""
     if not client.brings_own_data:
         raise CommandError(b"ERR CLUSTER SYNCSLOTS FINISH should only be used by slot migration clients")
     jobs = router_of(client).slot_jobs
@@ -254,4 +254,4 @@ def finish(client: Caller, argv: list[bytes]) -> None:
     for job in jobs.active():
         if job.name == words.get(b"name") and job.state == ON_PRIMARY:
             jobs.finish(job, SUCCESS if state == SUCCESS else FAILED, words.get(b"message", b""))
-    client.reply.ok()  # also if the claim came first on the bus, and has ended the job
+    client.reply.ok()  # also if the claim arrived first on the bus and ended the job

@@ -1,17 +1,20 @@
-"""The last step of an atomic migration between Gossamer nodes: the slots change owner, or provably do not.
+"""The last step of an atomic migration between Gossamer nodes: the change of owner, committed or aborted.
 
-Each arrow is one complete round (rounds.py), and each stage is in nodes.conf before its round begins.
+Each arrow is one complete round (rounds.py), and each stage is in nodes.conf before its round begins. A
+fenced slot accepts no writes.
 
     target   prepared -> electing -> claimed -> confirmed -> serves the slots
     source   fenced ---------------------------------------> released -> deletes its keys
 
 A target that restarts, and a replica that is promoted, abort unless the outcome is decided or the replica
-inherits the target's claim (election.py).
-Then the roles are swapped: the source wins the slots with a newer epoch, and the target deletes its copy.
+inherits the target's claim (election.py). Then the roles are swapped: the source wins the slots with a newer
+epoch, and the target deletes its copy.
 
 Invariants: no timeout lifts a fence. A shard serves the slots again only under a claim that a quorum and both
-shards have accepted. A copy of the keys is deleted only after another primary has said that it serves them.
-The new epoch is won by a vote, so a primary that has been replaced cannot get one.
+shards have accepted. A copy of the keys is deleted only after another primary has reported that it serves
+them. The new epoch is won by a vote, so a primary that has been replaced cannot get one.
+
+The scenes that comments name are in tests/sim/cluster/handover_scenes.py.
 """
 
 from __future__ import annotations
@@ -50,7 +53,7 @@ TAKING: Final = frozenset((PREPARED, ELECTING, CLAIMED, CONFIRMED))
 
 
 def begin(core: Core, name: bytes, slots: list[int], peer: Node, is_source: bool) -> Handover:
-    """The source has stopped writes to the slots, or the target has received the last one."""
+    """Create the record: on the source once writes have stopped, on the target once the last has arrived."""
     peers = {node.node_id for node in [peer, *peer.replicas]}
     record = Handover(name, is_source, OFFERED if is_source else PREPARED, bitmap_of(slots), peers)
     record.since_ms = core.now_ms
@@ -63,7 +66,7 @@ def begin(core: Core, name: bytes, slots: list[int], peer: Node, is_source: bool
 
 
 def cancel(core: Core, record: Handover) -> None:
-    """The migration has failed. Only an offer can simply be forgotten."""
+    """The migration has failed. An offer binds nobody and is dropped; any later stage must be aborted."""
     if record.stage == OFFERED:
         core.state.handovers.pop(record.name, None)
     else:
@@ -107,40 +110,65 @@ def advance(core: Core, is_tick: bool) -> None:
 
 
 def decide(core: Core, record: Handover) -> None:
-    """Take the step that the answers of a complete round allow."""
+    """Advance the record according to the answers of a complete round."""
     stage = record.stage
     is_agreed = all([answer.agrees for answer in record.answers.values()])
     owns_all = without(record.bitmap, core.state.myself.slots) == NO_SLOTS
     if stage == RELEASED:
+        # The replicas have this stage now, so none of them can be elected and reclaim the slots without the
+        # keys.
         delete_copy(core, record)
     elif stage == CLAIMED or stage == CONFIRMED:
         if not owns_all:
+            # A newer claim has won some of the slots. Serving them would give them two owners.
             enter(core, record, record.fallback)
         elif is_agreed and stage == CONFIRMED:
+            # Only now is it safe to accept writes: a promoted replica no longer aborts, which would discard
+            # them.
             end(core, record)
         elif is_agreed and not is_contested(core, record):
+            # A majority and both shards accept the claim. Until then a crash can still return the slots to
+            # the other shard, and writes accepted here would be lost (scene the_target_loses_its_data).
             enter(core, record, CONFIRMED)
     elif is_claimed_elsewhere(core, record, NO_RECORD):
+        # The new owner has finished and serves the slots. Releasing on its bare claim would delete the last
+        # copy if it then restarted empty (scene the_target_loses_its_data). Lifting the fence on a timeout
+        # would accept writes that the new owner never gets (scene the_source_hears_late).
         enter(core, record, RELEASED)
     elif (stage == ABORTED or stage == FENCED) and claimed_elsewhere(core, record, NO_RECORD):
+        # The record is stale, and other nodes serve some of its slots. Reclaiming those would replace their
+        # keys with old ones; waiting for a single outcome would fence the rest for ever.
         release_part(core, record)
     elif has_nothing_to_restore(core, record):
-        if not failure.must_wait(core):  # after a start, a replica with the keys may still take over
+        # Both sides have aborted, but only the target has the keys. Reclaiming the slots would make it delete
+        # the last copy (scene the_source_loses_its_data).
+        # After a restart, a replica with the keys may still replace this node.
+        if not failure.must_wait(core):
             enter(core, record, RELEASED)
     elif stage == ELECTING:
+        # Claim only with a majority of votes: an epoch chosen alone could outrank a replica that was elected
+        # meanwhile (scene a_handover_in_a_minority). The conditions are checked again, because the other
+        # shard may have started its own claim during the vote.
         if is_agreed and may_claim(core, record) and record.epoch > core.state.myself.config_epoch:
             claim(core, record)
         else:
             enter(core, record, record.fallback)
     elif stage == ABORTED and not record.is_source and owns_all and is_last_copy(core, record):
-        enter(core, record, CLAIMED)  # the former primary had finished, out of this node's reach
+        # This promoted or restarted target owns the slots, and the source's shard has given up its keys.
+        # Staying aborted would leave the slots fenced for ever.
+        enter(core, record, CLAIMED)
     elif is_agreed and may_claim(core, record):
+        # Start an election. The new epoch outranks any claim that the other shard may have saved without
+        # announcing it. The node records its own vote, so that it cannot also vote for another in this epoch.
         state = core.state
         record.epoch = epochs.greatest(core) + 1
         state.current_epoch = record.epoch
         state.last_vote_epoch = record.epoch
         enter(core, record, ELECTING)
     elif stage == PREPARED:
+        # The target cannot claim yet, for example because a replica that lacks the keys could be elected
+        # (scene the_targets_replica_lags). Abort if that will not change soon, so that the source can resume
+        # writes.
         is_late: bool = core.now_ms - record.since_ms > PREPARED_MS
         if is_late or ABORTED in primary_stages(record) or missing_replica(core) is not None:
             record.fallback = ABORTED
@@ -152,7 +180,7 @@ def primary_stages(record: Handover) -> set[bytes]:
 
 
 def is_contested(core: Core, record: Handover) -> bool:
-    """Whether the other shard is taking the slots, or would after a failover. A claim outranks a plan."""
+    """Whether the other shard is claiming the slots, or would after a failover. CLAIMED outranks PREPARED."""
     for answer in record.answers.values():
         if answer.stage in TAKING and answer.message.primary != core.state.myself.node_id:
             if answer.stage != PREPARED or record.stage != CLAIMED:
@@ -183,7 +211,11 @@ def has_nothing_to_restore(core: Core, record: Handover) -> bool:
 
 
 def has_target_aborted(core: Core, record: Handover) -> bool:
-    """Only the word of the slots' owner or its successor counts. Any other node's record may be stale."""
+    """Whether the slots' owner, or its successor, has aborted.
+
+    Any other node's record may be stale: a replaced target aborts on restart, although its successor has
+    finished the handover (scene a_replaced_target_aborts).
+    """
     aborted = [each.message for each in record.answers.values() if each.stage == ABORTED]
     primaries = {message.sender: message.config_epoch for message in aborted if message.primary == NO_ID}
     if not primaries:
@@ -225,7 +257,10 @@ def is_source_fenced(core: Core, record: Handover) -> bool:
 
 
 def have_replicas_caught_up(core: Core, record: Handover) -> bool:
-    """A replica with offset 0 has no data yet, and cannot be elected."""
+    """Whether every electable replica has reached the record's offset (scene the_targets_replica_lags).
+
+    A replica with offset 0 has no data yet, and cannot be elected.
+    """
     for replica in core.state.myself.replicas:
         answer = record.answers.get(replica.node_id)
         if answer is None:
@@ -237,7 +272,7 @@ def have_replicas_caught_up(core: Core, record: Handover) -> bool:
 
 
 def missing_replica(core: Core) -> Node | None:
-    """A failed replica that could still return and be elected. While there is one, this node takes no slots."""
+    """A failed replica that could still return and be elected. While there is one, this node imports no slots."""
     for replica in core.state.myself.replicas:
         if replica.is_failed() and election.could_stand(core, replica):
             return replica
@@ -260,7 +295,7 @@ def is_last_copy(core: Core, record: Handover) -> bool:
 def enter(core: Core, record: Handover, stage: bytes) -> None:
     core.log(LOG_NOTICE, b"Slot handover %b: %b -> %b" % (record.name, record.stage, stage))
     record.repeats = 0
-    if stage == record.fallback:  # back off at random, or two candidates split the votes again and again
+    if stage == record.fallback:  # random backoff, or two candidates could split the votes repeatedly
         record.backoff_ms = min(record.backoff_ms * 2 + BACKOFF_MS, BACKOFF_MAX_MS)
         record.next_round_ms = core.now_ms + core.random.below(record.backoff_ms)
     record.stage = stage
@@ -281,7 +316,7 @@ def claim(core: Core, record: Handover) -> None:
 
 
 def release_part(core: Core, record: Handover) -> None:
-    """The record is stale: its slots have since gone to several owners. It continues with the undecided ones."""
+    """Delete the keys of slots that other nodes now serve, and continue with the undecided slots."""
     served = claimed_elsewhere(core, record, NO_RECORD)
     core.backend.delete_keys(served)
     record.bitmap = without(record.bitmap, bitmap_of(served))

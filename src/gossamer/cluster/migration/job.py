@@ -1,4 +1,4 @@
-"""The data of one atomic migration, and the interface of the source's connection. jobs.py drives them."""
+"""The state of one atomic migration, and the interface to the source's connection. jobs.py drives both."""
 
 from __future__ import annotations
 
@@ -36,10 +36,10 @@ class ExportLink:
     """The source's connection to the target."""
 
     def send_keys(self) -> None:
-        """Begin to send every key, and every new write. After the keys, call SlotJobs.on_keys_sent()."""
+        """Start sending every key and every new write. Call SlotJobs.on_keys_sent() after the last key."""
 
     def send_syncslots(self, word: bytes) -> None:
-        """CLUSTER SYNCSLOTS word, behind everything that was sent."""
+        """Send CLUSTER SYNCSLOTS `word` after everything already queued."""
 
     def unsent_bytes(self) -> i64:
         return 0
@@ -63,7 +63,7 @@ class ExportLinks:
 
 @final
 class MigrationJob:
-    """One migration, under way or over."""
+    """One migration, running or finished."""
 
     def __init__(self, name: bytes, is_import: bool, ranges: SlotRanges, unix_ms: i64) -> None:
         self.name: bytes = name
@@ -80,7 +80,7 @@ class MigrationJob:
         self.changed_ms: i64 = unix_ms
         self.acked_ms: i64 = unix_ms
         self.last_received_ms: i64 = 0
-        self.ack_sent_ms: i64 = 0  # when the last ACK left
+        self.ack_sent_ms: i64 = 0  # when the last ACK was sent
         self.state: bytes = WAITING_FOR_ACK if is_import else CONNECTING
         self.message: bytes = b""
         self.client: Client | None = None  # of an import: the source's connection
@@ -88,11 +88,11 @@ class MigrationJob:
         self.asked_ms: i64 = 0  # when the target asked for the pause
         self.pause_ends_ms: i64 = 0
         self.grant_is_due: bool = False  # the target has asked for the slots
-        self.paused_ms: i64 = 0  # since when the source holds writes
-        self.take_by_ms: i64 = 0  # of an import: until then the source surely holds writes
-        self.last_offset: i64 = 0  # the offset that this node's replicas must reach then
+        self.paused_ms: i64 = 0  # when the source paused writes
+        self.take_by_ms: i64 = 0  # import: the source is certain to stay paused until then
+        self.last_offset: i64 = 0  # the offset that this node's replicas must reach first
         self.pause_length_ms: i64 = 0
-        self.hands_over: bool = False  # both ends speak the protocol of handover.py
+        self.hands_over: bool = False  # both ends support the protocol of handover.py
         self.record: Handover | None = None
 
     def is_over(self) -> bool:
@@ -102,7 +102,7 @@ class MigrationJob:
         return b" ".join([b"%d-%d" % pair for pair in self.ranges])
 
     def establish_words(self) -> list[bytes]:
-        """The request that tells the target, and the target's replicas, of this migration."""
+        """The command that announces this migration to the target and its replicas."""
         words = [b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", b"SOURCE", self.source, b"NAME", self.name]
         return words + self.range_words()
 

@@ -1,24 +1,24 @@
-"""Atomic migration: slots with all their keys change their node in one moment (CLUSTER MIGRATESLOTS, as Valkey 9).
+"""Atomic slot migration: slots change owner together with all their keys (CLUSTER MIGRATESLOTS, as Valkey 9).
 
-Owns the jobs of one node, as source and as target, and what each step leads to. The source connects to the
-target's port for clients. ExportLink sends the keys and writes.
+Owns the jobs of one node, as source and as target, and their state transitions. The source connects to the
+target's client port. ExportLink sends the keys and writes.
 
-    source: ESTABLISH -> target: +OK            the slots stay the source's, what arrives is hidden
+    source: ESTABLISH -> target: +OK            the source still owns the slots; imported keys are hidden
     source: ACK, every key and every write, SNAPSHOT-EOF -> target: REQUEST-PAUSE
-    source: holds writes, has sent all, PAUSED -> target: once its replicas have all of it, REQUEST-FAILOVER
-    source: FAILOVER-GRANTED -> target: takes the slots with a new epoch and tells everybody
-    source: hears that, lets the writes go on (to the target), drops the keys
-    target: holds writes until the source has heard it (unconfirmed.py)
+    source: pauses writes, sends the rest, PAUSED -> target: once its replicas have it all, REQUEST-FAILOVER
+    source: FAILOVER-GRANTED -> target: claims the slots with a new epoch and broadcasts the claim
+    source: receives the claim, resumes writes (now redirected to the target), deletes the keys
+    target: pauses writes until the source has confirmed the claim (unconfirmed.py)
 
-That is Valkey's protocol, whose pause ends by timeout. A Gossamer source also sends CAPA HANDOVER, and a Gossamer
-target then answers REQUEST-HANDOVER instead of REQUEST-PAUSE: handover.py takes over after PAUSED.
+That is Valkey's protocol, whose pause ends by timeout. A Gossamer source also sends CAPA HANDOVER, and a
+Gossamer target then answers REQUEST-HANDOVER instead of REQUEST-PAUSE: handover.py takes over after PAUSED.
 
-Invariants: the target takes slots only while the source's writes are held, and has every write then; keys
-that a failed job has brought are deleted, also after a crash (`ClusterBackend.keep_arriving`); each side gives
-up when it hears nothing for `repl-timeout`.
+Invariants: the target claims slots only while the source is paused, and has every write by then; keys
+imported by a failed job are deleted, also after a crash (`ClusterBackend.keep_arriving`); each side gives up
+after `repl-timeout` without traffic.
 
-A node never has one job REQUESTED and another GRANTED: its new epoch would win back the slots that it has just
-given. Of two jobs that are both paused the smaller name goes first, so no ring of nodes waits for itself.
+A node never has one job REQUESTED and another GRANTED: its new epoch would win back the slots that it has
+just granted. Of two paused jobs the smaller name goes first, so that a cycle of nodes cannot deadlock.
 """
 
 from __future__ import annotations
@@ -64,20 +64,20 @@ if TYPE_CHECKING:
     from gossamer.engine.engine import Engine
 
 ACK_EVERY_MS: Final = 1000
-PAUSE_MS: Final = 10_000  # for the target to hear of the pause and to answer
+PAUSE_MS: Final = 10_000  # for the target to receive PAUSED and answer
 GRANTED_MS: Final = 2000  # at least, for the new owner's claim to arrive
-DRAIN_MS: Final = 1000  # after this time writes are held, even if much still waits to be sent
+DRAIN_MS: Final = 1000  # pause after this time, even if the send buffer is still large
 REPLICAS_MS: Final = 2000  # for the target's replicas to have everything
 HANDOVER_PAUSE_MS: Final = 1000  # after this time only the slots of the handover refuse writes
 SMALL_BYTES: Final = 64 * 1024
-TOO_MUCH_BYTES: Final = 32 << 20  # if more waits to be sent, writers have to wait
+TOO_MUCH_BYTES: Final = 32 << 20  # a larger send buffer pauses writers
 VERSION_WITH_JOBS: Final = 9
 NOT_PROCESSED: Final = b"Failed to process command during slot migration: "
 
 
 @final
 class SlotJobs:
-    """The migrations of one node, latest first."""
+    """The migrations of one node, newest first."""
 
     def __init__(self, core: Core, engine: Engine) -> None:
         self.core: Core = core
@@ -99,7 +99,7 @@ class SlotJobs:
         return any([job.is_import == is_import and slot in job.slots for job in self.active()])
 
     def is_taking(self) -> bool:
-        """Whether this node is about to take slots, and a new epoch with them."""
+        """Whether this node is about to claim slots with a new epoch."""
         return any([job.state == REQUESTED and not job.hands_over for job in self.jobs])
 
     def enter(self, job: MigrationJob, state: bytes) -> None:
@@ -116,7 +116,7 @@ class SlotJobs:
     # -- the source ---------------------------------------------------------------------------------------
 
     def export(self, ranges: SlotRanges, target: Node) -> None:
-        """Begin to give slots to a node."""
+        """Start migrating slots to a node."""
         job = MigrationJob(self.core.backend.random_id(), False, ranges, self.unix_ms())
         job.source = self.core.state.myself.node_id
         job.target = target.node_id
@@ -124,7 +124,7 @@ class SlotJobs:
         job.link = self.links.open(job, target)
 
     def on_established(self, job: MigrationJob) -> None:
-        """The target waits for the keys."""
+        """The target has accepted ESTABLISH: start sending the keys."""
         link = job.link
         if link is not None:
             job.last_received_ms = self.core.now_ms
@@ -140,7 +140,7 @@ class SlotJobs:
             self.enter(job, STREAMING)
 
     def on_word(self, job: MigrationJob, word: bytes) -> None:
-        """The target has said CLUSTER SYNCSLOTS word."""
+        """Handle CLUSTER SYNCSLOTS `word` from the target."""
         job.last_received_ms = self.core.now_ms
         if word == b"ack":
             job.acked_ms = self.unix_ms()
@@ -157,7 +157,7 @@ class SlotJobs:
             self.fail(job, b"Unexpected state machine transition")
 
     def try_pause(self, job: MigrationJob) -> None:
-        """Hold the writes once little waits to be sent, or after DRAIN_MS, so that the rest gets sent."""
+        """Pause writes once the send buffer is small, or after DRAIN_MS, so that it can drain."""
         link = job.link
         now_ms: i64 = self.core.now_ms
         if link is None or self.core.manual.end_ms or self.is_taking():
@@ -185,7 +185,7 @@ class SlotJobs:
         return True
 
     def is_granted(self, job: MigrationJob) -> bool:
-        """Whether the target may take the slots without another word from this source."""
+        """Whether the target may claim the slots without further consent from this source."""
         record = job.record
         return job.state == GRANTED or (record is not None and record.stage != OFFERED)
 
@@ -203,7 +203,7 @@ class SlotJobs:
         self.enter(job, GRANTED)
 
     def update_pause(self) -> None:
-        """Hold writes while slots change owner, and while more come than can be sent; else resume them."""
+        """Pause writes while slots change owner or the send buffer is too large; otherwise resume them."""
         wanted: bool = self.core.state.unconfirmed is not None and not self.core.state.is_in_doubt()
         for job in self.active():
             waiting: i64 = job.link.unsent_bytes() if job.link is not None else i64(0)
@@ -229,7 +229,7 @@ class SlotJobs:
     # -- the target ---------------------------------------------------------------------------------------
 
     def establish(self, client: Client, job: MigrationJob) -> None:
-        """A source has sent ESTABLISH, or this replica's primary tells that a source did."""
+        """Start an import: a source has sent ESTABLISH, or this replica's primary has forwarded it."""
         self.add(job)
         if client.brings_own_data:
             job.state = ON_PRIMARY
@@ -238,13 +238,16 @@ class SlotJobs:
             job.target = self.core.state.myself.node_id
             client.brings_own_data = True
             client.set_reply_mode(REPLY_OFF)
-            self.core.backend.delete_keys(sorted(job.slots))  # left by an earlier move: they would mix
+            self.core.backend.delete_keys(sorted(job.slots))  # leftovers of an earlier migration
             self.notify_replicas(job.establish_words())
         if not self.hide():
             self.fail(job, b"Cannot remember the import")
 
     def hide(self) -> bool:
-        """Hide arriving keys from clients, and save that a crash must delete them. False if saving fails."""
+        """Hide imported keys from clients, and mark them on disk for deletion after a crash.
+
+        False if that fails.
+        """
         arriving: frozenset[int] = frozenset()
         for job in self.active():
             if job.is_import and not job.awaits_source:
@@ -263,7 +266,7 @@ class SlotJobs:
         return True
 
     def run(self, client: Client, argv: list[bytes]) -> None:
-        """A request on the source's connection: a write, or a word about the migration. It gets no reply."""
+        """Run a request from the source, either a write or SYNCSLOTS. No reply is sent."""
         job = self.job_of(client)
         if job is None:
             return
@@ -295,14 +298,14 @@ class SlotJobs:
             self.fail(job, NOT_PROCESSED + b"a command of a transaction failed")
 
     def job_of(self, client: Client) -> MigrationJob | None:
-        """The import under way whose source this is."""
+        """The running import whose source is this client."""
         for job in self.jobs:
             if job.client is client:
                 return job
         return None
 
     def on_source_word(self, client: Client, word: bytes) -> bool:
-        """The source has said CLUSTER SYNCSLOTS word; False if the client is no source."""
+        """Handle CLUSTER SYNCSLOTS `word` from the source; False if the client is not a source."""
         job = self.job_of(client)
         if job is None:
             return False
@@ -360,14 +363,14 @@ class SlotJobs:
         self.enter(job, REQUESTED)
 
     def answer(self, client: Client, word: bytes) -> None:
-        """Say CLUSTER SYNCSLOTS word to the source."""
+        """Send CLUSTER SYNCSLOTS `word` to the source."""
         writer = ReplyWriter(self.engine.limits.compat)
         writer.bulk_array([b"CLUSTER", b"SYNCSLOTS", word])
         client.push_writer(True).raw(writer.out.getvalue())
         client.mark_pending()
 
     def claim_slots(self, job: MigrationJob) -> None:
-        """Every write is here and the source holds new ones: take the slots."""
+        """Claim the slots: every write has arrived and the source is paused."""
         core = self.core
         if core.now_ms >= job.take_by_ms:
             self.fail(job, b"The grant came too late: the source may take writes again")
@@ -391,19 +394,19 @@ class SlotJobs:
         self.update_pause()
 
     def notify_replicas(self, words: list[bytes]) -> None:
-        """Replicas hide the keys as well, and drop them if they take over meanwhile."""
+        """Forward a SYNCSLOTS command, so that replicas hide the keys too, and drop them if promoted."""
         if self.engine.backends.replication.count_followers_of_slots(VERSION_WITH_JOBS) >= 0:
             self.engine.effects.add_message(0, words)
             if self.engine.loop_state.running is None:
                 self.engine.effects.flush(False)
 
     def imports_text(self) -> bytes:
-        """The imports under way, for the snapshots that replicas get: name 5-9 12-12,"""
+        """The running imports, for snapshots sent to replicas. Each looks like `name 5-9 12-12,`."""
         imports = [job for job in self.active() if job.is_import]
         return b"".join([job.name + b" " + job.ranges_text() + b"," for job in imports])
 
     def read_imports(self, text: bytes) -> None:
-        """This replica has its primary's data set now, and so takes over the primary's imports."""
+        """After a full resync, replace this replica's imports with its primary's."""
         for job in self.active():
             self.fail(job, b"Full resynchronization occurred")
         for item in text.split(b",")[:-1]:
@@ -427,7 +430,7 @@ class SlotJobs:
         self.finish(job, FAILED, message)
 
     def finish(self, job: MigrationJob, state: bytes, message: bytes) -> None:
-        """A migration is over, one way or the other."""
+        """End a migration, whether it succeeded or not."""
         if job.is_over():
             return
         core = self.core
@@ -458,7 +461,7 @@ class SlotJobs:
                 strays = [slot for slot in sorted(job.slots) if core.state.is_stray(slot)]
                 core.backend.delete_keys(strays)
                 if len(strays) < len(job.slots):
-                    state = SUCCESS  # any other state tells a reader of the stream to drop the keys that stay
+                    state = SUCCESS  # on any other state, replicas would delete the keys that were kept
             words = [b"CLUSTER", b"SYNCSLOTS", b"FINISH", b"STATE", state, b"NAME", job.name]
             self.notify_replicas([*words, b"MESSAGE", message] if message else words)
         elif not was_on_primary:
@@ -466,7 +469,7 @@ class SlotJobs:
         self.hide()
 
     def on_flushed(self) -> None:
-        """The data set was emptied, so the keys that were sent are out of date."""
+        """Fail all jobs: the data set was flushed, so the keys already sent are stale."""
         for job in self.active():
             self.fail(job, b"Data was flushed")
 
@@ -499,7 +502,8 @@ class SlotJobs:
             elif not state.myself.is_primary() and (owner_id != job.target or job.hands_over):
                 self.fail(job, b"This node is no primary any more")
             elif not job.is_import and owner_id == job.target:
-                self.core.save_now()  # before the keys go: a target in doubt believes what this node claims
+                # Before deleting the keys: a restarted target relies on this node's claim.
+                self.core.save_now()
                 self.finish(job, SUCCESS, b"")
             elif owner_id != job.source:
                 self.fail(
@@ -509,7 +513,7 @@ class SlotJobs:
     # -- time ---------------------------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """Ten times a second."""
+        """Called ten times a second."""
         if not self.jobs:
             return
         self.check_owners()
@@ -534,7 +538,7 @@ class SlotJobs:
             text = b"Unpaused before migration completed (migration may have succeeded with lost writes)"
             self.fail(job, text if job.state == GRANTED else b"Timed out before streaming completed")
         elif job.state == GRANTED:
-            return  # the target's claim must come now, even if the connection is lost
+            return  # wait for the target's claim, even if the connection is lost
         elif now_ms - job.last_received_ms > self.engine.config.settings.repl_timeout * 1000:
             self.fail(job, b"Timed out after too long with no interaction")
         elif job.state == WAITING_TO_PAUSE:

@@ -1,8 +1,9 @@
-"""What a node remembers of a slot handover, and its text in nodes.conf and on the bus. handover.py decides.
+"""The record of a slot handover, and its format in nodes.conf and on the bus. handover.py has the logic.
 
     NAME,source|target,STAGE,EPOCH,SLOTS-IN-HEX,PEER-ID...
 
-Invariant: while a node has the record, it takes no write for the slots, and only handover.py deletes their keys.
+Invariant: while a node has the record, it accepts no write for the slots, and only handover.py deletes their
+keys.
 """
 
 from __future__ import annotations
@@ -14,10 +15,10 @@ from mypy_extensions import i64
 from gossamer.cluster.wire import ID_BYTES, SLOTS_BYTES, Message, slots_of
 
 OFFERED: Final = b"offered"  # source: has promised nothing, so the record is neither saved nor sent
-FENCED: Final = b"fenced"  # source: the target may take the slots
+FENCED: Final = b"fenced"  # source: writes are stopped; the target may claim the slots
 PREPARED: Final = b"prepared"  # target: has every key
 ABORTED: Final = b"aborted"  # wants the slots to stay with the source
-ELECTING: Final = b"electing"  # asks for votes for a new config epoch
+ELECTING: Final = b"electing"  # requests votes for a new config epoch
 CLAIMED: Final = b"claimed"  # claims the slots with that epoch
 CONFIRMED: Final = b"confirmed"  # the claim has won
 RELEASED: Final = b"released"  # the other shard serves the slots: this copy of the keys is deleted
@@ -33,12 +34,12 @@ class Answer:
     def __init__(self, message: Message, stage: bytes, agrees: bool) -> None:
         self.message: Message = message  # with its role, slots and replication offset at that moment
         self.stage: bytes = stage
-        self.agrees: bool = agrees  # it accepts the asking node's slots, and has voted if it was asked to
+        self.agrees: bool = agrees  # it accepts the asker's claim, and has voted if asked to
 
 
 @final
 class Handover:
-    """Slots that are changing their shard."""
+    """Slots that are moving from one shard to another."""
 
     def __init__(self, name: bytes, is_source: bool, stage: bytes, bitmap: bytes, peers: set[bytes]) -> None:
         self.name: bytes = name
@@ -47,12 +48,12 @@ class Handover:
         self.bitmap: bytes = bitmap
         self.slots: list[int] = slots_of(bitmap)
         self.peers: set[bytes] = peers  # ids of the other shard's nodes
-        self.epoch: i64 = 0  # for which votes are asked
+        self.epoch: i64 = 0  # the epoch for which votes are requested
         # not saved
         self.fallback: bytes = ABORTED  # the stage after a lost vote or claim
         self.since_ms: i64 = 0
-        self.offset: i64 = 0  # that the replicas must reach
-        self.round: i64 = 0  # a random number that answers repeat; 0: no round is open
+        self.offset: i64 = 0  # the replication offset that the replicas must reach
+        self.round: i64 = 0  # a random number that answers echo; 0: no round is open
         self.asked_ms: i64 = 0
         self.repeats: i64 = 0  # rounds that changed nothing
         self.backoff_ms: i64 = 0  # grows with each lost vote
@@ -63,7 +64,7 @@ class Handover:
         return self.bitmap[slot >> 3] >> (slot & 7) & 1 != 0
 
     def abort(self) -> None:
-        """Stop working towards the move, unless its outcome is decided."""
+        """Abort the handover, unless its outcome is already decided."""
         self.fallback = ABORTED
         if self.stage != CONFIRMED and self.stage != RELEASED:
             self.stage = ABORTED
@@ -76,7 +77,7 @@ class Handover:
 
 
 def read_bitmap(text: bytes) -> bytes:
-    """The slots that a hexadecimal text names; empty if it is malformed."""
+    """Decode a hexadecimal slot bitmap; empty if it is malformed."""
     if len(text) != SLOTS_BYTES * 2 or text.strip(b"0123456789abcdef"):
         return b""
     return bytes.fromhex(text.decode())

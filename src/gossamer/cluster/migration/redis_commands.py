@@ -1,7 +1,8 @@
 """Redis's commands for atomic migration, on top of the same jobs: CLUSTER MIGRATION and TRIMSLOTS.
 
-There a migration is started at the target. This node asks the source for CLUSTER MIGRATESLOTS, so the source must be
-Gossamer or Valkey. Redis's own protocol between nodes is followed only as a replica (SYNCSLOTS CONF).
+In Redis a migration is started at the target. This node asks the source for CLUSTER MIGRATESLOTS, so the
+source must be Gossamer or Valkey. Redis's own protocol between nodes is supported only as a replica
+(SYNCSLOTS CONF).
 """
 
 from __future__ import annotations

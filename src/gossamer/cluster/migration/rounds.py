@@ -1,4 +1,4 @@
-"""The question rounds of a slot handover: who is asked, what they answer, and when a round is complete.
+"""The request-reply rounds of a slot handover: which nodes are asked, their answers, and when a round is complete.
 
 A primary's PINGs carry its records, each with the number of its open round. The receiver saves what it has
 learned from the packet, and answers with a second PONG. A replica keeps a copy of its primary's records.
@@ -110,7 +110,7 @@ def is_complete(core: Core, record: Handover) -> bool:
 
 
 def read_answers(core: Core, message: Message, sender: Node) -> None:
-    """A PONG has come back on a link that this node opened."""
+    """Collect the answers in a PONG on an outbound link."""
     records = core.state.handovers
     if not sender.supports_handover:
         for each in records.values():
@@ -129,7 +129,7 @@ def read_answers(core: Core, message: Message, sender: Node) -> None:
 
 
 def answer(core: Core, link: Link, message: Message, sender: Node) -> None:
-    """A PING has come on a link that its sender opened, so the PINGs of one sender keep their order."""
+    """Answer the records in a PING. Only inbound links are used, which keeps one sender's PINGs in order."""
     state = core.state
     asked: list[tuple[bytes, Handover]] = []
     for extension in message.extensions:
@@ -149,7 +149,7 @@ def answer(core: Core, link: Link, message: Message, sender: Node) -> None:
         answers.append(text_extension(EXT_HANDOVER_ANSWER, b" ".join(words)))
     if sender is state.myself.primary and message.features & LISTS_HANDOVERS:
         mirror(core, [pair[1] for pair in asked])
-    # A replica need not wait for its disk: after a restart it does not stand before it has synchronized.
+    # A replica need not sync to disk first: after a restart it cannot be elected until it has resynchronized.
     if answers and not core.backend.is_loading() and (state.myself.is_replica() or core.make_durable()):
         reply = gossip.heartbeat(core, link, PONG)
         reply.extensions += answers
@@ -157,7 +157,11 @@ def answer(core: Core, link: Link, message: Message, sender: Node) -> None:
 
 
 def name_owners(core: Core, link: Link, candidate: Node, record: Handover) -> None:
-    """Tell a candidate who owns the slots, ahead of the vote: they may have moved on to a node that is down."""
+    """Send the slots' owners to a candidate before voting.
+
+    The slots may have moved to a node that is down, and the candidate would win them back with stale keys
+    (scene the_slot_moves_on).
+    """
     owning = owners(core, record)
     for node in core.state.order:
         if node in owning and node is not candidate and node is not core.state.myself:
@@ -192,7 +196,7 @@ def stage_for(core: Core, sender: Node, theirs: Handover) -> bytes:
 
 
 def mirror(core: Core, records: list[Handover]) -> None:
-    """Keep the primary's records in the stage in which this replica would continue after a failover."""
+    """Copy the primary's records, in the stage from which this replica would continue after a failover."""
     state = core.state
     for record in records:
         record.abort()

@@ -1,18 +1,19 @@
-"""A claim that an atomic migration has saved, and that perhaps no other node has heard.
+"""A slot claim that the target of an atomic migration has saved, but that perhaps no other node has received.
 
-Only for sources that speak Valkey's protocol; Gossamer nodes use handover.py.
+Only for sources that use Valkey's protocol; Gossamer nodes use handover.py.
 
-Owns `State.unconfirmed`. The target holds writes until the source has heard its claim. If it ends before that,
-the source may go on with the slots, and a replica may be elected in the claim's epoch. So after a start the
-claim is in doubt: this node keeps the keys, is down, leaves the slots out of its packets, and asks all twice.
+Owns `State.unconfirmed`. The target pauses writes until the source has confirmed the claim. If the target
+crashes before that, the source may keep the slots, and a replica may be elected in the claim's epoch. So
+after a restart the claim must be verified: this node keeps the keys, reports the cluster as down, omits the
+slots from its packets, and pings all nodes in two rounds.
 
     with its former epoch   a replica that has replaced this node wins, as if there had been no migration
-    with the new epoch      who has heard this epoch ignores every UPDATE with the claim, so its answer is final
+    with the new epoch      a node that has seen this epoch ignores UPDATEs with the claim, so its answer is final
 
-A primary that has the slots in its second answer keeps them. If none has, the source has deleted its keys, and
-the claim stands.
+A primary that claims the slots in its second answer keeps them. If none does, the source has deleted its
+keys, and the claim becomes final.
 
-Invariant: no client has written under a claim that is given up.
+Invariant: no client has written under a claim that is later given up.
 """
 
 from __future__ import annotations
@@ -27,12 +28,12 @@ from gossamer.cluster.core import Core
 from gossamer.cluster.nodes import Node, UnconfirmedClaim, common, is_suspect
 from gossamer.cluster.wire import HANDSHAKE, MYSELF, NO_ADDRESS, PING, Message, slots_of
 
-HOLD_MS: Final = 1000  # a source that has died must not stop the target's clients for longer
-ELECTION_MS: Final = 1000  # after the start, for an election that is under way to end
+HOLD_MS: Final = 1000  # a dead source must not block the target's clients for longer
+ELECTION_MS: Final = 1000  # after a restart, for a running election to finish
 
 
 def record(core: Core, slots: bytes, source: bytes, former_epoch: i64) -> None:
-    """This node has taken slots, and is about to save that."""
+    """Record a new claim, just before it is saved."""
     claim = core.state.unconfirmed
     if claim is None:
         claim = UnconfirmedClaim(former_epoch)
@@ -54,15 +55,18 @@ def on_answer(core: Core, message: Message, sender: Node) -> None:
     if claim.in_doubt:
         claim.answered.add(sender.node_id)
         if slots and sender.is_primary() and not claim.hides_epoch:
+            # The sender never received the claim and may have accepted writes since. Only a second-round
+            # answer counts: after the first, a delayed UPDATE could still make the sender delete its keys.
             give_up(core, claim, slots, sender)
     elif not slots or sender.primary is myself:
+        # The source has given up the slots, so a crash of this node can no longer undo the claim.
         claim.sources.discard(sender.node_id)
         if not claim.sources:
             end(core)
 
 
 def give_up(core: Core, claim: UnconfirmedClaim, slots: list[int], owner: Node) -> None:
-    """Another primary still serves these slots."""
+    """Withdraw the claim to slots that another primary still serves."""
     state = core.state
     core.log(LOG_WARNING, b"Giving up %d imported slots: %b still serves them." % (len(slots), owner.node_id))
     state.assign_slots(owner, slots, b"")
@@ -77,7 +81,7 @@ def give_up(core: Core, claim: UnconfirmedClaim, slots: list[int], owner: Node) 
 
 
 def advance(core: Core) -> None:
-    """At every tick."""
+    """Called at every tick."""
     state = core.state
     claim = state.unconfirmed
     if claim is None:
@@ -86,24 +90,28 @@ def advance(core: Core) -> None:
         if core.now_ms - claim.made_ms > HOLD_MS:
             end(core)
     elif state.myself.slot_count == 0:
+        # A replica has replaced this node, or the claim was withdrawn: nothing is left to verify.
         end(core)
     elif core.backend.is_loading():
-        return  # keys that are given up must be there, to be deleted
+        return  # keys still loading could not be deleted if the claim is withdrawn
     elif not ask_all(core, claim) or core.now_ms - core.started_ms < ELECTION_MS:
         return
     elif claim.hides_epoch:
+        # The first round found no successor, so the new epoch cannot displace an elected replica. Start the
+        # second round.
         claim.hides_epoch = False
         claim.answered.clear()
         for node in state.order:
             if node.link is not None:
-                core.close_link(node.link)  # a new link brings no answer to an earlier PING
+                core.close_link(node.link)  # so that no late first-round PONG counts in the second round
     else:
+        # No primary serves the slots, so this node has the only copy. Withdrawing the claim would lose it.
         end(core)
         gossip.announce(core)
 
 
 def ask_all(core: Core, claim: UnconfirmedClaim) -> bool:
-    """PING who has not answered. True once all in reach have, most voters, and the sources."""
+    """Ping the nodes that have not answered. True once all reachable nodes, a majority and the sources have."""
     state = core.state
     answered = [state.myself]
     is_complete = True
@@ -119,11 +127,11 @@ def ask_all(core: Core, claim: UnconfirmedClaim) -> bool:
 
 
 def have_sources_answered(core: Core, claim: UnconfirmedClaim) -> bool:
-    """Whether the primary of each source's shard has answered, even if it is out of reach."""
+    """Whether the primary of each source's shard has answered. It is awaited even while unreachable."""
     for node_id in claim.sources:
         source = core.state.nodes.get(node_id)
         if source is None:
-            continue  # an operator has said FORGET
+            continue  # removed with CLUSTER FORGET
         for node in core.state.order:
             is_in_shard = node is source or (source.shard_id != b"" and node.shard_id == source.shard_id)
             may_serve = node is source.primary or (is_in_shard and node.votes())
@@ -133,7 +141,7 @@ def have_sources_answered(core: Core, claim: UnconfirmedClaim) -> bool:
 
 
 def end(core: Core) -> None:
-    """What is left of the claim stands, also after a crash."""
+    """Make what remains of the claim final, and save that."""
     core.state.unconfirmed = None
     core.look_at_state = True
     core.save_now()
