@@ -20,6 +20,9 @@
 {{- if or (eq $v.topology "standalone") (lt (int (get $v $v.topology).replicas) 2) }}
 {{- fail "durability quorum needs the topology sentinel or cluster, with sentinel.replicas or cluster.replicas of at least 2" }}
 {{- end }}
+{{- if gt (int (get $v $v.topology).replicas) 8 }}
+{{- fail "durability quorum allows at most 8 replicas" }}
+{{- end }}
 {{- if not $v.persistence.enabled }}
 {{- fail "durability quorum needs persistence.enabled" }}
 {{- end }}

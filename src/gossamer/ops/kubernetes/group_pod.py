@@ -100,6 +100,8 @@ class GroupPod(ReplicatedPod):
         if me.role == "master":
             self.remove_members()
         if not self.is_monitored:  # or a rolling update would stop the primary before it can be replaced
+            if problem := self.quorum_problem():
+                return problem
             views = self.observer.sentinels()
             self.known = {name for view in views for name in view.replicas}
             if 2 * sum(view.reaches(self.pod.name) for view in views) <= self.release.number("sentinels"):

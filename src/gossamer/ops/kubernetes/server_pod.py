@@ -102,6 +102,13 @@ class ReplicatedPod(ServerPod):
     def stop_replica(self, end_s: float) -> None:
         raise NotImplementedError
 
+    def quorum_problem(self) -> str:
+        fields = self.info("replication")
+        state = fields.get("quorum_state", "serving")
+        return (
+            "" if state in ("serving", "follower") else f"quorum {state}: {fields.get('quorum_problem', '')}"
+        )
+
     def stop_primary(self) -> None:
         """The server's own shutdown pauses writes until the replicas have them all."""
 
@@ -163,6 +170,8 @@ class ClusterPod(ReplicatedPod):
             is_surplus = self.pods.ordinal(self.pod.name) >= self.release.number("servers")
             if me.role == "master" and not self.nodes()[0].slots and not is_surplus:
                 return "waiting for the agent to assign slots or a primary"
+            if not is_surplus and (problem := self.quorum_problem()):
+                return problem
             self.has_joined = True
         return ""
 
