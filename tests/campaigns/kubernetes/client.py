@@ -36,11 +36,14 @@ class Connection:
         self.call("AUTH", user, password or PASSWORD.read_text())
 
     def call(self, *words):
+        self.send(*words)
+        return self.read()
+
+    def send(self, *words):
         encoded = [str(word).encode() for word in words]
         self.socket.sendall(
             b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(w), w) for w in encoded)
         )
-        return self.read()
 
     def read(self):
         line = self.file.readline().decode()
@@ -101,10 +104,28 @@ def write(host):
                 time.sleep(0.1)
 
 
+def read_all(host, numbers):
+    """In pipelines. Any error but MOVED ends the program, and the caller tries again."""
+    connection, values, moved = Connection(host), {}, {}
+    for start in range(0, len(numbers), 200):
+        for number in numbers[start : start + 200]:
+            connection.send("GET", f"k:{number}")
+        for number in numbers[start : start + 200]:
+            try:
+                values[number] = connection.read()
+            except ReplyError as error:
+                if not str(error).startswith("MOVED "):
+                    raise
+                moved.setdefault(str(error).split()[2].rpartition(":")[0], []).append(number)
+    for other, rest in moved.items():
+        values |= read_all(other, rest)
+    return values
+
+
 def verify(host, *pods):
     rows = [line.split() for line in RECORD.read_text().split("\n")[:-1]]
-    client = Client(host)
-    lost = [int(number) for number, _ in rows if client.call("GET", f"k:{number}") != value_of(int(number))]
+    values = read_all(host, [int(number) for number, _ in rows])
+    lost = sorted(number for number, value in values.items() if value != value_of(number))
     copies = Counter(key for pod in pods for key in Connection(pod).call("KEYS", "k:*"))
     kept = {int(number) for number, _ in rows} - set(lost)
     fewest = min((copies[f"k:{number}"] for number in kept), default=0)
