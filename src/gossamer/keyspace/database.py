@@ -554,7 +554,7 @@ class Database:
             compat = state.limits.compat
             if compat.embeds_key_in_value and (kind == KIND_STRING or kind == KIND_STRING_EMBSTR):
                 if string_encoding(payload, kind, embstr_max_bytes(compat, key, expire_ms != 0)) == b"raw":
-                    kind = KIND_STRING_RAW  # as in Valkey, a shorter key does not make it embstr again
+                    kind = KIND_STRING_RAW  # a shorter key does not make it embstr again
         if not keep:
             self.remove_found()
         there = target.find(new_key)

@@ -1,17 +1,17 @@
-"""The append only file as it is written: its buffer, and when that reaches the disk.
+"""Writing the append only file (AOF): its buffer, and when the buffer reaches the disk.
 
-Owns the file that is written to, the buffer before it, and the promise of `appendfsync`:
+Owns the current file, its buffer, and the `appendfsync` guarantee:
 
     always     written and synced before flush() returns: one sync for all that was fed
-    everysec   written by flush(); another thread syncs once a second; while a sync is late the write waits, two
+    everysec   written by flush(); a background thread syncs once a second; a slow sync delays the write by two
                seconds at most
-    no         written by flush(); the system syncs when it likes
+    no         written by flush(); the OS decides when to sync
 
-Must not know: the names of files, and what becomes of older ones (aof_rewrite.py).
+Must not know: file names, or what happens to older files (aof_rewrite.py).
 
-Invariants: bytes leave the buffer only when they are in the file; a batch that was written in part is cut off again, or
-its rest is written next; a failure under `always` goes to `give_up` before flush()
-returns; a database is selected again in each file; with check sums each batch ends with its line.
+Invariants: bytes leave the buffer only once they are in the file; a partly written batch is truncated away, or else
+its remainder is written next; a failure under `always` calls `give_up` before flush() returns; each file selects
+its database again; with checksums, each batch ends with a checksum line.
 """
 
 from collections.abc import Callable
@@ -37,8 +37,8 @@ POLICIES: Final = {b"everysec": EVERYSEC, b"always": ALWAYS, b"no": NO}
 
 POSTPONED_MAX_S: Final = 2
 LOG_ERRORS_EVERY_S: Final = 30
-CATCHING_UP_ROUNDS: Final = 2  # syncs by the other thread before the rest is synced at once
-BUFFER_KEPT_BYTES: Final = 1 << 20  # a buffer that was larger is given back
+CATCHING_UP_ROUNDS: Final = 2  # background syncs before the rest is synced in the foreground
+BUFFER_KEPT_BYTES: Final = 1 << 20  # a larger buffer is freed after use
 _MULTI: Final = b"*1\r\n$5\r\nMULTI\r\n"
 _EXEC: Final = b"*1\r\n$4\r\nEXEC\r\n"
 _SELECT: Final = b"SELECT"
@@ -46,12 +46,12 @@ _SELECT: Final = b"SELECT"
 
 @final
 class SyncTask(BackgroundTask):
-    """Makes durable what stands in a file."""
+    """Fsyncs a file in the background."""
 
     def __init__(self, file: OutputFile, end: i64) -> None:
         super().__init__()
         self.file: OutputFile = file
-        self.end: i64 = end  # how much had been written when it was submitted
+        self.end: i64 = end  # bytes written when the task was submitted
 
     def run(self) -> None:
         self.file.sync()
@@ -59,7 +59,7 @@ class SyncTask(BackgroundTask):
 
 @final
 class CloseTask(BackgroundTask):
-    """Closes a file that nobody writes to any more; with a large one that takes time."""
+    """Closes a finished file in the background, since that is slow for a large one."""
 
     def __init__(self, file: OutputFile) -> None:
         super().__init__()
@@ -71,7 +71,7 @@ class CloseTask(BackgroundTask):
 
 @final
 class AppendOnlyFile(WriteFeed):
-    """The file under way. `attach` gives it one; `flush` belongs to the end of each loop iteration."""
+    """The current AOF file. `attach` sets the file; call `flush` at the end of each event loop iteration."""
 
     def __init__(
         self,
@@ -85,29 +85,30 @@ class AppendOnlyFile(WriteFeed):
         self.config: Config = config
         self.background: Background = background
         self.log: EventLog = log
-        self.give_up: Callable[[str], None] = give_up  # ends the process at once; that of a test raises
-        self.latency: LatencyMonitor = LatencyMonitor()  # the engine's, once there is one
+        self.give_up: Callable[[str], None] = give_up  # exits the process immediately; raises in tests
+        self.latency: LatencyMonitor = LatencyMonitor()  # replaced by the engine's
         self.policy: i64 = EVERYSEC
         self.with_timestamps: bool = False
         self.with_checksums: bool = False
         self.skips_syncs: bool = False  # no-appendfsync-on-rewrite
-        self.child_runs: bool = False  # a snapshot or a rewrite is made now
+        self.child_runs: bool = False  # a snapshot or rewrite is in progress
         # The buffer
         self.out: BytesWriter = BytesWriter()
         self.database: i64 = -1  # selected in the file
-        self.timestamp_s: i64 = 0  # told last
-        self.annotate_history: Callable[[bool], bytes] | None = None  # its argument: the file has none yet
+        self.timestamp_s: i64 = 0  # the last timestamp written
+        self.annotate_history: Callable[[bool], bytes] | None = None  # argument: the file has no history yet
         self.lacks_history: bool = True
-        # With `durability quorum`: given the buffer's size and whether the file has none yet (aof_batches.py)
+        # With `durability quorum`; arguments: the buffer's size, and whether this is the file's first batch
+        # (aof_batches.py)
         self.batch_header: Callable[[i64, bool], bytes] | None = None
         self.has_batch_header: bool = False
-        self.header: bytes = b""  # is written before the buffer
+        self.header: bytes = b""  # written before the buffer
         # The file
         self.file: OutputFile | None = None
-        self.written_bytes: i64 = 0  # how long the file is
-        self.earlier_bytes: i64 = 0  # of what was fed: what went into files before this one, or was dropped
+        self.written_bytes: i64 = 0  # the file's size
+        self.earlier_bytes: i64 = 0  # bytes fed that went into earlier files or were dropped
         self.sums: ChecksumState = ChecksumState()
-        self.rest: bytes = b""  # of a batch that was written in part and could not be cut off
+        self.rest: bytes = b""  # remainder of a partly written batch that could not be truncated
         self.postponed_since_us: i64 = -1
         self.write_error: str = ""  # why the last write failed
         self.error_logged_s: i64 = 0
@@ -117,12 +118,12 @@ class AppendOnlyFile(WriteFeed):
         self.sync_error: str = ""
         self.last_sync_s: i64 = 0
         self.delayed_syncs: i64 = 0
-        self.catching_up_to: i64 = 0  # how much is to be durable before a file is handed over
+        self.catching_up_to: i64 = 0  # the offset to sync before switching files
         self.catching_up_rounds: i64 = 0
         self.closing: list[CloseTask] = []
 
     def follow(self) -> None:
-        """Take the directives over; to be called whenever one changes."""
+        """Apply the directives; call whenever one changes."""
         config = self.config
         self.policy = POLICIES[config.settings.appendfsync]
         self.with_timestamps = config.settings.aof_timestamp_enabled
@@ -138,7 +139,7 @@ class AppendOnlyFile(WriteFeed):
         return self.file is not None
 
     def attach(self, file: OutputFile, size: i64, sums: ChecksumState) -> None:
-        """Write to this file from now on: its size and the running check sum of what it holds.
+        """Start writing to this file, given its size and the running checksum of its content.
 
         Its content may not be durable yet, as a killed server may have written it.
         """
@@ -153,7 +154,7 @@ class AppendOnlyFile(WriteFeed):
         self.rest = b""
 
     def detach(self) -> None:
-        """Close the file. Bytes that were fed and not written are dropped, so flush() comes first."""
+        """Close the file. Unwritten bytes are dropped, so call flush() first."""
         file = self.file
         self.file = None
         self.earlier_bytes += self.buffered_bytes() + self.written_bytes
@@ -171,7 +172,7 @@ class AppendOnlyFile(WriteFeed):
             self.background.submit(task)
 
     def hand_over(self, file: OutputFile) -> None:
-        """Go on in a new, empty file. The old one is whole and durable (`sync_all`)."""
+        """Switch to a new, empty file. The old one must be complete and durable (`sync_all`)."""
         old = self.file
         self.earlier_bytes += self.written_bytes
         self.attach(file, 0, ChecksumState())
@@ -184,7 +185,7 @@ class AppendOnlyFile(WriteFeed):
             self.background.submit(task)
 
     def sync_all(self) -> bool:
-        """Write and sync everything now; False where that fails."""
+        """Write and sync everything now; False on failure."""
         file = self.file
         if file is None:
             return True
@@ -196,15 +197,16 @@ class AppendOnlyFile(WriteFeed):
         return True
 
     def begin_catching_up(self) -> None:
-        """Prepare for sync_all() without a stall: call catch_up() again and again until it answers True."""
+        """Prepare for sync_all() without a stall: call catch_up() repeatedly until it returns True."""
         self.flush(True)
         self.catching_up_to = self.written_bytes
         self.catching_up_rounds = CATCHING_UP_ROUNDS
 
     def catch_up(self) -> bool:
-        """Write what waits; True once little is left to sync: what was written while the last of a few syncs ran.
+        """Flush the buffer. Returns True once only the data written during the last of a few background syncs is
+        unsynced.
 
-        Under load there is always something left, so it does not wait until nothing is.
+        Under load some data is always unsynced, so it does not wait for all of it.
         """
         self.flush()
         file = self.file
@@ -222,7 +224,7 @@ class AppendOnlyFile(WriteFeed):
     # -- what is fed --------------------------------------------------------------------------------------
 
     def forget(self) -> None:
-        """Drop the buffer: the base that is about to be made holds these writes."""
+        """Drop the buffer: the upcoming base file will contain these writes."""
         self.earlier_bytes += self.buffered_bytes()
         self.out = BytesWriter()
         self.rest = b""
@@ -264,17 +266,17 @@ class AppendOnlyFile(WriteFeed):
         return i64(len(self.out)) + i64(len(self.rest))
 
     def fed_bytes(self) -> i64:
-        """The position behind all that was fed since the start: it only grows, whatever becomes of files."""
+        """The offset after everything fed since startup. It only grows, even across files."""
         return self.earlier_bytes + self.written_bytes + self.buffered_bytes()
 
     def durable_bytes(self) -> i64:
-        """The position up to which all that was fed is durable."""
+        """The offset up to which everything fed is durable."""
         return self.earlier_bytes + self.synced_bytes
 
     # -- flushing -----------------------------------------------------------------------------------------
 
     def flush(self, force: bool = False) -> None:
-        """Write and sync as `appendfsync` promises. `force` writes even while a sync is late."""
+        """Write and sync as `appendfsync` requires. `force` writes even during a slow sync."""
         file = self.file
         if file is None:
             return
@@ -301,7 +303,7 @@ class AppendOnlyFile(WriteFeed):
             self.sync_by_policy(file)
 
     def must_postpone(self) -> bool:
-        """Whether to keep the buffer for now: a write would wait for the sync under way. Two seconds at most."""
+        """Whether to postpone the write, which would block on the running sync. Two seconds at most."""
         now_us: i64 = self.clock.now_us()
         if self.postponed_since_us < 0:
             self.postponed_since_us = now_us
@@ -316,7 +318,7 @@ class AppendOnlyFile(WriteFeed):
         return False
 
     def write(self, file: OutputFile) -> bool:
-        """Write the buffer; False if that failed, and the bytes are kept."""
+        """Write the buffer. On failure, keep the bytes and return False."""
         data = self.rest
         sums = self.sums
         if not data:
@@ -341,7 +343,7 @@ class AppendOnlyFile(WriteFeed):
         return True
 
     def record_write_latency(self, since_us: i64) -> None:
-        """Tell the latency monitor how long a write took, and what may have slowed it down."""
+        """Report a write's duration to the latency monitor, by its likely cause."""
         now_us: i64 = self.clock.now_us()
         latency_ms: i64 = (now_us - since_us) // 1000
         reason = b"aof-write-alone"
@@ -366,7 +368,7 @@ class AppendOnlyFile(WriteFeed):
             self.log.warning("AOF write error looks solved. The server can write again.")
 
     def record_write_error(self, file: OutputFile, data: bytes, sums: ChecksumState, error: OSError) -> None:
-        """Take back the part of a batch that was written, or remember what is left of it."""
+        """Truncate away a partly written batch, or remember its remainder."""
         reason = error.strerror or str(error)
         now_s: i64 = self.clock.now_us() // 1_000_000
         if not self.write_error or now_s - self.error_logged_s > LOG_ERRORS_EVERY_S:
@@ -389,7 +391,7 @@ class AppendOnlyFile(WriteFeed):
             self.keep_rest(file, data, sums)
 
     def end_process(self, text: str) -> None:
-        """A promise of `appendfsync always` cannot be kept."""
+        """Exit, because `appendfsync always` cannot be honored."""
         self.log.warning(text)
         self.give_up(text)
 
@@ -413,7 +415,7 @@ class AppendOnlyFile(WriteFeed):
 
     def sync_by_policy(self, file: OutputFile) -> None:
         if (self.policy == NO and not self.sync_error) or (self.skips_syncs and self.child_runs):
-            return  # a sync that failed, of a rewrite say, is tried again under every policy
+            return  # a failed sync, e.g. during a rewrite, is retried under every policy
         if self.policy == ALWAYS:
             self.sync_now(file)
             return
@@ -443,7 +445,7 @@ class AppendOnlyFile(WriteFeed):
         return True
 
     def start_sync(self, file: OutputFile) -> None:
-        """Let the other thread sync."""
+        """Start a background sync."""
         task = SyncTask(file, self.written_bytes)
         self.sync_task = task
         self.last_sync_s = self.clock.now_us() // 1_000_000
@@ -451,7 +453,7 @@ class AppendOnlyFile(WriteFeed):
         self.poll_sync()
 
     def poll_sync(self) -> None:
-        """Take note of a sync that has ended."""
+        """Process the result of a finished background sync."""
         task = self.sync_task
         if task is None or not task.done:
             return
@@ -470,13 +472,13 @@ class AppendOnlyFile(WriteFeed):
         self.sync_error = reason
 
     def cron(self) -> None:
-        """A write that waited or failed is tried again; files that are closed are forgotten."""
+        """Retry a postponed or failed write, and drop finished close tasks."""
         self.flush()
         if self.closing:
             self.closing = [task for task in self.closing if not task.done]
 
     def write_error_text(self) -> str:
-        """Why writes are refused now; empty where they are not."""
+        """Why writes are rejected now; empty if they are not."""
         return self.write_error or self.sync_error
 
     def sync_is_pending(self) -> bool:

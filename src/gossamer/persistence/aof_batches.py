@@ -1,12 +1,13 @@
-"""The annotations by which an AOF is the log of a quorum member.
+"""The annotations that make an AOF the log of a quorum member.
 
     #QUORUM:61 5347 0 8c1f...e2 m\\r\\n     the next 61 bytes are one batch; after it the replication offset is 5347 in
                                          that history, with database 0 selected; "m": the membership follows
     #MEMBERS:3fa9... 7 - 0 0 3 ...\\r\\n    the membership, in as many lines as it takes
     *3\\r\\n$3\\r\\nSET\\r\\n...
 
-A batch is loaded whole or cut off (aof_format.py), so the data set is exactly that of its position. Every file begins
-with a batch that has the membership. A command outside any batch makes the position void. Redis skips these lines.
+A batch is either loaded completely or truncated (aof_format.py), so the data set matches its position exactly.
+Every file begins with a batch that has the membership. A command outside any batch invalidates the position. Redis
+skips these lines.
 """
 
 from typing import Final, final
@@ -40,7 +41,7 @@ class LoadedBatches:
     def __init__(self) -> None:
         self.header: list[bytes] = []
         self.membership: bytes = b""
-        self.batch_end: i64 = 0  # in the present file
+        self.batch_end: i64 = 0  # offset in the current file
 
     def begin_file(self) -> None:
         self.batch_end = 0
@@ -55,7 +56,7 @@ class LoadedBatches:
                 self.membership = b""
 
     def void(self) -> None:
-        """A command stands outside any batch: a server without the directive has written it."""
+        """Invalidate the position: a command outside any batch was written by a server without the directive."""
         self.membership = b""
 
     def fields(self) -> dict[bytes, bytes]:

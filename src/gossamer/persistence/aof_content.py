@@ -40,7 +40,7 @@ def write_commands(
 
 
 def write_database_commands(sink: Callable[[bytes], None], out: BytesWriter, database: Database) -> None:
-    """All keys of one database, due ones included."""
+    """Write all keys of one database, including expired ones."""
     state = database.state
     walker = Walker(database)
     while walker.next():
@@ -57,7 +57,7 @@ def write_database_commands(sink: Callable[[bytes], None], out: BytesWriter, dat
 def write_value_commands(
     out: BytesWriter, key: bytes, value: bytes | Value, sink: Callable[[bytes], None] | None = None
 ) -> None:
-    """The commands that make one key. With a sink, those of a large value leave in pieces."""
+    """Write the commands that create one key. With a sink, a large value's commands are flushed in pieces."""
     if isinstance(value, bytes):
         write_request(out, [b"SET", key, value])
     else:

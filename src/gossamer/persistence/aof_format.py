@@ -1,6 +1,6 @@
-"""The bytes of the append only file: commands and annotations, checksums, and where a complete prefix ends.
+"""The AOF format: commands, annotations and checksums, and where the complete prefix of a file ends.
 
-A file is a row of items: commands, as a client sends them, and annotations, lines that begin with "#".
+A file is a sequence of items: commands, as a client sends them, and annotations, which are lines that begin with "#".
 
     *3\\r\\n$3\\r\\nSET\\r\\n$1\\r\\nk\\r\\n$1\\r\\nv\\r\\n        a command
     #TS:1700000000\\r\\n                             the time from here on, in seconds
@@ -8,35 +8,35 @@ A file is a row of items: commands, as a client sends them, and annotations, lin
                                                  the bytes since the end of the last such line (or the beginning)
     #HISTORY:0 8c1f...e2 5120 empty\\r\\n            with safe-start-guard: the replication history of the data so far
     #OFFSET:5347\\r\\n                               and its offset in that history (replication/history.py)
-    #QUORUM:61 5347 0 8c1f...e2\\r\\n               with durability quorum: the next 61 bytes count only as a whole
+    #QUORUM:61 5347 0 8c1f...e2\\r\\n               with durability quorum: the next 61 bytes are one atomic batch
 
-Other annotations are passed over, as Redis does; so does Redis with the checksum lines.
+Other annotations are skipped, as in Redis, which also skips the checksum lines.
 
-What is damage and what is a tear. A crash leaves a prefix of what was written. So an item that is incomplete at the
-end of the file is a tear: cut off there, the file is the longest complete prefix. Everything else that is wrong is
-damage, which is refused with its offset. In a file with checksums a flipped bit must not pass for a tear, and cannot:
+Torn writes and corruption. A crash leaves a prefix of what was written, so an incomplete item at the end of the
+file is a torn write: truncating there leaves the longest complete prefix. Any other error is corruption, which is
+rejected with its offset. In a file with checksums, a flipped bit cannot be mistaken for a torn write:
 
-1.  Bytes in front of a checksum line that was read are summed, and the line says where it stands; a wrong sum or a
-    wrong place is damage of the bytes since the last line. So are bytes that are missing or stand twice.
-2.  Damage to a length can make a command swallow what follows, checksum lines included, up to the end of the file
-    and further: it looks like a tear. But then a line that states its own place stands where no line was read. Such
-    a line behind the last one that was read, at the file's end or in the item that is incomplete, is damage.
-3.  A checksum line that is damaged itself is one that begins as one but is wrong; or, should its first bytes be
-    damaged, an annotation of its length that has most of its shape. The last line, and the only one, too are found so.
-    What is left of a torn line must be a prefix of the very line that belongs there.
-4.  Commands behind the last line are accepted when they are complete: a torn batch, or the work of a server that
+1.  A checksum line covers the bytes before it and states its own offset. A wrong checksum or offset means that the
+    bytes since the previous line are corrupt, missing or duplicated.
+2.  A corrupt length can make a command swallow the rest of the file, including checksum lines, which looks like a
+    torn write. But then a checksum line with a correct offset lies in the unparsed part. Such a line after the last
+    one parsed, at the end of the file or inside the incomplete item, means corruption.
+3.  A checksum line is itself corrupt if it begins like one but is wrong, or, if its first bytes were hit, if it is an
+    annotation with the length and most of the shape of one. This also covers a file's last or only line. A torn
+    checksum line must be a prefix of the exact line expected there.
+4.  Complete commands after the last checksum line are accepted: they are a torn batch, or come from a server that
     writes no checksums (the next line then covers them).
 
-So each single bit that flips in a file that ends with a checksum line is found. The price: a value that spells a
-checksum line for exactly the place where it stands in the file, and is torn by a crash behind that line, is taken
-for damage; `check-aof --fix` cuts it off.
+So every single-bit flip in a file that ends with a checksum line is detected. The price: if a value contains a
+checksum line for exactly its own offset in the file, and a crash tears it after that line, it is reported as
+corruption; `check-aof --fix` truncates it.
 
-In files without checksums a tear is what Redis takes for one. Stricter than Redis: lengths are plain digits, every
-line and argument ends with CR LF. As in Redis an annotation has at most 1,023 bytes. Unlike Redis, a torn annotation
-is cut off too: what is appended behind it would become part of it.
+In files without checksums, torn writes are recognized as in Redis. Stricter than Redis: lengths are plain digits,
+and every line and argument ends with CR LF. As in Redis, an annotation has at most 1,023 bytes. Unlike Redis, a
+torn annotation is truncated too, because anything appended after it would become part of it.
 
-Nothing here knows files or the keyspace. A declared length takes no memory; a long argument is collected in the
-pieces in which it arrives.
+This module knows neither files nor the keyspace. A declared length allocates no memory; a long argument is
+collected in the pieces in which it arrives.
 """
 
 from typing import Final, final
@@ -48,7 +48,7 @@ from gossamer.base.errors import CorruptError
 from gossamer.base.numbers import format_int
 from gossamer.rdb.crc64 import crc64
 
-# What AofScanner.next answers.
+# Results of AofScanner.next.
 NEED_MORE: Final = 0
 COMMAND: Final = 1
 TIMESTAMP: Final = 2
@@ -61,7 +61,8 @@ MAX_ARGUMENTS: Final = 0x7FFFFFFF
 
 CHECKSUM_MARK: Final = b"#CRC64:"
 _CHECKSUM_SHAPE: Final = b"#CRC64:hhhhhhhhhhhhhhhh:hhhhhhhhhhhhhhhh\r\n"
-DAMAGED_MAX_BYTES: Final = 8  # so many bytes may differ from the shape in what was a checksum line once
+# A line that differs from the shape by this many bytes is a corrupt checksum line.
+DAMAGED_MAX_BYTES: Final = 8
 HISTORY_MARK: Final = b"#HISTORY:"
 OFFSET_MARK: Final = b"#OFFSET:"
 BATCH_MARK: Final = b"#QUORUM:"
@@ -71,7 +72,7 @@ _DIGITS_MAX: Final = 18
 
 
 def write_timestamp(out: BytesWriter, now_s: i64) -> None:
-    """Append the annotation that says when what follows was written, in seconds since the epoch."""
+    """Append a timestamp annotation, in seconds since the epoch."""
     out.write(_TIMESTAMP_MARK)
     out.write(format_int(now_s))
     out.write(b"\r\n")
@@ -79,7 +80,7 @@ def write_timestamp(out: BytesWriter, now_s: i64) -> None:
 
 @final
 class ChecksumState:
-    """The running sum of a file: `checksum` covers the bytes from `covered_from` to `offset`."""
+    """The running checksum of a file: `checksum` covers the bytes from `covered_from` to `offset`."""
 
     def __init__(self, offset: i64 = 0, checksum: int = 0) -> None:
         self.offset: i64 = offset
@@ -87,7 +88,7 @@ class ChecksumState:
         self.checksum: int = checksum
 
     def add(self, data: bytes) -> None:
-        """So many bytes more stand in the file."""
+        """Account for bytes appended to the file."""
         self.checksum = crc64(data, self.checksum)
         self.offset += i64(len(data))
 
@@ -96,11 +97,11 @@ class ChecksumState:
         return self.offset - self.covered_from
 
     def expected_line(self) -> bytes:
-        """The line that belongs here."""
+        """The checksum line for the current position."""
         return b"#CRC64:%016x:%016x\r\n" % (int(self.offset), self.checksum)
 
     def line(self) -> bytes:
-        """The line that belongs here; the sum begins anew behind it."""
+        """The checksum line for the current position; the checksum restarts after it."""
         text = self.expected_line()
         self.offset += CHECKSUM_LINE_BYTES
         self.covered_from = self.offset
@@ -115,44 +116,43 @@ class ChecksumState:
 
 @final
 class AofScanner:
-    """Feed it a file's bytes and call next() until it answers NEED_MORE; at the file's end call finish() too.
+    """Feed it a file's bytes and call next() until it returns NEED_MORE; at the end of the file, also call finish().
 
-    `offset` and `end_offset` say where the item that next() answered stands; after NEED_MORE `offset` is where the
-    item begins that is not complete yet. `complete_end` is where the longest complete prefix ends, which holds no
-    MULTI without its EXEC. `total_bytes` is the size of the file, where it is known: what can never become complete
-    is then not kept in memory.
+    `offset` and `end_offset` delimit the item that next() returned; after NEED_MORE, `offset` is the start of the
+    incomplete item. `complete_end` is the end of the longest complete prefix, which contains no MULTI without its
+    EXEC. `total_bytes` is the file's size, if known: an item that can never be completed is then not buffered.
     """
 
     def __init__(self, start_offset: i64 = 0, total_bytes: i64 = -1) -> None:
         self.total_bytes: i64 = total_bytes
         self.buffer: bytes = b""
-        self.origin: i64 = start_offset  # where the buffer begins in the file
-        self.position: i64 = 0  # of the next byte to read, in the buffer
+        self.origin: i64 = start_offset  # file offset of the buffer
+        self.position: i64 = 0  # next byte to read, in the buffer
         self.waiting: list[bytes] = []  # fed, and not joined to the buffer yet
         self.waiting_bytes: i64 = 0
-        self.needed: i64 = 0  # no use to go on before the file has been fed up to here
-        self.after: i64 = 0  # where the number ends that was read last
+        self.needed: i64 = 0  # parsing cannot continue until this offset has been fed
+        self.after: i64 = 0  # position after the last number read
         # The item
         self.offset: i64 = start_offset
         self.end_offset: i64 = start_offset
         self.argv: list[bytes] = []
-        self.remaining: i64 = 0  # arguments to come
-        self.length: i64 = -1  # of the argument that is being read
+        self.remaining: i64 = 0  # arguments still to read
+        self.length: i64 = -1  # length of the argument being read
         self.annotation: bytes = b""  # the last OTHER_ANNOTATION
         self.timestamp_s: i64 = 0
         # The prefix
         self.complete_end: i64 = start_offset
-        self.unit_start: i64 = -1  # of a MULTI without its EXEC
+        self.unit_start: i64 = -1  # offset of an open MULTI
         self.unit_sums: ChecksumState | None = None
         # Checksums
         self.sums: ChecksumState = ChecksumState(start_offset)
-        self.item_sums: ChecksumState | None = None  # at the item's begin, once `sums` went past it
+        self.item_sums: ChecksumState | None = None  # checksum at the item's start, once `sums` has passed it
         self.checksum_lines: i64 = 0
-        self.hopeless: bool = False  # the item ends behind the file's end
-        self.line_behind: i64 = -1  # where a checksum line stands that was not read
+        self.hopeless: bool = False  # the item would end beyond the end of the file
+        self.line_behind: i64 = -1  # offset of a checksum line that was not parsed
 
     def feed(self, data: bytes) -> None:
-        """Take the next bytes of the file."""
+        """Add the next bytes of the file."""
         if self.hopeless:
             self._look_behind(data)
             return
@@ -160,11 +160,11 @@ class AofScanner:
         self.waiting_bytes += i64(len(data))
 
     def fed_bytes(self) -> i64:
-        """Up to where the file has been fed."""
+        """The offset up to which the file has been fed."""
         return self.origin + i64(len(self.buffer)) + self.waiting_bytes
 
     def is_torn(self) -> bool:
-        """Whether the file, if it ends here, ends inside an item or a unit."""
+        """Whether the file, if it ends here, ends inside an item or a transaction."""
         return self.complete_end < self.fed_bytes()
 
     def next(self) -> i64:
@@ -205,12 +205,13 @@ class AofScanner:
         return COMMAND
 
     def finish(self) -> None:
-        """The file ends here. Raises CorruptError where that, or an item that is incomplete, shows damage."""
+        """Signal the end of the file. Raises CorruptError if an incomplete item turns out to be corrupt rather than
+        torn."""
         if not self.hopeless:
             if self.waiting:
                 self._join_pending()
                 if self.remaining > 0:
-                    self._read_arguments()  # for what is wrong in the part of an argument that is there
+                    self._read_arguments()  # to find errors in the partial argument
             start: i64 = self.sums.covered_from - self.origin
             self._look_for_line(self.buffer, self.origin, start if start > 0 else 0)
             self._check_torn_annotation()
@@ -219,7 +220,7 @@ class AofScanner:
             raise CorruptError(f"{reason}{self.sums.covered_from}, in the item", int(self.offset))
 
     def complete_sums(self) -> ChecksumState:
-        """The checksum of the file if it is cut at `complete_end`: what goes on behind it."""
+        """The checksum state of the file truncated at `complete_end`, for appending to it."""
         if self.unit_sums is not None:
             return self.unit_sums.copy()
         return self._sums_at_item()
@@ -230,7 +231,7 @@ class AofScanner:
         return CorruptError(reason, int(self.origin + position))
 
     def _read_number(self, start: i64) -> i64:
-        """The number between `start` and CR LF, or _INCOMPLETE; `after` is then the position behind it."""
+        """The number between `start` and CR LF, or _INCOMPLETE; `after` is then the position after it."""
         buffer = self.buffer
         size: i64 = len(buffer)
         value: i64 = 0
@@ -257,7 +258,7 @@ class AofScanner:
         return value
 
     def _read_arguments(self) -> bool:
-        """Read the arguments of the command under way; False where they are not all there."""
+        """Read the current command's arguments; False if some have not arrived."""
         buffer = self.buffer
         size: i64 = len(buffer)
         position: i64 = self.position
@@ -292,7 +293,7 @@ class AofScanner:
         return remaining == 0
 
     def _record_unit(self, name: bytes) -> None:
-        """A command of one word: it may be MULTI or EXEC."""
+        """Check whether a command without arguments is MULTI or EXEC."""
         size: i64 = len(name)
         if size == 5 and self.unit_start < 0 and name.lower() == b"multi":
             self.unit_start = self.offset
@@ -333,7 +334,7 @@ class AofScanner:
     # -- checksums ---------------------------------------------------------------------------------------
 
     def _check_sum(self, line: bytes) -> None:
-        """Hold a checksum line against what belongs there."""
+        """Verify a checksum line."""
         if not has_checksum_shape(line, 0):
             raise self._fail("Checksum line is damaged", self.position)
         sums = self.sums
@@ -359,7 +360,7 @@ class AofScanner:
             sums.add(self.buffer[start:end])
 
     def _sums_at_item(self) -> ChecksumState:
-        """The sum of what stands in front of the item."""
+        """The checksum of the bytes before the current item."""
         if self.item_sums is not None:
             return self.item_sums.copy()
         sums = self.sums.copy()
@@ -370,7 +371,7 @@ class AofScanner:
         return sums
 
     def _check_torn_annotation(self) -> None:
-        """What is left of a checksum line must be the beginning of the one that belongs there."""
+        """A torn checksum line must be a prefix of the expected one."""
         if self.remaining > 0 or self.position >= i64(len(self.buffer)) or self.buffer[self.position] != 35:
             return
         rest = self.buffer[self.position :]
@@ -380,7 +381,7 @@ class AofScanner:
             raise self._fail("Torn checksum line does not belong here", self.position)
 
     def _look_for_line(self, data: bytes, origin: i64, start: i64) -> None:
-        """Look for a checksum line that states its own place; `origin` is where `data` begins in the file."""
+        """Search for a checksum line that states its own offset; `origin` is the file offset of `data`."""
         at: i64 = data.find(CHECKSUM_MARK, start)
         while at >= 0 and self.line_behind < 0:
             line = data[at : at + CHECKSUM_LINE_BYTES]
@@ -391,7 +392,7 @@ class AofScanner:
     # -- memory -------------------------------------------------------------------------------------------
 
     def _need(self, end: i64) -> None:
-        """An argument, CR LF included, goes up to there. Where it cannot, what is left is only looked at."""
+        """The current argument, including CR LF, ends at `end`. If the file is shorter, the rest is only searched."""
         self.needed = end
         if 0 <= self.total_bytes <= end - 2:
             self._give_up_item()
@@ -402,7 +403,7 @@ class AofScanner:
         self._look_behind(b"")
 
     def _look_behind(self, data: bytes) -> None:
-        """Look for checksum lines in what cannot be read, and keep no more of it than may begin one."""
+        """Search unparsable data for checksum lines, keeping only a tail that could start one."""
         whole = self.buffer + data
         start: i64 = self.sums.covered_from - self.origin
         self._look_for_line(whole, self.origin, start if start > 0 else 0)
@@ -414,13 +415,13 @@ class AofScanner:
         self.position = i64(len(whole))
 
     def _sum_item_begin(self) -> None:
-        """Remember the sum in front of the command under way, before its bytes are forgotten."""
+        """Save the checksum before the current command, before its bytes are discarded."""
         if self.item_sums is None:
             self._sum_up_to(self.offset)
             self.item_sums = self.sums.copy()
 
     def _join_pending(self) -> None:
-        """Join what was fed to what is not read yet, and to so much before it as a checksum line has."""
+        """Join the fed pieces to the unread part of the buffer, keeping one checksum line's length before it."""
         if self.remaining > 0:
             self._sum_item_begin()
         self._sum_up_to(self.origin + self.position)
@@ -437,13 +438,13 @@ class AofScanner:
 
 
 def batch_bytes(line: bytes) -> i64:
-    """The length that a #QUORUM line gives to its batch; 0 if it gives none."""
+    """The batch length in a #QUORUM line; 0 if it has none."""
     digits = line[len(BATCH_MARK) :].partition(b" ")[0]
     return i64(int(digits)) if digits.isdigit() and len(digits) <= _DIGITS_MAX else i64(0)
 
 
 def is_timestamp(line: bytes) -> bool:
-    """Whether an annotation that begins as one is a time stamp."""
+    """Whether an annotation with the timestamp prefix is a valid timestamp."""
     size: i64 = len(line)
     if size < 7 or size > 4 + _DIGITS_MAX + 2 or line[size - 2] != 13:
         return False
@@ -456,7 +457,7 @@ def is_timestamp(line: bytes) -> bool:
 
 
 def has_checksum_shape(line: bytes, differing_max: i64) -> bool:
-    """Whether a line has the length of a checksum line and its form, but for so many bytes."""
+    """Whether a line has the length and shape of a checksum line, apart from at most `differing_max` bytes."""
     if len(line) != CHECKSUM_LINE_BYTES:
         return False
     differing: i64 = 0

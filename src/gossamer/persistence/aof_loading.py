@@ -1,14 +1,15 @@
-"""From a manifest to a keyspace: base, then increments, a piece at a time; and the move of an old single file.
+"""Loads an AOF incrementally: the base, then the incremental files. Also upgrades a legacy single-file AOF.
 
-Owns the handling of a torn end and of damage (`aof_format.py` tells them apart), and the client that runs the commands.
-A write that fails ends the loading. Nothing is fed to AOF or replicas, nothing expires, nothing waits.
-MULTI ... EXEC runs when its EXEC has been read, so a unit is loaded whole or not at all.
+Owns the handling of a torn tail and of corruption (`aof_format.py` distinguishes them), and the client that runs
+the commands. A failed write aborts loading. Nothing is propagated, expires or blocks. MULTI ... EXEC runs once its
+EXEC has been read, so a transaction is loaded completely or not at all.
 
-A file may begin with a snapshot (a base that was written as one, or the preamble of an old append only file); keys
-whose time is over are loaded too, since the commands behind may renew them.
+A file may begin with a snapshot (an RDB base, or a legacy AOF's preamble). Its expired keys are loaded too, because
+later commands may extend their TTL.
 
-Invariants: every failure raises AofLoadError, whose text is for the log, before any file is changed. Only the torn end
-of the last file with content is cut off. After an error the keyspace holds a part of the data, so the server must end.
+Invariants: every failure raises AofLoadError, with a message for the log, before any file is changed. Only the torn
+tail of the last non-empty file is truncated. After an error the keyspace holds partial data, so the server must
+exit.
 """
 
 from typing import Final, final
@@ -51,7 +52,7 @@ from gossamer.rdb.loader import LoadReport
 STEP_BYTES: Final = 2 << 20
 READ_BYTES: Final = 1 << 18
 REPLY_KEPT_BYTES: Final = 1 << 16
-UNRECORDED_COMMANDS_MAX: Final = 1000  # a torn batch has fewer, as a rule
+UNRECORDED_COMMANDS_MAX: Final = 1000  # a torn batch usually has fewer
 HISTORY_FIELD: Final = b"repl-history"
 HISTORY_OFFSET_FIELD: Final = b"repl-history-offset"
 
@@ -62,7 +63,7 @@ class AofLoadError(GossamerError):
 
 @final
 class ReadAgain(InputFile):
-    """A file whose first bytes were read already, from its beginning."""
+    """Reads a file from the start although its first bytes were already consumed."""
 
     def __init__(self, head: bytes, file: InputFile) -> None:
         self.head: bytes = head
@@ -87,7 +88,7 @@ class ReadAgain(InputFile):
 
 @final
 class AofClient:
-    """Runs the commands of one file, as a client that no list shows."""
+    """Runs one file's commands through an internal client."""
 
     def __init__(self, engine: Engine, log: EventLog, file_name: str) -> None:
         self.engine: Engine = engine
@@ -96,16 +97,16 @@ class AofClient:
         self.client: Client = engine.new_hidden_client()
         self.client.deny_blocking = True
         self.client.brings_own_data = True
-        self.unit: list[list[bytes]] | None = None  # since MULTI
+        self.unit: list[list[bytes]] | None = None  # commands queued since MULTI
         self.commands: i64 = 0
 
     def run_command(self, argv: list[bytes], in_unit: bool, offset: i64) -> None:
-        """The next command of the file; `in_unit` is true from MULTI up to what stands before its EXEC."""
+        """Run or queue the file's next command; `in_unit` is true from MULTI up to, but excluding, its EXEC."""
         unit = self.unit
         if in_unit:
             if unit is None:
                 self.unit = []
-                self.client.queued = []  # so that a MULTI within a unit fails
+                self.client.queued = []  # so that a nested MULTI fails
                 return
             self.find(argv, offset)
             unit.append(argv)
@@ -135,7 +136,7 @@ class AofClient:
         return command
 
     def run(self, command: Command, argv: list[bytes], offset: i64, told_as: bytes) -> None:
-        """Run a command. `told_as` is its name in the log, for one that another command runs."""
+        """Run a command. `told_as` is the name to log for a command that runs inside another."""
         client = self.client
         out = client.reply.out
         function = command.function
@@ -167,7 +168,7 @@ class AofClient:
             out.truncate(0)
 
     def log_error(self, reply: bytes, name: bytes) -> None:
-        """A command fails that succeeded when it was written: the data set differs."""
+        """Log a command that succeeded when it was written but fails now: the data set differs."""
         text = error_for_log(self.engine.config, reply).removeprefix("-ERR ")
         self.log.warning(
             "== CRITICAL == This server is sending an error to its AOF-loading-client: "
@@ -190,15 +191,15 @@ class AofClient:
 
 @final
 class AofLoading:
-    """One data set that is being loaded. `step` until it is True; `close` if that is never reached.
+    """An AOF load in progress. Call `step` until it returns True, or `close` to abandon it.
 
-    When it is done: `base_bytes` and `current_bytes` say how long the base and all files are now, `last_checksums`
-    is the running check sum of the last increment, to go on writing it (None where there is no increment).
-    `report` is that of a snapshot; its function libraries are loaded into the engine.
+    Afterwards, `base_bytes` and `current_bytes` are the sizes of the base and of all files, and `last_checksums` is
+    the running checksum of the last incremental file, for appending to it (None if there is none). `report` is the
+    snapshot's, if any; its function libraries are loaded into the engine.
     """
 
     def __init__(self, engine: Engine, disk: Disk, config: Config, log: EventLog, manifest: Manifest) -> None:
-        """Raises AofLoadError where a file is missing."""
+        """Raises AofLoadError if a file is missing."""
         self.engine: Engine = engine
         self.disk: Disk = disk
         self.config: Config = config
@@ -214,22 +215,22 @@ class AofLoading:
             if self.files[i].kind == BASE:
                 self.base_bytes = self.sizes[i]
         self.current_bytes: i64 = self.total_bytes
-        self.passed_bytes: i64 = 0  # of the files that are loaded
+        self.passed_bytes: i64 = 0  # size of the files already loaded
         self.report: LoadReport = LoadReport()
         self.commands: i64 = 0
         self.last_checksums: ChecksumState | None = None
-        self.history: bytes = b""  # of the last such annotations
+        self.history: bytes = b""  # from the last history annotation
         self.history_offset: bytes = b""
         self.commands_after_history: i64 = 0
         self.batches: LoadedBatches = LoadedBatches()
-        # The file under way
+        # The current file
         self.index: i64 = -1
         self.input: InputFile | None = None
         self.snapshot: SnapshotLoading | None = None
         self.scanner: AofScanner = AofScanner()
         self.client: AofClient | None = None
         self.file_since_us: i64 = 0
-        # The whole
+        # The whole load
         self.since_us: i64 = 0
         self.begun: bool = False
         self.done: bool = False
@@ -255,7 +256,7 @@ class AofLoading:
         return f"{self.directory}/{file.name}"
 
     def loaded_bytes(self) -> i64:
-        """Up to where the files have been loaded, of `total_bytes`."""
+        """Bytes loaded so far, out of `total_bytes`."""
         snapshot = self.snapshot
         if snapshot is not None:
             return self.passed_bytes + snapshot.loaded_bytes()
@@ -270,7 +271,7 @@ class AofLoading:
         nobody: list[WriteFeed] = []
         engine.effects.feeds = nobody
         snapshots = engine.backends.snapshots
-        engine.backends.snapshots = SnapshotBackend()  # a FLUSHALL from the past must not save
+        engine.backends.snapshots = SnapshotBackend()  # a replayed FLUSHALL must not save
         running = engine.loop_state.running
         try:
             stop: i64 = self.loaded_bytes() + limit_bytes
@@ -305,7 +306,7 @@ class AofLoading:
             self.log.notice(f"DB loaded from append only file: {elapsed_s:.3f} seconds")
 
     def close(self) -> None:
-        """Let go of the file, and let keys expire again as before."""
+        """Close the file, and restore normal expiry."""
         file = self.input
         self.input = None
         if file is not None:
@@ -324,7 +325,7 @@ class AofLoading:
     # -- one file -----------------------------------------------------------------------------------------
 
     def advance(self, stop: i64) -> None:
-        """Load from the file under way, or go to the next one."""
+        """Load from the current file, or move on to the next."""
         if self.client is None:
             self.index += 1
             if self.index >= i64(len(self.files)):
@@ -419,7 +420,7 @@ class AofLoading:
         self.scanner.feed(source.data[source.position : source.end])
 
     def load_commands(self, stop: i64) -> bool:
-        """Run commands up to an offset in the file under way; True at its end."""
+        """Run commands up to an offset in the current file; True at its end."""
         scanner = self.scanner
         client = self.client
         file = self.input
@@ -456,23 +457,23 @@ class AofLoading:
             self.commands_after_history = 0
 
     def repeat_history(self, is_first: bool) -> bytes:
-        """The annotations that carry the loaded history into a new file, before replication has taken it over."""
+        """The annotations that carry the loaded history into a new file, until replication has adopted it."""
         if not is_first or not self.history_aux():
             return b""
         offset = OFFSET_MARK + self.history_offset + b"\r\n" if self.history_offset else b""
         return HISTORY_MARK + self.history + b"\r\n" + offset
 
     def history_aux(self) -> dict[bytes, bytes]:
-        """The replication history in the files. It is void if a server that records none has written much since."""
+        """The replication history in the files; empty if a server that records none has written many commands since."""
         if not self.history or self.commands_after_history > UNRECORDED_COMMANDS_MAX:
             return {}
         return {HISTORY_FIELD: self.history, HISTORY_OFFSET_FIELD: self.history_offset}
 
     def end_file(self, file: AofFile, was_truncated: bool) -> None:
-        """Go on to the next file."""
+        """Finish the current file."""
         size = self.sizes[self.index]
         if was_truncated and self.scanner.complete_end < self.batches.batch_end:
-            self.batches.void()  # damage was cut out of the middle of a batch
+            self.batches.void()  # corruption was truncated in the middle of a batch
         is_last = self.index == i64(len(self.files)) - 1
         if was_truncated:
             size = self.scanner.complete_end
@@ -496,7 +497,7 @@ class AofLoading:
             self.log.notice(f"DB loaded from {kind} file {file.name}: {elapsed_s:.3f} seconds")
 
     def nothing_follows(self) -> bool:
-        """Whether all files behind the one under way are empty: a crash may come just after one was listed."""
+        """Whether all later files are empty, as after a crash just after a new one was added to the manifest."""
         i: i64 = self.index + 1
         while i < i64(len(self.files)):
             if self.sizes[i] > 0:
@@ -505,7 +506,7 @@ class AofLoading:
         return True
 
     def handle_truncated_tail(self, file: AofFile, is_last: bool) -> None:
-        """The file ends inside a command or a unit: cut that off, or refuse the file."""
+        """The file ends inside a command or transaction: truncate it, or reject the file."""
         end = self.scanner.complete_end
         if self.scanner.unit_start >= 0:
             self.log.warning(f"Revert incomplete MULTI/EXEC transaction in AOF file {file.name}")
@@ -525,7 +526,7 @@ class AofLoading:
         self.truncate(file, "aof-load-truncated")
 
     def truncate(self, file: AofFile, directive: str) -> None:
-        """Cut the file behind its last complete command, as that directive allows."""
+        """Truncate the file after its last complete command, as `directive` allows."""
         end = self.scanner.complete_end
         self.log.warning(f"!!! Truncating the AOF {file.name} at offset {end} !!!")
         try:
@@ -541,7 +542,7 @@ class AofLoading:
 
 
 def shown(text: bytes) -> str:
-    """Bytes as a line of the log shows them."""
+    """Format bytes for the log."""
     return text[:128].decode("utf-8", "backslashreplace")
 
 
@@ -549,11 +550,11 @@ def shown(text: bytes) -> str:
 
 
 def prepare(disk: Disk, config: Config, log: EventLog) -> Manifest | None:
-    """The manifest to load, after an old single file was moved into the directory; None where there is neither.
+    """The manifest to load, after moving a legacy single-file AOF into the directory; None if neither exists.
 
-    The move can be interrupted anywhere and goes on at the next start: the manifest that names the old file as base
-    is durable before the file is renamed, and a base of that name which is still in the working directory says that
-    the rename is to come. Raises AofLoadError.
+    An interrupted move resumes at the next start: the manifest that names the old file as base is durable before
+    the file is renamed, so a base of that name still in the working directory means that the rename is pending.
+    Raises AofLoadError.
     """
     prefix = decode_name(config.settings.appendfilename)
     directory = decode_name(config.settings.appenddirname)
@@ -581,7 +582,7 @@ def has_file(disk: Disk, name: str) -> bool:
 
 
 def wants_move(disk: Disk, directory: str, prefix: str, manifest: Manifest | None) -> bool:
-    """Whether an old file is the data set: no list names any file, or one names it where it is not yet."""
+    """Whether a legacy file holds the data set: the manifest lists no file, or lists this one before it was moved."""
     if manifest is None:
         return True
     base = manifest.base
@@ -593,7 +594,7 @@ def wants_move(disk: Disk, directory: str, prefix: str, manifest: Manifest | Non
 
 
 def move_old_file(disk: Disk, directory: str, prefix: str, log: EventLog) -> Manifest:
-    """Make an old single file the base of a new list."""
+    """Make a legacy single-file AOF the base of a new manifest."""
     disk.make_directory(directory)
     disk.sync_directory()
     manifest = Manifest()
@@ -601,7 +602,7 @@ def move_old_file(disk: Disk, directory: str, prefix: str, log: EventLog) -> Man
     manifest.base_sequence = 1
     store_manifest(disk, directory, prefix, manifest)
     disk.rename(prefix, f"{directory}/{prefix}")
-    disk.sync_directory(directory)  # first: the file must not be in neither
+    disk.sync_directory(directory)  # target first, so that a crash cannot lose the file from both
     disk.sync_directory()
     log.notice(
         f"Successfully migrated an old-style AOF file ({prefix}) into the AOF directory ({directory})."

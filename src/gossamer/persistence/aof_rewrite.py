@@ -1,18 +1,18 @@
-"""Rewrites: a new base in place of old files; and turning the append only file on and off.
+"""AOF rewrites, which replace the old files with a new base; and turning the AOF on and off.
 
-Owns the manifest, and the order in which files are made, listed and removed:
+Owns the manifest, and the order in which files are created, listed and removed:
 
-    1. catch up: what was written so far is durable
-    2. a new, empty increment, listed by the manifest; from now on it is written to
-    3. a child writes the data set of this moment under a temporary name
-    4. the new base is renamed into the directory and listed; what it makes superfluous is listed as history
-    5. history is removed, then struck from the list
+    1. catch up: sync what was written so far
+    2. create an empty incremental file, add it to the manifest, and switch writes to it
+    3. a child writes the data set as of that moment under a temporary name
+    4. rename the new base into the directory and list it; mark the files that it replaces as history
+    5. delete the history files, then remove them from the manifest
 
-While the file is turned on there is nothing to catch up with: a temporary increment takes what is fed, and is listed
-together with the first base. A failure at any step leaves a list that is right.
+While the AOF is being turned on, there is nothing to catch up with: writes go to a temporary incremental file,
+which is listed together with the first base. A failure at any step leaves a valid manifest.
 
-Invariants: one child at a time; the memory that a child sees and the increment that was begun just before make the
-data set; no file is removed before the list without it is durable.
+Invariants: one child at a time; the child's view of memory plus the incremental file started just before the fork
+make up the data set; no file is deleted until a manifest that no longer needs it is durable.
 """
 
 from typing import Final, final
@@ -46,15 +46,15 @@ ALREADY_RUNNING: Final = b"ERR Background append only file rewriting already in 
 CANNOT_START: Final = (
     b"ERR Can't execute an AOF background rewriting. Please check the server logs for more information."
 )
-FAILURES_FREE: Final = 3  # in a row, before attempts are delayed
-FIRST_RETRY_DELAY_S: Final = 5  # while the file is being turned on, there is nothing else to live on
+FAILURES_FREE: Final = 3  # consecutive failures before retries are delayed
+FIRST_RETRY_DELAY_S: Final = 5  # short, because there is no AOF until the first rewrite succeeds
 FIRST_DELAY_MINUTES: Final = 1
 LONGEST_DELAY_MINUTES: Final = 60
 
 
 @final
 class RemoveTask(BackgroundTask):
-    """Removes a file of the history; with a large one that takes time."""
+    """Deletes a history file in the background, since that is slow for a large one."""
 
     def __init__(self, disk: Disk, name: str) -> None:
         super().__init__()
@@ -66,7 +66,7 @@ class RemoveTask(BackgroundTask):
 
 
 def lock_name(directory: str, prefix: str) -> str:
-    """The file that the writer of an AOF locks. It lies beside the directory, which backups copy as a whole."""
+    """The AOF writer's lock file. It is outside the AOF directory, which backups copy as a whole."""
     return f".{directory}-{prefix}.lock"
 
 
@@ -76,7 +76,7 @@ def temporary_base(process_id: i64) -> str:
 
 @final
 class Rewrites:
-    """The files of the append only file, and how they become fewer."""
+    """Manages the AOF's files and rewrites."""
 
     def __init__(
         self,
@@ -105,18 +105,18 @@ class Rewrites:
         self.child_id: i64 = -1
         self.child_ended: bool = False
         self.child_status: i64 = 0
-        self.catching_up: bool = False  # a rewrite has begun and waits for a sync
+        self.catching_up: bool = False  # a rewrite has started and is waiting for a sync
         self.scheduled: bool = False
         self.base_is_rdb: bool = True
         self.since_s: i64 = -1
         self.last_took_s: i64 = -1
-        self.last_copied_bytes: i64 = 0  # by the last child, copy on write
+        self.last_copied_bytes: i64 = 0  # copy-on-write size of the last child
         self.last_ok: bool = True
         self.rewrites: i64 = 0
         self.failures: i64 = 0  # in a row
         self.next_try_s: i64 = 0
         # Sizes
-        self.listed_bytes: i64 = 0  # of all listed files but the one that is written to
+        self.listed_bytes: i64 = 0  # size of all listed files except the current one
         self.size_after_rewrite: i64 = 0
         self.removing: list[RemoveTask] = []
 
@@ -134,7 +134,7 @@ class Rewrites:
         self.prefix = decode_name(self.config.settings.appendfilename)
 
     def lock(self) -> None:
-        """Keep other servers from writing to these files. Raises OSError if one does already."""
+        """Lock these files against other servers. Raises OSError if another has the lock."""
         self.read_names()
         if not self.disk.lock(lock_name(self.directory, self.prefix)):
             raise OSError(
@@ -144,17 +144,17 @@ class Rewrites:
             )
 
     def current_bytes(self) -> i64:
-        """How long all files are together that would be loaded."""
+        """The total size of the files that would be loaded."""
         return self.listed_bytes + self.aof.written_bytes if self.state != OFF else 0
 
     def in_progress(self) -> bool:
-        """Whether a rewrite is under way, its waiting for a sync included."""
+        """Whether a rewrite is in progress, including its initial wait for a sync."""
         return self.child_id != -1 or self.catching_up
 
     # -- the start of a server ----------------------------------------------------------------------------
 
     def open_at_start(self, manifest: Manifest | None, loaded_bytes: i64, sums: ChecksumState | None) -> None:
-        """Go on writing what was loaded, or begin an append only file where there is none. Raises OSError."""
+        """Continue the loaded AOF, or create one if there is none. Raises OSError."""
         self.read_names()
         disk = self.disk
         disk.make_directory(self.directory)
@@ -175,12 +175,12 @@ class Rewrites:
             self.listed_bytes = loaded_bytes - size
             self.manifest = listed
         self.state = ON
-        base = listed.base  # growth counts from the last rewrite, however many starts lie in between
+        base = listed.base  # growth is measured from the last rewrite, across restarts
         self.size_after_rewrite = self.size_of(self.path(base.name)) if base is not None else 0
         self.remove_history()
 
     def make_first_base(self, listed: Manifest) -> None:
-        """An empty base: the list of files always begins with one."""
+        """Create an empty base: a manifest always begins with one."""
         as_rdb = self.content.needs_rdb_base()
         name = listed.add_base(self.prefix, as_rdb)
         self.log.notice(f"Creating AOF base file {name} on server start")
@@ -204,7 +204,7 @@ class Rewrites:
     # -- files --------------------------------------------------------------------------------------------
 
     def begin_increment(self, listed: Manifest, when: str) -> None:
-        """List a new last increment and write to it from now on. Raises OSError, and then nothing has changed."""
+        """Add a new incremental file to the manifest and switch writes to it. On OSError nothing has changed."""
         name = listed.add_increment(self.prefix)
         self.log.notice(f"Creating AOF incr file {name} {when}")
         file = self.disk.create(self.path(name))
@@ -220,7 +220,7 @@ class Rewrites:
         self.manifest = listed
 
     def list_again(self) -> None:
-        """A new list may be in place all the same, and not the one that we go by: put that back."""
+        """After a failed manifest update, the new one may be in place anyway: restore the one that we use."""
         if not self.manifest.files():
             return
         try:
@@ -229,7 +229,7 @@ class Rewrites:
             self.log.warning(f"Cannot restore the AOF manifest: {error.strerror or error}")
 
     def write_base(self, temporary: str) -> bool:
-        """Write the data set under a temporary name, durably; False where that failed."""
+        """Write the data set under a temporary name, durably; False on failure."""
         disk = self.disk
         try:
             file = disk.create(temporary)
@@ -263,7 +263,7 @@ class Rewrites:
             self.log.warning(f"Cannot remove {name}: {error.strerror or error}")
 
     def remove_history(self) -> None:
-        """Have the other thread remove what no start needs any more."""
+        """Delete the history files in the background."""
         if self.config.settings.aof_disable_auto_gc or self.removing:
             return
         for file in self.manifest.history:
@@ -272,7 +272,7 @@ class Rewrites:
             self.background.submit(task)
 
     def delete_history(self) -> None:
-        """When the files are gone, so is their mention."""
+        """Once the history files are deleted, remove them from the manifest."""
         for task in self.removing:
             if not task.done:
                 return
@@ -289,14 +289,15 @@ class Rewrites:
             return
         self.manifest = listed
         if not failed:
-            self.remove_history()  # what became history meanwhile
+            self.remove_history()  # files that became history meanwhile
 
     # -- rewriting ----------------------------------------------------------------------------------------
 
     def request(self, may_run_now: bool) -> bool:
-        """BGREWRITEAOF: True where it began, False where it was scheduled. Raises CommandError.
+        """BGREWRITEAOF: True if it started, False if it was scheduled. Raises CommandError.
 
-        Not `may_run_now` inside a transaction: what it changed so far would be in the base and in the increment.
+        `may_run_now` is false inside a transaction, whose changes so far would end up in both the base and the
+        incremental file.
         """
         if self.in_progress():
             raise CommandError(ALREADY_RUNNING)
@@ -308,7 +309,7 @@ class Rewrites:
         return True
 
     def start(self) -> bool:
-        """Begin a rewrite; it waits, if need be, until what was written is durable."""
+        """Start a rewrite. If necessary, it first waits until earlier writes are durable."""
         self.scheduled = False
         self.catching_up = True
         self.base_is_rdb = self.content.needs_rdb_base()  # now, although the fork may come later
@@ -317,13 +318,13 @@ class Rewrites:
         return self.advance()
 
     def advance(self) -> bool:
-        """Take a rewrite that waits a step further; False where it failed."""
+        """Advance a waiting rewrite; False on failure."""
         aof = self.aof
         if self.state == ON:
             if not aof.catch_up():
                 if aof.write_error_text():
                     return self.fail("the AOF cannot be written")
-                return True  # the sync is under way
+                return True  # the sync is in progress
             if not aof.sync_all():
                 return self.fail("the AOF cannot be written")
         self.catching_up = False
@@ -343,11 +344,12 @@ class Rewrites:
         return True
 
     def run_child(self) -> i64:
-        """The work of the child."""
+        """The child's job."""
         return 0 if self.write_base(temporary_base(self.processes.own_id())) else 1
 
     def begin_outside_the_list(self) -> None:
-        """While the append only file is off or turned on: a base, and what is fed from now on, make a data set."""
+        """Prepare a rewrite while the AOF is off or being turned on: the base plus later writes will form the data
+        set."""
         self.disk.make_directory(self.directory)
         self.disk.sync_directory()
         if self.state == FIRST_REWRITE:
@@ -362,7 +364,7 @@ class Rewrites:
         return False
 
     def record_failure(self) -> None:
-        """Remember it; after three in a row the next attempts of the server's own wait longer and longer."""
+        """Record a failed rewrite. After three in a row, automatic retries back off."""
         self.last_ok = False
         self.failures += 1
         if self.state == FIRST_REWRITE:
@@ -385,7 +387,7 @@ class Rewrites:
         )
 
     def watch_child(self) -> None:
-        """See whether the child has ended; the increment of a first rewrite is durable before it is listed."""
+        """Check whether the child has exited. A first rewrite's incremental file is synced before it is listed."""
         if not self.child_ended:
             status = self.processes.exit_status(self.child_id)
             if status is None:
@@ -398,7 +400,7 @@ class Rewrites:
             self.finish(self.child_status)
 
     def finish_ended(self) -> None:
-        """Take in at once what a child has left that has ended already (before a shutdown)."""
+        """Before a shutdown, finish a rewrite whose child has already exited."""
         if self.child_id == -1:
             return
         if not self.child_ended:
@@ -409,7 +411,7 @@ class Rewrites:
         self.finish(self.child_status)
 
     def finish(self, status: i64) -> None:
-        """The child has ended."""
+        """Handle the child's exit."""
         temporary = temporary_base(self.child_id)
         self.child_ended = False
         self.last_copied_bytes = self.processes.copied_bytes()
@@ -440,7 +442,7 @@ class Rewrites:
             self.record_failure()
 
     def install_base(self, temporary: str) -> None:
-        """Put the new base in its place. Raises OSError, and then the old list counts."""
+        """Install the new base. On OSError the old manifest stays in effect."""
         disk = self.disk
         listed = self.manifest.copy()
         name = listed.add_base(self.prefix, self.base_is_rdb)
@@ -456,7 +458,7 @@ class Rewrites:
                 raise OSError(5, "the increment cannot be written")
             disk.rename(self.temporary_increment(), self.path(listed.add_increment(self.prefix)))
         elif self.aof.batch_header is not None:
-            self.aof.flush()  # the position must be in the new increment before the old ones go
+            self.aof.flush()  # the position must be in the new file before the old ones are deleted
         listed.retire_increments()
         if self.state == OFF:
             for last in listed.increments:
@@ -473,7 +475,7 @@ class Rewrites:
         self.remove_history()
 
     def cron(self) -> None:
-        """See what has ended, and whether something is due; to be called several times a second."""
+        """Check for finished and due work; call several times a second."""
         self.aof.child_runs = self.other_child_active or self.child_id != -1
         if self.removing:
             self.delete_history()
@@ -487,7 +489,7 @@ class Rewrites:
             self.disk.unlock()
 
     def is_due(self) -> bool:
-        """Whether a rewrite was put off, or the files have grown enough."""
+        """Whether a rewrite is scheduled, or the files have grown enough."""
         if self.next_try_s > self.now_s():
             return False
         if self.scheduled or self.state == FIRST_REWRITE:
@@ -508,9 +510,9 @@ class Rewrites:
     # -- on and off ---------------------------------------------------------------------------------------
 
     def turn_on(self, in_transaction: bool) -> bool:
-        """CONFIG SET appendonly yes: what is there goes into a base first. False where that cannot begin.
+        """CONFIG SET appendonly yes: start by writing the data set to a base. False if that cannot start.
 
-        Amid a transaction the base would hold a part of it, so it has to wait.
+        Inside a transaction the rewrite is scheduled, because the base would contain only part of it.
         """
         try:
             self.lock()
@@ -540,7 +542,7 @@ class Rewrites:
         return False
 
     def turn_off(self) -> None:
-        """CONFIG SET appendonly no: what was written stays."""
+        """CONFIG SET appendonly no. The existing files are kept."""
         was_first = self.state == FIRST_REWRITE
         self.cancel()
         if not was_first:
@@ -552,7 +554,7 @@ class Rewrites:
         self.state = OFF
 
     def cancel(self) -> None:
-        """Give up a rewrite under way."""
+        """Abort a rewrite in progress."""
         self.scheduled = False
         self.catching_up = False
         self.since_s = -1

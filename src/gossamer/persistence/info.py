@@ -1,6 +1,6 @@
-"""What INFO tells of snapshots, of the append only file and of loading.
+"""The INFO fields for snapshots, the AOF and loading.
 
-Owns the names of these fields and what is counted for them; changes nothing.
+Owns the names and values of these fields; it changes nothing.
 """
 
 from typing import final
@@ -48,7 +48,8 @@ class PersistenceInfo:
         aof = rewrites.aof
         since = int(rewrites.since_s)
         info_fields[b"aof_enabled"] = 1 if rewrites.state != OFF else 0
-        # Whoever waits for its end finds the files and the list that it leaves: what is superfluous is gone.
+        # A rewrite counts as in progress until the old files are deleted, so a client that waits for it sees the
+        # final state.
         unfinished = rewrites.in_progress() or len(rewrites.removing) > 0
         info_fields[b"aof_rewrite_in_progress"] = 1 if unfinished else 0
         info_fields[b"aof_rewrite_scheduled"] = 1 if rewrites.scheduled else 0
@@ -72,7 +73,7 @@ class PersistenceInfo:
 def add_loading_info_fields(
     info_fields: InfoFields, loading: SnapshotLoading | AofLoading, persistence: Persistence
 ) -> None:
-    """How far a load is: that of the start, or that of a replica's new data set (of an unknown size, perhaps)."""
+    """Add the progress of a load: at startup, or of a replica's new data set, whose size may be unknown."""
     total, loaded = int(loading.total_bytes), int(loading.loaded_bytes())
     since_us = int(persistence.loading_since_us)
     elapsed_s = (int(persistence.engine.loop_state.now_us) - since_us) / 1_000_000

@@ -1,7 +1,7 @@
-"""Loading a snapshot into the keyspace, all at once or a piece at a time.
+"""Loads a snapshot into the keyspace, in one go or incrementally.
 
-Owns the way from a file to keys, access fields included. What is dropped and what is refused are the rules of
-`rdb/loader.py`. After an error the keyspace holds what came before it; the caller decides what that means.
+Owns turning a file into keys, including access fields. `rdb/loader.py` decides what is dropped or rejected. After
+an error the keyspace holds the keys loaded so far; the caller decides what to do.
 """
 
 from collections.abc import Callable
@@ -24,25 +24,25 @@ from gossamer.rdb.reader import Reader
 from gossamer.rdb.values import needs_newer_rdb
 
 STEP_BYTES: Final = 2 << 20
-AT_ONCE: Final = 32  # keys that are stored together: enough for the memory of their buckets to come together
-NUMBERS: Final = 4  # that belong to each: database, expire time, access field, offset
-KEY_MIN_BYTES: Final = 3  # a type, a length of a key, a length of a value
+AT_ONCE: Final = 32  # keys stored per batch, so that their buckets are prefetched together
+NUMBERS: Final = 4  # per key: database, expire time, access field, offset
+KEY_MIN_BYTES: Final = 3  # type, key length, value length
 
 
 @final
 class KeyspaceTarget(LoadTarget):
     """Puts loaded keys into the databases; collects the code of function libraries.
 
-    A few keys wait and are stored together, since storing one is little more than waiting for the memory of its
-    bucket, and the processor can wait for many at a time.
+    Keys are stored in small batches: an insertion is dominated by the cache miss on its bucket, and the CPU can
+    overlap many misses.
     """
 
     def __init__(self, keyspace: Keyspace, keeps_old: bool = False) -> None:
         self.keyspace: Keyspace = keyspace
-        self.keeps_old: bool = keeps_old  # a key that is there already is passed over, not refused
-        self.most_keys: i64 = 0  # no more than the file can hold, whatever it announces
+        self.keeps_old: bool = keeps_old  # an existing key is skipped instead of being an error
+        self.most_keys: i64 = 0  # the most that the file can hold, whatever it declares
         self.functions: list[bytes] = []
-        self.keys: list[bytes] = []  # those that wait, and what belongs to each
+        self.keys: list[bytes] = []  # the current batch
         self.values: list[bytes | Value] = []
         self.numbers: vec[i64] = vec[i64]([0] * (NUMBERS * AT_ONCE))
 
@@ -65,7 +65,7 @@ class KeyspaceTarget(LoadTarget):
                 access = (access & 0xFFFF00) | frequency
         elif idle_seconds >= 0:
             access = (state.now_ms // 1000 - idle_seconds) & 0xFFFFFF
-        # 0 stands for "never" in the keyspace; a time at or before the epoch has passed either way.
+        # 0 means "never" in the keyspace; a time at or before the epoch has passed either way.
         expire_ms: i64 = 0
         if expire_at_ms != -1:
             expire_ms = expire_at_ms if expire_at_ms > 0 else 1
@@ -111,7 +111,7 @@ class KeyspaceTarget(LoadTarget):
 
 @final
 class SnapshotLoading:
-    """One snapshot that is being loaded. `step` until it is True; then `close`."""
+    """A snapshot load in progress. Call `step` until it returns True, then `close`."""
 
     def __init__(
         self,
@@ -161,7 +161,7 @@ class SnapshotLoading:
         return self.is_read and self.modules.build()
 
     def install_modules(self, keyspace: Keyspace) -> None:
-        """Give the indexes of the file to the keyspace of a server, which now holds the keys of the file."""
+        """Install the file's indexes in the server's keyspace, which now holds the file's keys."""
         report = self.loader.report
         self.modules = keyspace.modules
         self.modules.loaded(report.module_aux, report.opaque_aux, self.target.keeps_old)
@@ -178,7 +178,7 @@ def load_snapshot(
     keeps_old: bool = False,
     meanwhile: Callable[[], None] | None = None,
 ) -> SnapshotLoading | None:
-    """Load a whole file; None where there is none. Raises CorruptError, also for bytes behind its end.
+    """Load a whole file; None if it does not exist. Raises CorruptError, also for trailing bytes.
 
     `meanwhile` is called between its pieces.
     """

@@ -1,15 +1,15 @@
-"""The manifest of the append only file: which files count, in which order, and the names of the next ones.
+"""The AOF manifest: which files make up the AOF, in which order, and the names of the next ones.
 
-Owns the text and the rules by which it is read, which are Redis 7's. One line per file:
+Owns the format and its parsing rules, which are Redis 7's. One line per file:
 
     file appendonly.aof.2.base.rdb seq 2 type b        b: the base, at most one
-    file appendonly.aof.1.incr.aof seq 1 type h        h: history, named until it is removed
-    file appendonly.aof.2.incr.aof seq 2 type i        i: an increment; sequence numbers rise
+    file appendonly.aof.1.incr.aof seq 1 type h        h: history, listed until it is deleted
+    file appendonly.aof.2.incr.aof seq 2 type i        i: an incremental file; sequence numbers increase
 
-A line may hold further pairs of words, which are passed over and not kept. Lines that begin with "#" are comments.
-Names are within the directory of the manifest; a name that needs it stands in double quotes.
+Additional key-value pairs on a line are skipped and not kept. Lines that begin with "#" are comments. Names are
+relative to the manifest's directory, and double-quoted if necessary.
 
-Invariants: `increments` is in the order in which the files are loaded; `history` begins with what was retired last.
+Invariants: `increments` is in loading order; `history` is most recently retired first.
 """
 
 from typing import Final, final
@@ -25,7 +25,7 @@ BASE: Final = "b"
 HISTORY: Final = "h"
 INCREMENT: Final = "i"
 
-LINE_MAX_BYTES: Final = 1024  # its end included
+LINE_MAX_BYTES: Final = 1024  # including the newline
 _READ_BYTES: Final = 1 << 16
 _SEQUENCE_MAX: Final = (1 << 63) - 1
 
@@ -39,7 +39,7 @@ _UNKNOWN_TYPE: Final = "Unknown AOF file type"
 
 
 class ManifestError(GossamerError):
-    """A manifest that cannot be followed. `line_number` counts from 1 and is 0 where no line is to blame."""
+    """An invalid manifest. `line_number` is 1-based, or 0 if no particular line is at fault."""
 
     def __init__(self, reason: str, line_number: int = 0, line: bytes = b"") -> None:
         super().__init__(reason)
@@ -48,7 +48,7 @@ class ManifestError(GossamerError):
         self.line = line
 
     def explain(self) -> list[str]:
-        """The lines of the log."""
+        """The lines to log."""
         lines = ["*** FATAL AOF MANIFEST FILE ERROR ***"]
         if self.line_number > 0:
             lines.append(f"Reading the manifest file, at line {self.line_number}")
@@ -59,7 +59,7 @@ class ManifestError(GossamerError):
 
 @final
 class AofFile:
-    """One file that a manifest names; `kind` is BASE, HISTORY or INCREMENT. It does not change."""
+    """An immutable manifest entry; `kind` is BASE, HISTORY or INCREMENT."""
 
     def __init__(self, name: str, sequence: int, kind: str) -> None:
         self.name: str = name
@@ -75,7 +75,7 @@ class AofFile:
 
 @final
 class Manifest:
-    """A list of files. Changing it touches no disk: store_manifest() makes it count."""
+    """A list of AOF files. Changes are in memory only until store_manifest()."""
 
     def __init__(self) -> None:
         self.base: AofFile | None = None
@@ -110,7 +110,7 @@ class Manifest:
         return manifest
 
     def _read_line(self, line: bytes) -> str:
-        """Take over what a line says; why that cannot be, or nothing."""
+        """Parse one line into the manifest; returns the error, or empty."""
         words = split_arguments(line)
         if words is None or len(words) < 6 or len(words) % 2:
             return _INVALID
@@ -161,7 +161,6 @@ class Manifest:
         return b"".join(lines)
 
     def copy(self) -> "Manifest":
-        """Another list of the same files."""
         other = Manifest()
         other.base = self.base
         other.increments = self.increments.copy()
@@ -171,12 +170,12 @@ class Manifest:
         return other
 
     def files(self) -> list[AofFile]:
-        """What is loaded, in order."""
+        """The files to load, in order."""
         base = self.base
         return self.increments.copy() if base is None else [base, *self.increments]
 
     def add_base(self, prefix: str, as_rdb: bool) -> str:
-        """Name a new base; the one there was becomes history."""
+        """Add a new base; the previous one becomes history."""
         old = self.base
         if old is not None:
             self.history.insert(0, AofFile(old.name, old.sequence, HISTORY))
@@ -186,21 +185,21 @@ class Manifest:
         return name
 
     def add_increment(self, prefix: str) -> str:
-        """Name a new last increment."""
+        """Append a new incremental file."""
         self.increment_sequence += 1
         name = f"{prefix}.{self.increment_sequence}.incr.aof"
         self.increments.append(AofFile(name, self.increment_sequence, INCREMENT))
         return name
 
     def retire_increments(self) -> None:
-        """All increments but the last become history: a new base holds what they say."""
+        """Mark all incremental files but the last as history: a new base contains their writes."""
         while len(self.increments) > 1:
             file = self.increments.pop(len(self.increments) - 2)
             self.history.insert(0, AofFile(file.name, file.sequence, HISTORY))
 
 
 def encode_name(name: str) -> bytes:
-    """A file's name as bytes; any bytes survive both ways."""
+    """A file name as bytes; any bytes round-trip."""
     return name.encode("utf-8", "surrogateescape")
 
 
@@ -220,7 +219,7 @@ def _needs_quotes(name: bytes) -> bool:
 
 
 def _leading_number(text: bytes) -> int:
-    """The number with which a text begins, as C reads it: blanks, a sign, digits; 0 without any."""
+    """Parse a leading integer as C does: whitespace, sign, digits; 0 if there is none."""
     text = text.lstrip(b" \t\n\v\f\r")
     sign = -1 if text.startswith(b"-") else 1
     if text[:1] in (b"-", b"+"):
@@ -239,7 +238,7 @@ def manifest_name(prefix: str) -> str:
 
 
 def load_manifest(disk: Disk, directory: str, prefix: str) -> Manifest | None:
-    """None where there is no manifest. Raises ManifestError and OSError."""
+    """None if there is no manifest. Raises ManifestError and OSError."""
     file = disk.open(f"{directory}/{manifest_name(prefix)}")
     if file is None:
         return None
@@ -256,6 +255,6 @@ def load_manifest(disk: Disk, directory: str, prefix: str) -> Manifest | None:
 
 
 def store_manifest(disk: Disk, directory: str, prefix: str, manifest: Manifest) -> None:
-    """Make a list of files the one that counts, durably. Raises OSError."""
+    """Write the manifest atomically and durably. Raises OSError."""
     name = manifest_name(prefix)
     replace_file(disk, f"{directory}/{name}", f"{directory}/temp-{name}", manifest.render())

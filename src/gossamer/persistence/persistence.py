@@ -1,8 +1,8 @@
-"""Persistence in a running server: loading at the start, snapshots and the append only file, the end.
+"""Persistence in a running server: loading at startup, snapshots, the AOF, and shutdown.
 
-Joins persistence/ to the engine, the loop and the log. While files are loaded the loop turns: clients connect and
-hear -LOADING. Where there is an append only file it is the data set, and only `safe-start-guard` looks at the
-snapshot (`replication/file_guard.py`).
+Connects persistence/ to the engine, the event loop and the log. The loop keeps running during a load: clients can
+connect and get -LOADING. If there is an AOF, it is the data set, and only `safe-start-guard` looks at the snapshot
+(`replication/file_guard.py`).
 """
 
 from collections.abc import Callable
@@ -34,7 +34,7 @@ MISCONF_AOF = b"MISCONF Errors writing to the AOF file: "
 AOF_DIRECTIVES = ("appendfsync", "aof-timestamp-enabled", "aof-checksum-enabled", "no-appendfsync-on-rewrite")
 RELOAD_FAILED = b"ERR Error trying to load the RDB dump, check server logs."
 RELOAD_FAILED_70 = b"ERR Error trying to load the RDB dump"
-LOOK_AGAIN_MS = 1  # between two looks at a sync that is under way
+LOOK_AGAIN_MS = 1  # polling interval for a running sync
 START_REWRITE_MIN_US = 5_000_000
 
 
@@ -43,7 +43,7 @@ class LoadingFailed(ServerEnds):
 
 
 class Persistence:
-    """Owns the snapshots and the append only file of a server, and the loading at its start."""
+    """Owns a server's snapshots and AOF, and loading at startup."""
 
     def __init__(
         self,
@@ -78,16 +78,16 @@ class Persistence:
         )
         engine.backends.snapshots = self.snapshots
         self.loading: SnapshotLoading | AofLoading | None = None
-        self.manifest: Manifest | None = None  # of the append only file that is loaded
+        self.manifest: Manifest | None = None  # of the AOF being loaded
         self.loading_since_us: i64 = 0
         self.aof_has_error = False
         self.disk_is_nearly_full = False  # then admission checks that each write fits
-        self.rewrites_at_start = False  # whether a rewrite that is due counts as a part of loading
-        self.start_deadline_us: i64 = 0  # until when the start waits for that rewrite
-        self.replacing = False  # a replica's data set is: nothing may be written of it
-        self.loaded_aux: dict[bytes, bytes] = {}  # of the snapshot that was loaded at the start
-        self.loaded_position: dict[bytes, bytes] = {}  # of a quorum member's AOF (aof_batches.py)
-        self.starts_as_replica: bool = config.primary() is not None  # then its primary says what has expired
+        self.rewrites_at_start = False  # whether startup waits for a due rewrite
+        self.start_deadline_us: i64 = 0  # deadline for that wait
+        self.replacing = False  # a replica's data set is being replaced and must not be saved
+        self.loaded_aux: dict[bytes, bytes] = {}  # aux fields of the snapshot loaded at startup
+        self.loaded_position: dict[bytes, bytes] = {}  # from a quorum member's AOF (aof_batches.py)
+        self.starts_as_replica: bool = config.primary() is not None  # then its primary controls expiry
         self.transfer_runs = False  # a child makes a snapshot for replicas
         self.fail: Callable[[str], None] = self.raise_failure
         self.prefers_snapshot: Callable[[AofLoading | None], bool] | None = None
@@ -104,7 +104,7 @@ class Persistence:
         engine.backends.durability = FileDurability(self)
 
     def leave_to_cron(self, call: Callable[[], int]) -> None:
-        """Without a loop the next iteration of the cron does the work."""
+        """The default scheduler without an event loop: the next cron tick does the work."""
 
     def raise_failure(self, text: str) -> None:
         raise LoadingFailed(text)
@@ -112,7 +112,7 @@ class Persistence:
     # -- loading ------------------------------------------------------------------------------------------
 
     def begin_loading(self) -> None:
-        """Open what is to be loaded; the engine refuses commands until it is. Raises LoadingFailed."""
+        """Open the files to load; the engine rejects commands until loading is done. Raises LoadingFailed."""
         if self.config.settings.appendonly:
             self.begin_loading_aof()
         else:
@@ -125,7 +125,7 @@ class Persistence:
 
     def begin_loading_aof(self) -> None:
         try:
-            self.rewrites.lock()  # before loading, which cuts off what looks like a torn end
+            self.rewrites.lock()  # before loading, which truncates what looks like a torn tail
         except OSError as refusal:
             raise LoadingFailed(f"Can't open the append-only file: {refusal.strerror}") from refusal
         try:
@@ -153,7 +153,7 @@ class Persistence:
         return True
 
     def warn_of_snapshot(self) -> None:
-        """There is no append only file yet: as in Redis the data set begins empty, whatever a snapshot holds."""
+        """Warn that, as in Redis, a server without an AOF yet starts empty and ignores an existing snapshot."""
         name = self.snapshots.file_name()
         try:
             file = self.disk.open(name)
@@ -184,7 +184,7 @@ class Persistence:
             )
 
     def know_manifest(self) -> None:
-        """The append only file is off: its list is read all the same, so that turning it on goes on from there."""
+        """Read the manifest although the AOF is off, so that turning it on continues from there."""
         directory = decode_name(self.config.settings.appenddirname)
         if self.disk.is_directory(directory):
             listed = load_manifest(self.disk, directory, decode_name(self.config.settings.appendfilename))
@@ -192,7 +192,7 @@ class Persistence:
                 self.rewrites.manifest = listed
 
     def step(self) -> int:
-        """Load a piece (a timer of the loop): 0 while there is more, -1 at the end. Raises LoadingFailed."""
+        """Timer callback that loads one piece: 0 while there is more, -1 at the end. Raises LoadingFailed."""
         loading = self.loading
         if loading is None:
             return -1
@@ -230,7 +230,7 @@ class Persistence:
     def await_rewrite(self) -> int:
         """A shutdown cancels a rewrite, so a server whose runs are all short would never finish one.
 
-        The start therefore waits for a rewrite that is due, for as long as the loading took.
+        Startup therefore waits for a due rewrite, for at most as long as loading took.
         """
         if self.rewrites.in_progress() and self.engine.clock.now_us() < self.start_deadline_us:
             self.aof.flush()
@@ -244,11 +244,11 @@ class Persistence:
         return -1
 
     def step_bytes(self) -> int:
-        """How much is loaded before others are looked after."""
+        """Bytes to load between event loop iterations."""
         return self.config.settings.loading_process_events_interval_bytes
 
     def begin_appending(self, loaded_bytes: i64, loading: AofLoading | None) -> None:
-        """Everything is loaded: what is written from now on goes into the append only file."""
+        """Loading is complete: append writes to the AOF from now on."""
         try:
             self.rewrites.open_at_start(
                 self.manifest, loaded_bytes, loading.last_checksums if loading is not None else None
@@ -298,7 +298,7 @@ class Persistence:
             call()
 
     def empty_databases(self) -> None:
-        """Remove every key. Clients that watch, track or wait for a key are told."""
+        """Remove every key, and notify watching, tracking and blocked clients."""
         engine = self.engine
         for database in engine.keyspace.databases:
             engine.state.listener.on_emptying(database.index)
@@ -307,12 +307,12 @@ class Persistence:
             engine.tracking.send_flush()
 
     def reload(self, save: bool, flush: bool, merge: bool) -> bytes | None:
-        """DEBUG RELOAD; the error reply where it failed. With `merge`, keys that are there already stay."""
+        """DEBUG RELOAD; returns the error reply on failure. With `merge`, existing keys are kept."""
         engine = self.engine
         if save:
             if not self.snapshots.save():
                 return b"ERR Error trying to save the DB, can't reload"
-            self.snapshots.saves -= 1  # nobody asked for a save
+            self.snapshots.saves -= 1  # this save was not requested as such
         if flush:
             self.empty_databases()
         try:
@@ -340,11 +340,11 @@ class Persistence:
         return None
 
     def answer_cluster_pings(self) -> None:
-        """A command loads for long: let the other nodes of a cluster know that this one is there."""
+        """Answer cluster pings during a long load inside a command."""
         self.engine.backends.hooks.answer_cluster_pings(self.engine.clock.now_us())
 
     def reload_aof(self) -> bytes | None:
-        """DEBUG LOADAOF: write everything, forget it, and load it again; the error reply where that failed."""
+        """DEBUG LOADAOF: flush the AOF, empty the data set and reload it; returns the error reply on failure."""
         rewrites = self.rewrites
         if rewrites.state == ON and not self.aof.sync_all():
             return b"ERR Error trying to load the AOF files, check server logs."
@@ -370,7 +370,7 @@ class Persistence:
     # -- the append only file -----------------------------------------------------------------------------
 
     def follow_appendonly(self) -> None:
-        """CONFIG SET appendonly, which is refused while loading; raises ConfigError where it cannot be turned on."""
+        """Apply CONFIG SET appendonly (rejected while loading); raises ConfigError if the AOF cannot be turned on."""
         wanted = self.config.settings.appendonly
         rewrites = self.rewrites
         if wanted and rewrites.state == OFF:
@@ -384,13 +384,13 @@ class Persistence:
         self.watch_children()
 
     def suspend_appending(self) -> None:
-        """The data set is about to be replaced as a whole: what the append only file has is history."""
+        """Stop the AOF: the data set is about to be replaced, which makes its content obsolete."""
         if self.rewrites.state != OFF:
             self.engine.effects.feeds.remove(self.aof)
             self.rewrites.turn_off()
 
     def resume_appending(self) -> bool:
-        """If appendonly is on, begin the append only file anew with the present data set; False on failure."""
+        """If appendonly is on, restart the AOF from the current data set; False on failure."""
         if self.rewrites.state == OFF and self.config.settings.appendonly:
             try:
                 self.follow_appendonly()
@@ -399,7 +399,7 @@ class Persistence:
         return True
 
     def request_rewrite(self, may_run_now: bool) -> bool:
-        """BGREWRITEAOF: True where it began, False where it waits. Raises CommandError."""
+        """BGREWRITEAOF: True if it started, False if it was scheduled. Raises CommandError."""
         self.watch_children()
         began = self.rewrites.request(may_run_now)
         self.watch_children()
@@ -408,7 +408,7 @@ class Persistence:
         return began
 
     def begin_rewrite_when_synced(self) -> int:
-        """Fork for a rewrite as soon as what was written is durable, and not when the cron comes by (a timer)."""
+        """Timer callback: fork for a rewrite as soon as earlier writes are durable, without waiting for cron."""
         if self.loading is not None or self.replacing or not self.rewrites.catching_up:
             return -1
         self.rewrites.advance()
@@ -416,12 +416,12 @@ class Persistence:
         return LOOK_AGAIN_MS if self.rewrites.catching_up else -1
 
     def watch_children(self) -> None:
-        """Tell snapshots and rewrites whether another child runs."""
+        """Update the snapshots' and rewrites' `other_child_active`."""
         self.rewrites.other_child_active = self.snapshots.in_background() or self.transfer_runs
         self.snapshots.other_child_active = self.rewrites.in_progress() or self.transfer_runs
 
     def before_flush(self) -> None:
-        """Before replies leave: what was written gets to where the policy promises."""
+        """Before replies are sent, write and sync the AOF as its policy requires."""
         aof = self.aof
         if aof.buffered_bytes() > 0:
             if self.engine.debug.aof_flush_sleep_us and aof.is_open():
@@ -443,7 +443,7 @@ class Persistence:
     # -- cron ---------------------------------------------------------------------------------------------
 
     def on_cron(self, now_ms: i64) -> None:
-        """Children, save points, rewrites, and whether writes are refused."""
+        """Check children, save points and rewrites, and update whether writes are rejected."""
         if self.loading is not None or self.replacing:
             return
         self.aof.cron()
@@ -455,7 +455,7 @@ class Persistence:
         self.refuse_or_allow_writes()
 
     def refusal(self) -> bytes | None:
-        """Why writes are refused now, or None."""
+        """Why writes are rejected now, or None."""
         if not self.snapshots.may_write():
             return self.engine.limits.compat.signed(MISCONF)
         write_error_text = self.aof.write_error_text()
@@ -464,7 +464,7 @@ class Persistence:
     # -- the end ------------------------------------------------------------------------------------------
 
     def before_shutdown(self, save: bool | None, force: bool) -> bool:
-        """Do what a shutdown has to do with the disk; False where the server must not end (that failed)."""
+        """Persist the data for a shutdown; False if that failed and the server must keep running."""
         rewrites = self.rewrites
         if self.start_deadline_us:
             rewrites.cancel()
@@ -501,7 +501,7 @@ class Persistence:
 
 
 class FileDurability(DurabilityBackend):
-    """The engine's way to how far the append only file is."""
+    """Reports the AOF's progress to the engine."""
 
     def __init__(self, persistence: Persistence) -> None:
         self.persistence = persistence

@@ -4,7 +4,7 @@ from typing import Final
 
 from gossamer.config.config import Config
 
-# These change no data, but for CLUSTER FLUSHSLOT. CLUSTER fails whenever gossip lags behind the replication stream.
+# These change no data, except CLUSTER FLUSHSLOT. CLUSTER fails whenever gossip lags behind the replication stream.
 _WITHOUT_DATA: Final = frozenset((b"cluster", b"ping", b"replconf", b"publish", b"spublish"))
 _SHOWN_BYTES: Final = 200
 

@@ -1,11 +1,11 @@
-"""Snapshots: the whole keyspace as one RDB file, made at once or by a child process.
+"""Snapshots: the whole keyspace as one RDB file, written synchronously or by a child process.
 
-Owns when a snapshot is due, how it gets to the disk, and what is remembered of it. A snapshot is written
-under a temporary name, synced, renamed over the old one, and the directory synced: a crash at any moment
-leaves the old file or the new one, whole. Reaches files and processes only through backends.
+Owns when a snapshot is due, how it is written, and its status. A snapshot is written under a temporary name, synced
+and renamed over the old one, and then the directory is synced: a crash at any moment leaves either the old or the
+new file intact. Files and processes are reached only through backends.
 
-Invariants: at most one child makes a snapshot; `state.dirty` falls only by what a successful snapshot holds;
-a failed one leaves no temporary file behind.
+Invariants: at most one child makes a snapshot; `state.dirty` is reduced only by the changes that a successful
+snapshot contains; a failed one leaves no temporary file behind.
 """
 
 from collections.abc import Callable
@@ -52,24 +52,24 @@ OTHER_CHILD: Final = (
 )
 FAILED: Final = b"ERR"
 
-RETRY_DELAY_S: Final = 5  # between attempts of save points after a failure
+RETRY_DELAY_S: Final = 5  # before a save point retries after a failure
 INCREMENTAL_SYNC_BYTES: Final = 4 << 20
-REPORT_EVERY_KEYS: Final = 1024  # how often a child says how far it is
+REPORT_EVERY_KEYS: Final = 1024  # how often a child reports its progress
 
-# What is kept beside a key of how it was used.
+# The access information saved with each key.
 HINT_NONE: Final = 0
 HINT_IDLE: Final = 1
 HINT_FREQUENCY: Final = 2
 
-# Who is to read what is written.
-READERS_UNKNOWN: Final = 0  # or of both kinds
+# Which kind of server will read the file.
+READERS_UNKNOWN: Final = 0  # or both kinds
 READERS_REDIS: Final = 1
 READERS_VALKEY: Final = 2
 
 
 @final
 class SyncingSink:
-    """Writes to a file and has it synced every few megabytes, so that the last sync is no long stall."""
+    """Writes to a file and syncs it every few megabytes, so that the final sync does not stall."""
 
     def __init__(self, file: OutputFile, incremental: bool) -> None:
         self.file: OutputFile = file
@@ -92,18 +92,18 @@ class SnapshotContent:
         self.keyspace: Keyspace = keyspace
         self.config: Config = config
         self.functions: list[bytes] = []  # the code of every function library
-        # repl-stream-db, repl-id, repl-offset: where in which history this data set stands, if in any
+        # repl-stream-db, repl-id, repl-offset: the data set's replication position, if it has one
         self.replication_aux: list[tuple[bytes, bytes]] = []
         self.readers: i64 = READERS_UNKNOWN
-        self.wanted_version: int = 0  # in place of the configured one, where it is for a replica
-        self.back_lengths: i64 = UNKNOWN  # the form that a replica needs
+        self.wanted_version: int = 0  # overrides the configured version, for a replica
+        self.back_lengths: i64 = UNKNOWN  # the listpack back-length encoding that a replica needs
         self.form_notice: str = ""  # set if the last file has a stream that only some releases can read
-        self.processes: Processes | None = None  # told how many keys are written
+        self.processes: Processes | None = None  # receives progress reports
         self.keys_written: i64 = 0
         self.find_replication_aux: Callable[[], list[tuple[bytes, bytes]]] | None = None
 
     def version(self) -> int:
-        """The version to write: the configured one, or the first that holds what the keyspace has."""
+        """The RDB version to write: the configured one, or the lowest that can represent the keyspace."""
         version = self.wanted_version or max(self.config.settings.rdb_version, VERSION_WITH_LISTPACKS)
         for database in self.keyspace.databases:
             if database.timed_hashes.count() > 0:
@@ -129,18 +129,20 @@ class SnapshotContent:
         return version
 
     def is_for_valkey(self) -> bool:
-        """Whose newer format is to be taken where the common ones do not do: the reader's, else that of our kind."""
+        """Whether to use Valkey's newer format if the common ones do not suffice. Follows the reader, else the
+        emulated server."""
         if self.readers != READERS_UNKNOWN:
             return self.readers == READERS_VALKEY
         return self.keyspace.state.limits.compat.valkey_rdb_format
 
     def version_for_replica(self, wanted: int) -> int:
-        """The one that it asks for, or the next that holds everything; with `rdb-version 9` what must may be lost."""
+        """The version that a replica requests, or the next that holds everything. `rdb-version 9` allows losing
+        data."""
         loses = wanted < VERSION_WITH_LISTPACKS and self.config.settings.rdb_version >= VERSION_WITH_LISTPACKS
         return VERSION_WITH_LISTPACKS if loses and not self.fits_version_9() else wanted
 
     def fits_version_9(self) -> bool:
-        """Whether it loses nothing: no function libraries, no stream that remembers what it does not hold."""
+        """Whether RDB 9 loses nothing: no function libraries, and no stream metadata about deleted entries."""
         if self.functions:
             return False
         for database in self.keyspace.databases:
@@ -152,7 +154,7 @@ class SnapshotContent:
         return True
 
     def version_notice(self) -> str | None:
-        """What to tell the operator where another version is written than the configured one."""
+        """The log notice if the version written differs from the configured one."""
         configured = max(self.config.settings.rdb_version, VERSION_WITH_LISTPACKS)
         written = self.version()
         if written == configured:
@@ -164,7 +166,7 @@ class SnapshotContent:
         return text + "Redis 7.4 and later need rdb-version 12 for them, Valkey 9 needs rdb-version 80"
 
     def write(self, sink: Callable[[bytes], None], now_s: i64, aof_base: bool) -> None:
-        """The whole file."""
+        """Write the complete file."""
         config = self.config
         compat = self.keyspace.state.limits.compat
         writer = Writer(sink, self.version(), config.settings.rdbcompression, config.settings.rdbchecksum)
@@ -196,7 +198,7 @@ class SnapshotContent:
         self.form_notice = form_notice(output.back_lengths) if output.is_ambiguous else ""
 
     def write_database(self, writer: Writer, database: Database, hint: i64) -> None:
-        """All keys of one database, due ones included."""
+        """Write all keys of one database, including expired ones."""
         state = database.state
         limits = state.limits
         now_ms = state.now_ms
@@ -234,7 +236,7 @@ def temporary_name(process_id: i64) -> str:
 
 @final
 class Snapshots(SnapshotBackend):
-    """Makes snapshots and knows of the last one. `cron` is to be called several times a second."""
+    """Takes snapshots and tracks their status. Call `cron` several times a second."""
 
     def __init__(
         self,
@@ -249,18 +251,18 @@ class Snapshots(SnapshotBackend):
         self.content: SnapshotContent = content
         self.config: Config = content.config
         self.clock: Clock = clock
-        self.latency: LatencyMonitor = LatencyMonitor()  # the engine's, once there is one
+        self.latency: LatencyMonitor = LatencyMonitor()  # replaced by the engine's
         self.disk: Disk = disk
         self.processes: Processes = processes
         self.log: EventLog = log
         self.child_id: i64 = -1
         self.dirty_at_start: i64 = 0
         self.last_background_try_s: i64 = 0
-        self.last_copied_bytes: i64 = 0  # by the last child, copy on write
+        self.last_copied_bytes: i64 = 0  # copy-on-write size of the last child
         self.scheduled: bool = False
         self.load_warnings: list[str] = []
         self.other_child_active: bool = False  # an AOF rewrite, a transfer to a replica
-        self.before_replacing: Callable[[], None] | None = None  # the last snapshot
+        self.before_replacing: Callable[[], None] | None = None  # called before the last snapshot is replaced
         self.last_save_s = self.now_s()
 
     def now_s(self) -> i64:
@@ -275,7 +277,7 @@ class Snapshots(SnapshotBackend):
     # -- writing ------------------------------------------------------------------------------------------
 
     def write_file(self, temporary: str) -> bool:
-        """Write the keyspace under a temporary name and put it in the place of the last snapshot."""
+        """Write the keyspace under a temporary name and rename it over the last snapshot."""
         disk = self.disk
         try:
             file = disk.create(temporary)
@@ -303,7 +305,7 @@ class Snapshots(SnapshotBackend):
         return True
 
     def remove_left(self, temporary: str) -> None:
-        """Remove what a child left that was killed; with a large file that takes time."""
+        """Remove a killed child's temporary file, which is slow if it is large."""
         since_us: i64 = self.clock.now_us()
         self.remove_temporary(temporary)
         self.latency.record_span(b"rdb-unlink-temp-file", since_us, self.clock.now_us())
@@ -325,14 +327,14 @@ class Snapshots(SnapshotBackend):
         return True
 
     def record_success(self, dirty: i64) -> None:
-        """A snapshot that holds so many of the changes is on the disk."""
+        """A snapshot that contains `dirty` changes is on disk."""
         self.content.keyspace.state.dirty -= dirty
         self.last_save_s = self.now_s()
         self.last_background_ok = True
         self.consecutive_failures = 0
 
     def record_loaded(self, report: LoadReport) -> None:
-        """What a file held that was loaded last."""
+        """Record the statistics and warnings of the last file loaded."""
         self.load_warnings = report.warnings
         for warning in report.warnings:
             self.log.warning(warning)
@@ -370,11 +372,11 @@ class Snapshots(SnapshotBackend):
         return True
 
     def run_child(self) -> i64:
-        """The work of the child."""
+        """The child's job."""
         return 0 if self.write_file(temporary_name(self.processes.own_id())) else 1
 
     def finish_background(self, status: i64) -> None:
-        """The child has ended."""
+        """Handle the child's exit."""
         if status == 0:
             self.log.notice("Background saving terminated with success")
             self.record_success(self.dirty_at_start)
@@ -395,13 +397,13 @@ class Snapshots(SnapshotBackend):
         self.child_id = -1
 
     def on_flushed_all(self) -> None:
-        """Give up a snapshot under way; where there are save points, write the empty data set at once."""
+        """Abort a snapshot in progress. If save points are configured, save the empty data set immediately."""
         self.cancel_background()
         if self.config.save_points():
             self.save()
 
     def cancel_background(self) -> None:
-        """End a snapshot that is under way (a last save at shutdown, a full synchronisation)."""
+        """Abort a background save, for the final save at shutdown or for a full sync."""
         if not self.in_background():
             return
         self.processes.kill(self.child_id)
@@ -420,7 +422,7 @@ class Snapshots(SnapshotBackend):
         return b"Scheduled background saving cancelled"
 
     def cron(self) -> None:
-        """See whether a child has ended and whether a snapshot is due."""
+        """Check whether the child has exited and whether a snapshot is due."""
         if self.in_background():
             status = self.processes.exit_status(self.child_id)
             if status is not None:

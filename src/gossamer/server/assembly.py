@@ -1,6 +1,6 @@
-"""An engine with every command, which works by a configuration: what a server is without its sockets and files.
+"""Builds a configured engine with every command: a server without its sockets and files.
 
-Owns: the order in which the parts of an engine are put together. It opens, reads and starts nothing.
+Owns: the order in which the engine's parts are assembled. It opens, reads and starts nothing.
 """
 
 from gossamer.base.clock import Clock
@@ -33,8 +33,8 @@ def assemble_engine(
 ) -> Engine:
     """An engine that is ready for its first client.
 
-    Without `config` it has the defaults, without `rng` it draws the same numbers each time. Raises FileError or
-    UsersRefused where the configuration names commands or users that cannot be.
+    Without `config` it uses the defaults; without `rng` its random numbers are the same on every run. Raises
+    FileError or UsersRefused if the configuration has invalid command names or users.
     """
     config = config or Config()
     limits = Limits()

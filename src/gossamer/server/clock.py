@@ -1,4 +1,4 @@
-"""The clocks of this machine, which only the server layer reads, and waiting by them."""
+"""The system clocks, which only the server layer reads, and sleeping."""
 
 import sys
 import time as clock
@@ -12,12 +12,12 @@ from gossamer.base.intrinsics import truncated
 from gossamer.base.rng import Random64
 
 SUSPECT_US: Final = 20_000
-BOOT_CLOCK: Final[int] = getattr(clock, "CLOCK_BOOTTIME", -1)  # monotonic, and it counts a suspend too
-TOLERATED_US: Final = 10_000  # the system may let the process wait between the readings of the two clocks
+BOOT_CLOCK: Final[int] = getattr(clock, "CLOCK_BOOTTIME", -1)  # monotonic, including time spent suspended
+TOLERATED_US: Final = 10_000  # the process may be descheduled between reading the two clocks
 
 
 def monotonic_s() -> float:
-    """Seconds that go by, also where a test has stopped time.monotonic()."""
+    """Monotonic seconds, even if a test has frozen time.monotonic()."""
     if sys.platform == "win32":
         return clock.monotonic()
     return clock.clock_gettime(clock.CLOCK_MONOTONIC)
@@ -25,15 +25,16 @@ def monotonic_s() -> float:
 
 @final
 class SystemClock(Clock):
-    """Time that never steps: the wall clock, which costs least to read, less the steps by which it was set.
+    """A monotonic clock: the wall clock, which is cheapest to read, minus the steps by which it was adjusted.
 
-    The monotonic clock is asked only where the wall clock looks suspect: it went back or far ahead since the last look.
+    The system's monotonic clock is consulted only if the wall clock went back or jumped far ahead since the last
+    reading.
     """
 
     def __init__(self) -> None:
         self.start_us: i64 = truncated(time() * 1000000.0)
         self.start_s: float = monotonic_s()
-        self.last_us: i64 = self.start_us  # what the wall clock said at the last wake_us()
+        self.last_us: i64 = self.start_us  # wall clock at the last wake_us()
 
     def now_us(self) -> i64:
         return truncated(time() * 1000000.0) - self.steps_us
@@ -52,7 +53,7 @@ class SystemClock(Clock):
         return truncated(monotonic_s() * 1000000.0)
 
     def compare(self, unix_us: i64) -> None:
-        """See by how much the wall clock was set since the start."""
+        """Measure how far the wall clock has been adjusted since startup."""
         steps_us: i64 = unix_us - self.start_us - i64((monotonic_s() - self.start_s) * 1000000.0)
         if not -TOLERATED_US <= steps_us - self.steps_us <= TOLERATED_US:
             self.steps_us = steps_us
@@ -60,7 +61,7 @@ class SystemClock(Clock):
 
 @final
 class SystemDelay:
-    """Waits for the directives that slow a server down."""
+    """Sleeps, for the directives that deliberately slow a server down."""
 
     def __init__(self, rng: Random64) -> None:
         self.rng: Random64 = rng

@@ -1,4 +1,4 @@
-"""The configuration's backend to the file system: reads files, expands includes, replaces a file durably."""
+"""File access for the configuration: reads files, expands includes, replaces a file durably."""
 
 import os
 import sys
@@ -14,7 +14,7 @@ from gossamer.server.storage import SystemDisk
 
 
 def embedded_directory(config: Config) -> EmbeddedDirectory | None:
-    """The directory of `gossamer.open()` whose data is meant. A server with other file names only shares it."""
+    """The `gossamer.open()` directory whose data this configuration uses; None if its AOF has other names."""
     settings = config.settings
     if settings.appenddirname != AOF_DIRECTORY.encode() or settings.appendfilename != AOF_PREFIX.encode():
         return None
@@ -29,7 +29,7 @@ class FileSystemBackend(ConfigBackend):
     """The real files and standard input of this process."""
 
     def __init__(self, disk: Disk | None = None) -> None:
-        self.disk: Disk = disk if disk is not None else SystemDisk()  # where a file is replaced
+        self.disk: Disk = disk if disk is not None else SystemDisk()  # used to replace files
 
     def current_directory(self) -> bytes:
         return os.getcwdb()

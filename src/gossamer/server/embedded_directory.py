@@ -1,19 +1,19 @@
-"""A data directory of `gossamer.open()`, and what any server that starts on it has to do.
+"""The data directory of `gossamer.open()`, and the protocol for any server that starts on it.
 
     appendonlydir/            the data
-    gossamer-embedded/        marks the directory; for the owner only
+    gossamer-embedded/        marks the directory; accessible to the owner only
         settings.conf         defaults for every server here
         socket                where that server listens, once it has loaded the data
-        users.lock            shared: each opener. Exclusive: an embedded server that is ending
-        spawn.lock            the opener that starts a server or changes the settings
+        users.lock            shared: each client process. Exclusive: an embedded server that is stopping
+        spawn.lock            the client process that starts a server or changes the settings
         start.lock            a server from its start until it listens
-        server.lock           an embedded server, until its process has ended
+        server.lock           an embedded server, until its process has exited
         server.log
-        restart               empty; asks an embedded server whose installation is gone to end
+        restart               empty; asks an embedded server whose installation is gone to stop
         write-error.REASON    empty, since the disk may be full; why the last embedded server had to exit
 
-Invariant: only the lock of the append only file decides who may write. The locks above merely keep processes
-from starting servers in vain, and from ending one that is in use.
+Invariant: only the AOF lock decides who may write. The locks above merely keep processes from starting servers
+needlessly, and from stopping one that is in use.
 """
 
 import errno
@@ -29,7 +29,7 @@ from gossamer.server.process.system import IS_POSIX, UNIX_FAMILY, sync_file
 from gossamer.server.storage import SystemDisk
 
 SNAPSHOT, AOF_DIRECTORY, AOF_PREFIX = "dump.rdb", "appendonlydir", "appendonly.aof"
-# Each start replays the AOF, so it is rewritten at a smaller size than a server's.
+# Each start replays the AOF, so it is rewritten at a smaller size than usual.
 DURABLE = b'appendonly yes\nappendfsync always\nsave ""\nauto-aof-rewrite-min-size 4mb\n'
 WRITE_ERROR = "write-error."
 SOCKET_PATH_MAX = 100  # bytes; macOS allows 103, Linux 107
@@ -54,13 +54,14 @@ class EmbeddedDirectory:
     def settings(self) -> bytes:
         try:
             with open(self.place("settings.conf"), "rb") as file:
-                # Earlier releases stored the `timeout` of open(), which its callers meant as a client's.
+                # Earlier releases stored open()'s `timeout` here, although callers meant the client's timeout.
                 return b"".join(line for line in file if not line.startswith(b"timeout "))
         except FileNotFoundError:
             return b""
 
     def make_private(self) -> None:
-        """Restore the mode that keeps other users from the socket, which archives and copies lose. Raises OSError."""
+        """Restore the file mode that keeps other users away from the socket; archives and copies lose it. Raises
+        OSError."""
         path = self.place("")
         status = os.stat(path)
         if stat.S_IMODE(status.st_mode) & 0o777 != 0o700:
@@ -82,7 +83,8 @@ class EmbeddedDirectory:
             )
 
     def return_to_owner(self) -> None:
-        """Give the files that root has created in another user's store to that user, who must write to them."""
+        """Chown the files that root created in another user's directory to that user, who must be able to write
+        them."""
         owner = os.stat(self.place(""))
         if os.geteuid() != 0 or owner.st_uid == 0:
             return
@@ -101,7 +103,7 @@ class EmbeddedDirectory:
                     os.close(folder)
 
     def remove_leftovers(self) -> None:
-        """Remove a copy of the socket, whatever kind of file it became, and the output of killed children."""
+        """Remove a stale or copied socket file, and the temporary files of killed children."""
         with suppress(FileNotFoundError):
             os.unlink(self.socket_path)
         for name in os.listdir(self.path):
@@ -127,7 +129,7 @@ class EmbeddedDirectory:
 
     @contextmanager
     def short_socket_path(self) -> Iterator[str]:
-        """A path to the socket that fits into a socket address, however deep the directory lies."""
+        """A path to the socket that fits into a socket address, however long the directory's path is."""
         if len(os.fsencode(self.socket_path)) <= SOCKET_PATH_MAX:
             yield self.socket_path
             return
@@ -150,7 +152,7 @@ class EmbeddedDirectory:
             return True
 
     def wait_for_end(self, timeout_s: float = LOADS_WITHIN_S) -> None:
-        """If an embedded server has lost its last opener, wait until it is gone."""
+        """If an embedded server has lost its last client process, wait until it has exited."""
         users, server = self.place("users.lock"), self.place("server.lock")
 
         def is_settled() -> bool:
@@ -160,7 +162,8 @@ class EmbeddedDirectory:
         poll(is_settled, timeout_s)
 
     def claim(self, aof_lock: str) -> str:
-        """Prepare for a server that starts here; why it must not, or nothing. It releases `starting` later."""
+        """Prepare to start a server here. Returns why it must not start, or empty. The server releases `starting`
+        later."""
         if IS_POSIX:
             self.make_private()
         if not self.starting.acquire(LOADS_WITHIN_S):
@@ -189,7 +192,7 @@ def has_aof(path: str, directory: str, prefix: str) -> bool:
 
 
 def import_snapshot(path: str, snapshot: str, directory: str, prefix: str) -> None:
-    """Let a first append only file begin with the snapshot, which a server with appendonly would ignore.
+    """Use the snapshot as the first AOF, because a server with appendonly would otherwise ignore it.
 
     A snapshot is a valid single-file AOF, and the server converts that when it starts.
     """

@@ -1,7 +1,7 @@
-"""What a server may do to the process that it lives in, and how it reaches others from there.
+"""Host: the server's access to its process and to the operating system.
 
-This Host is for a server that has a process of its own: limits, files, children and sockets are the system's. A server
-inside another program's process (testing/runtime/host.py) gets another Host, and notices no difference.
+This implementation is for a server with its own process, and uses real limits, files, children and sockets. A
+server inside another program's process gets a different Host (testing/runtime/host.py) and is otherwise unchanged.
 """
 
 import os
@@ -24,18 +24,18 @@ from gossamer.server.process.process import grant_descriptors
 from gossamer.server.storage import SystemBackground, SystemDisk
 
 AddTimer = Callable[[i64, Callable[[], int]], object]
-Target = tuple[int, Any]  # an address family, and an address as the socket module writes it
+Target = tuple[int, Any]  # an address family and a socket address
 IN_PROGRESS: Final = (0, 115, 36, 11)  # EINPROGRESS of Linux and of the BSDs, EAGAIN of a unix socket
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Host:
-    """The process is the server's own."""
+    """The Host of a server that has its own process."""
 
     # -- the process --------------------------------------------------------------------------------------
 
     def grant_descriptors(self, wanted: int) -> int:
-        """Let this process open this many files, or as many as the system grants; returns how many."""
+        """Raise the open file limit to `wanted`, or as far as the system allows; returns the result."""
         return grant_descriptors(wanted)
 
     def random_bytes(self, count: int) -> bytes:
@@ -43,25 +43,25 @@ class Host:
         return os.urandom(count)
 
     def new_identity(self) -> bytes:
-        """Forty random hexadecimal digits that name one run of a server, or one history of a data set."""
+        """Forty random hex digits, for a run ID or a replication ID."""
         return self.random_bytes(20).hex().encode()
 
     def attach(self, persistence: Persistence) -> None:
         """The server is about to load its data set."""
 
     def ready(self, add_timer: AddTimer, stop: Callable[[], None]) -> None:
-        """The data set is loaded and the server serves now. The two calls are those of its loop."""
+        """The data set is loaded and the server is ready. Both callbacks belong to its event loop."""
 
     def sleep(self, seconds: float) -> None:
-        """Let the whole server sleep (DEBUG SLEEP)."""
+        """Block the whole server (DEBUG SLEEP)."""
         time.sleep(max(0.0, seconds))
 
     def crash(self, how: bytes) -> None:
-        """End at once, by "segfault" or "abort"."""
+        """Crash immediately, by "segfault" or "abort"."""
         signal.raise_signal(signal.SIGSEGV if how == b"segfault" else signal.SIGABRT)
 
     def exit(self, status: int) -> None:
-        """End the process at once, without any cleaning up."""
+        """Exit the process immediately, without cleanup."""
         os._exit(status)
 
     # -- files and children -------------------------------------------------------------------------------
@@ -87,21 +87,22 @@ class Host:
         return None
 
     def new_background(self) -> Background:
-        """The thread that syncs files while the server goes on."""
+        """The background thread that syncs files."""
         return SystemBackground()
 
     def give_up(self, text: str) -> None:
-        """End at once: a promise of `appendfsync always` cannot be kept. The log has the text."""
+        """Exit immediately, because `appendfsync always` cannot be honored. `text` has already been logged."""
         self.exit(1)
 
     def new_pipe(self, add: Callable[[int, Endpoint], None], remove: Callable[[int], None]) -> ChildPipe:
-        """A pipe from the next child. `add` and `remove` put the server's end into its loop, and take it out."""
+        """A pipe from the next child. `add` and `remove` register and unregister the server's end with its event
+        loop."""
         return SystemPipe(add, remove)
 
     # -- the network --------------------------------------------------------------------------------------
 
     def new_poller(self) -> Poller:
-        """Knows which of the sockets below are ready."""
+        """A poller for the sockets that this Host creates."""
         return new_poller()
 
     def listen(self, addresses: list[str], port: int, backlog: int) -> list[socket.socket]:
@@ -109,9 +110,9 @@ class Host:
         return listen_addresses(addresses, port, backlog)
 
     def reach(self, host: bytes, port: int, source: bytes) -> socket.socket:
-        """A socket that is connecting to an address. Raises OSError where that fails at once.
+        """A socket that is connecting to an address. Raises OSError on immediate failure.
 
-        `source` is the address to come from; where that is not possible, the system chooses one, as in Redis.
+        `source` is the local address to bind; if that fails, the system chooses one, as in Redis.
         """
         targets = resolve(host, port)
         try:
@@ -132,7 +133,7 @@ def resolve(host: bytes, port: int) -> list[Target]:
 
 
 def reach(targets: list[Target], sources: list[Target]) -> socket.socket:
-    """A socket that is connecting to the first target that allows it, from a source if any are given; else OSError."""
+    """A socket connecting to the first usable target, bound to one of `sources` if any are given. Raises OSError."""
     problem: OSError = OSError("no address")
     for family, address in targets:
         try:

@@ -1,4 +1,4 @@
-"""What INFO tells of the process: its identity, its memory, its processor time, its sockets."""
+"""INFO fields about the process: its identity, memory, CPU time and sockets."""
 
 import os
 import sys
@@ -16,12 +16,12 @@ PAGE_BYTES: Final = 4096
 
 
 def new_identity() -> bytes:
-    """Forty random hexadecimal digits that name one run of a server, or one history of a data set."""
+    """Forty random hex digits, for a run ID or a replication ID."""
     return os.urandom(20).hex().encode()
 
 
 class ProcessInfo:
-    """INFO fields of this process; `run_id` names this run of the server."""
+    """INFO fields of this process; `run_id` identifies this run of the server."""
 
     def __init__(self, memory: MemoryAccount, listeners: list[Listener], port: int, run_id: bytes) -> None:
         self.memory = memory

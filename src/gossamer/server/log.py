@@ -3,11 +3,9 @@
     2817:M 22 Nov 2026 21:23:40.123 * Ready to accept connections
     pid:role date and local time     level message
 
-Owns: levels, the format, where lines go. Roles: M primary, S replica, X Sentinel, C a child or a server
-that is starting.
-Must not know: what is logged.
-Invariants: a line is one write; a log that cannot be written costs nothing but the line. The file is opened
-for every line, so that a rotated file is left behind at once.
+Owns: levels, the format, where lines go. Roles: M primary, S replica, X Sentinel, C a child or a server that is
+starting. Must not know: what is logged. Invariants: a line is one write; a failed write loses only that line. The
+file is opened for every line, so that log rotation takes effect immediately.
 """
 
 import os
@@ -20,7 +18,7 @@ from mypy_extensions import i64, mypyc_attr
 
 from gossamer.base.event_log import LOG_DEBUG, LOG_NOTICE, LOG_VERBOSE, LOG_WARNING, EventLog
 
-NOTHING: Final = 4  # as a level of the configuration only
+NOTHING: Final = 4  # valid only as a `loglevel`
 
 LEVELS: Final = {
     b"debug": LOG_DEBUG,
@@ -38,7 +36,7 @@ _MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep",
 
 
 def format_timestamp(now_s: float, style: bytes) -> str:
-    """The local time as `log-timestamp-format` says."""
+    """The local time in `log-timestamp-format`."""
     if style == b"milliseconds":
         return str(int(now_s * 1000))
     at = time.localtime(now_s)
@@ -58,7 +56,7 @@ def format_line(
     style: bytes = b"legacy",
     stamps: bytes = b"legacy",
 ) -> bytes:
-    """One line of the log as `log-format` says; a message that is too long is cut."""
+    """One log line in `log-format`; a message that is too long is truncated."""
     stamp = format_timestamp(now_s, stamps)
     text = message.encode("utf-8", "surrogateescape")[: LINE_MAX_BYTES - 1]
     if style == b"legacy":
@@ -77,7 +75,7 @@ def format_line(
 
 
 def way_to(error: BaseException) -> list[str]:
-    """The traceback of an exception; no lines where no file can be opened any more."""
+    """An exception's traceback; empty if no more files can be opened."""
     try:
         import traceback
     except (ImportError, OSError):
@@ -102,7 +100,7 @@ class Log(EventLog):
         self.last_bug_s = 0.0
 
     def server_started(self) -> None:
-        """This process is the server now: lines of any other process are those of a child."""
+        """Mark this process as the server: lines from any other process are a child's."""
         self.server_pid = os.getpid()
 
     def configure(self, level: bytes, path: bytes) -> None:
@@ -119,7 +117,7 @@ class Log(EventLog):
         self.to_syslog = True
 
     def bug(self, what: str, error: BaseException) -> None:
-        """A bug, with its traceback; the same bug is logged once a minute at most."""
+        """Log an unexpected exception with its traceback; the same one at most once a minute."""
         lines = way_to(error)
         now_s = self.wall_clock_s()
         if lines == self.last_bug and 0 <= now_s - self.last_bug_s < SAME_BUG_S:

@@ -1,10 +1,10 @@
 """The event loop: wait, read and run, write; timers and cron in between.
 
-One iteration: poll; run what is readable; run due timers; then the engine ends the iteration, and the replies of all
-connections leave with one flush.
+One iteration: poll, run the requests of readable clients, run due timers, then end the engine's iteration, which
+sends the replies of all connections.
 
-Clients that send one request at a time are read in groups, and the keys of a group are prefetched together, as those of
-a pipeline are. Requests run in the order of their reads, and no group outlasts dispatch().
+Clients that send one request at a time are read in groups, and the keys of a group are prefetched together, as for
+a pipeline. Requests run in the order of their reads, and no group outlasts dispatch().
 """
 
 from collections.abc import Callable
@@ -21,15 +21,15 @@ from gossamer.server.network.endpoint import ClientEndpoint, Endpoint
 from gossamer.server.network.poller import READ, Poller
 
 NEVER_US: Final = 1 << 62
-LATE_US: Final = 500_000  # timers are never so late unless the process was stopped, or a command took long
-GATHER_BYTES: Final = 4 << 20  # of long strings, which wait for one system call without being copied
-EARLY_FLUSH_BYTES: Final = 1 << 20  # of replies: they leave before the end of the iteration
+LATE_US: Final = 500_000  # timers this late mean a stopped process or a slow command
+GATHER_BYTES: Final = 4 << 20  # long strings queued for one system call without copying
+EARLY_FLUSH_BYTES: Final = 1 << 20  # more reply bytes are sent before the iteration ends
 GROUP_CLIENTS: Final = 16
-AFTER_BUG_MS: Final = 1000  # until a timer that met a bug has its next iteration
+AFTER_BUG_MS: Final = 1000  # delay before rerunning a timer that raised
 
 
 class LoopHooks:
-    """What the loop asks of the server around it."""
+    """The event loop's callbacks into the server."""
 
     def before_wait(self) -> None:
         """Work at the end of every iteration, such as the fast expire cycle."""
@@ -44,7 +44,7 @@ class LoopHooks:
 
 @final
 class Timer:
-    """A call that repeats: it returns the ms until its next iteration, or a negative number to end."""
+    """A repeating callback: it returns the ms until its next run, or a negative number to stop."""
 
     def __init__(self, due_us: i64, call: Callable[[], int]) -> None:
         self.due_us: i64 = due_us
@@ -64,12 +64,12 @@ class Loop:
         self.timers: list[Timer] = []
         self.next_due_us: i64 = NEVER_US  # of the earliest timer
         self.stopped: bool = False
-        self.woke_us: i64 = 0  # 0: the time since then is counted
+        self.woke_us: i64 = 0  # 0: already accounted for
         self.gather_bytes: i64 = GATHER_BYTES
-        self.reply_watch_bytes: i64 = EARLY_FLUSH_BYTES  # larger replies are compared with the limits
-        self.group: list[ClientEndpoint] = []  # read; the requests of those from `served` on have not run
+        self.reply_watch_bytes: i64 = EARLY_FLUSH_BYTES  # larger replies are checked against the limits
+        self.group: list[ClientEndpoint] = []  # clients read; those from `served` on have yet to run
         self.served: i64 = 0
-        self.group_requests: list[list[bytes]] = []  # whose keys are not prefetched yet
+        self.group_requests: list[list[bytes]] = []  # requests whose keys are not prefetched yet
 
     def add(self, descriptor: int, endpoint: Endpoint) -> None:
         """Call endpoint.on_readable() whenever the descriptor has something to read."""
@@ -94,7 +94,7 @@ class Loop:
         self.hooks.log_closing(client, why)
 
     def run(self) -> None:
-        """Turn until stop()."""
+        """Iterate until stop()."""
         while not self.stopped:
             self.iterate()
 
@@ -108,12 +108,12 @@ class Loop:
         if self.woke_us == 0:
             self.woke_us = self.engine.loop_state.now_us
         if self.engine.loop_state.now_us - LATE_US > self.next_due_us:
-            self.run_timers()  # the process stood still: what it has to know of that comes before what clients want
+            self.run_timers()  # the process was stalled: timers must detect that before clients are served
         self.dispatch(ready)
         self.after_events()
 
     def dispatch(self, ready: list[tuple[int, int]]) -> None:
-        """Let the endpoints that are ready read and write."""
+        """Run the callbacks of the ready endpoints."""
         endpoints = self.endpoints
         for descriptor, mask in ready:
             if self.group and not isinstance(endpoints[descriptor], ClientEndpoint):
@@ -136,7 +136,7 @@ class Loop:
         self.serve_group()
 
     def read_into_group(self, endpoint: ClientEndpoint) -> None:
-        """Read from a client. Anything but a lone request ends the group."""
+        """Read from a client. Anything but a single short request ends the group."""
         if not endpoint.read_input():
             return
         argv = endpoint.lone_request()
@@ -147,12 +147,12 @@ class Loop:
             self.serve_group()
 
     def serve_group(self) -> None:
-        """Run what was read. A command that takes long comes here again, for the clients behind its own."""
+        """Run the group's requests. A slow command re-enters here to serve the clients after its own."""
         group = self.group
         requests = self.group_requests
         if len(requests) > 1:
             prefetch_keys(group[0].client.db, requests.pop(), requests)
-            self.engine.loop_state.begin()  # the reads do not count as time of the first command
+            self.engine.loop_state.begin()  # do not charge the reads to the first command
         requests.clear()
         while self.served < len(group):
             endpoint = group[self.served]
@@ -167,7 +167,7 @@ class Loop:
         self.served = 0
 
     def iterate_within_command(self, wait_s: float = 0.0) -> None:
-        """While a command takes long: read and answer without waiting; no timers, and time stands still."""
+        """Serve other clients during a slow command. Timers do not run, and the keyspace's time stays frozen."""
         ready = self.poller.poll(wait_s)
         self.engine.loop_state.now_us = self.engine.clock.wake_us()
         self.serve_group()
@@ -184,7 +184,7 @@ class Loop:
             self.survive("the work between two turns", error, None)
 
     def survive(self, what: str, bug: Exception, endpoint: Endpoint | None) -> None:
-        """After a bug: close the connection that met it, and go on."""
+        """After an unexpected exception, close the connection that triggered it and continue."""
         self.engine.survive(what, bug, None)
         if endpoint is not None:
             try:

@@ -1,6 +1,6 @@
 """`gossamer serve`: from a command line to a running server, and its exit status.
 
-Owns: the order of a start and of an end. Must not know: how any part works.
+Owns: the order of startup and shutdown. Must not know: how any subsystem works.
 """
 
 import functools
@@ -62,7 +62,8 @@ REFUSED: Final = {
 
 
 def run(argv: list[str], compat: Compat = REDIS_72, host: Host | None = None) -> int:
-    """Serve until told to stop; the exit status. `compat`: whom to answer as where the configuration does not say."""
+    """Serve until stopped, and return the exit status. `compat`: the release to emulate unless the configuration
+    sets one."""
     first = argv[0] if argv else ""
     if first in ("-v", "--version"):
         print(f"Gossamer server v={__version__} mode={build.mode()} bits={64 if sys.maxsize > 2**32 else 32}")
@@ -86,7 +87,7 @@ def run(argv: list[str], compat: Compat = REDIS_72, host: Host | None = None) ->
 def read_configuration(
     argv: list[str], compat: Compat, log: Log, lines: SentinelLines | None = None
 ) -> Config | None:
-    """The configuration that a command line names; None, with the reason told, where it cannot be used."""
+    """Read the configuration that a command line names. If it is unusable, print why and return None."""
     try:
         return start([os.fsencode(word) for word in argv], FileSystemBackend(), compat, lines)
     except FileError as error:
@@ -97,7 +98,7 @@ def read_configuration(
 
 
 def become_process(config: Config, log: Log) -> str:
-    """Become the process that the configuration asks for, with its log; returns the kind of its supervisor."""
+    """Set up the process and its log as configured; returns the kind of supervisor."""
     supervisor = supervisor_of(config.settings.supervised)
     background = config.settings.daemonize and not supervisor
     if background:
@@ -119,7 +120,7 @@ def become_process(config: Config, log: Log) -> str:
 
 
 def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host) -> int:
-    """A whole life of a server, in this process."""
+    """Run a server in this process, from startup to shutdown."""
     announce(config, log)
     if config.modules:
         from gossamer.modules.loadmodule import accepts_loadmodule
@@ -172,12 +173,12 @@ def serve(config: Config, log: Log, supervisor: str, launch: Launch, host: Host)
 
 
 def reason_for_exit(error: Exception) -> str:
-    """The reason why the server ends on purpose; nothing for any other error."""
+    """The reason for a deliberate exit; empty for any other error."""
     return str(error) if isinstance(error, ServerEnds) else ""
 
 
 def refuse_start(refusal: Exception, config: Config, log: Log) -> int:
-    """Say why this server cannot be; the exit status."""
+    """Report why the server cannot start, and return the exit status."""
     if isinstance(refusal, FileError):
         sys.stderr.buffer.write(refusal.explained().encode("utf-8", "surrogateescape"))
         return 1
@@ -191,7 +192,7 @@ def refuse_start(refusal: Exception, config: Config, log: Log) -> int:
 
 
 def announce(config: Config, log: Log) -> None:
-    """The first lines of a log."""
+    """Log the startup banner."""
     log.warning("oO0OoO0OoO0Oo Gossamer is starting oO0OoO0OoO0Oo")
     log.warning(
         f"Gossamer version={__version__}, mode={build.mode()}, compat={config.settings.compat.decode()}, "
@@ -208,7 +209,8 @@ def announce(config: Config, log: Log) -> None:
 
 
 def log_start(log: Log, config: Config) -> None:
-    """One line, or with always-show-logo, which the official test suite waits for, one for each fact."""
+    """Log the mode and port: on one line, or one line each with always-show-logo, which the official test suite
+    waits for."""
     port = config.settings.port
     if not config.settings.always_show_logo:
         mode = "cluster" if config.settings.cluster_enabled else "standalone"
@@ -221,7 +223,7 @@ def log_start(log: Log, config: Config) -> None:
 
 
 def warn_of_overcommit(log: Log, setting_path: str) -> None:
-    """A background save is a fork, which Linux may refuse for want of memory that it would never need."""
+    """Warn if Linux may refuse the fork for a background save, for lack of memory that it would never use."""
     try:
         with open(setting_path, encoding="ascii") as file:
             mode = file.read().strip()
@@ -236,14 +238,14 @@ def warn_of_overcommit(log: Log, setting_path: str) -> None:
 
 
 def log_readiness(log: Log, supervisor: str, server: Server) -> None:
-    """The data set is loaded."""
+    """Announce that the data set is loaded."""
     log.notice("Ready to accept connections")
     notify_supervisor(supervisor, "STATUS=Ready to accept connections\nREADY=1\n")
     server.host.ready(server.loop.add_timer, server.loop.stop)
 
 
 def stop_for_signal(server: Server, log: Log, name: str) -> None:
-    """SIGTERM or SIGINT arrived. One that comes while a shutdown waits for replicas ends that wait."""
+    """Handle SIGTERM or SIGINT. If a shutdown is waiting for replicas, the signal ends that wait."""
     log.warning(f"Received {name} scheduling shutdown...")
     options = "shutdown-on-sigint" if name == "SIGINT" else "shutdown-on-sigterm"
     words = server.config.choice(options).split()

@@ -1,4 +1,4 @@
-"""The surroundings of replication in a real server: its sockets, its loop, its process."""
+"""The replication environment of a real server: its sockets, event loop and process."""
 
 from collections.abc import Callable
 from typing import final
@@ -19,14 +19,14 @@ from gossamer.server.process.oom_score import OomScore
 
 @final
 class ServerEnvironment(ReplicationEnvironment):
-    """The surroundings of one server."""
+    """One server's ReplicationEnvironment."""
 
     def __init__(self, engine: Engine, loop: Loop, log: Log, oom_score: OomScore) -> None:
         self.engine: Engine = engine
         self.loop: Loop = loop
         self.log: Log = log
         self.oom_score: OomScore = oom_score
-        self.connection: OutgoingConnection | None = None  # the last one to a primary
+        self.connection: OutgoingConnection | None = None  # the latest connection to a primary
 
     def connect(self, host: bytes, port: i64, handler: OutgoingHandler) -> None:
         if self.loop.stopped:

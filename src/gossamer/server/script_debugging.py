@@ -1,6 +1,6 @@
-"""The debugger of scripts on its client's socket. It blocks: all others wait, or are served by another process.
+"""The Lua debugger's socket I/O. It blocks: other clients wait, or are served by the parent process.
 
-SCRIPT DEBUG YES forks: the child debugs and ends with the session, and the changes of the script end with it.
+SCRIPT DEBUG YES forks: the child runs the session and then exits, discarding the script's changes.
 
 Invariants: the child keeps no socket but its client's; the parent reads nothing more from that client.
 """
@@ -31,7 +31,7 @@ class SocketDebuggerBackend(DebuggerBackend):
         self.engine: Engine = engine
         self.log: Log = log
         self.children: list[int] = []
-        self.connection: Connection | None = None  # that is debugging
+        self.connection: Connection | None = None  # of the client that is debugging
         self.parser: RequestParser = RequestParser(engine.limits)
         self.is_apart: bool = False
 
@@ -70,7 +70,7 @@ class SocketDebuggerBackend(DebuggerBackend):
         close_sockets(connection.descriptor)
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         signal.signal(signal.SIGINT, signal.SIG_IGN)
-        self.engine.effects.feeds.clear()  # neither the AOF nor replicas hear of the child's writes
+        self.engine.effects.feeds.clear()  # the child's writes must not reach the AOF or replicas
         return True
 
     def read(self) -> list[bytes] | None:
@@ -94,7 +94,7 @@ class SocketDebuggerBackend(DebuggerBackend):
         try:
             connection.socket.sendall(reply)
         except OSError:
-            return  # read() will tell that it is gone
+            return  # read() will report the disconnection
 
     def end(self, reply: bytes) -> None:
         self.write(reply)
@@ -121,7 +121,7 @@ class SocketDebuggerBackend(DebuggerBackend):
                 self.children.remove(process_id)
 
     def close(self) -> None:
-        """The server ends, and every session with it."""
+        """Kill all sessions at shutdown."""
         for process_id in self.children:
             os.kill(process_id, signal.SIGKILL)
             os.waitpid(process_id, 0)

@@ -1,7 +1,6 @@
 """Wires everything together: configuration, engine, loop, sockets, cron, persistence, signals.
 
-The only place that knows all parts. Each part gets what it needs through its own small backend; no part knows the
-Server.
+The only place that knows all subsystems. Each gets what it needs through a small interface; none knows the Server.
 """
 
 import time
@@ -52,7 +51,7 @@ if TYPE_CHECKING:
 
 @final
 class ServerLoopHooks(LoopHooks):
-    """The loop's backend to the server."""
+    """The event loop's callbacks into the server."""
 
     def __init__(self, server: "Server") -> None:
         self.server: Server = server
@@ -76,7 +75,7 @@ class ServerLoopHooks(LoopHooks):
 
 @final
 class ServerEngineHooks(EngineHooks):
-    """The engine's backend to the server."""
+    """The engine's callbacks into the server."""
 
     def __init__(self, server: "Server") -> None:
         self.server: Server = server
@@ -138,7 +137,7 @@ class ServerEngineHooks(EngineHooks):
 
 
 def nobody(message: str) -> bool:
-    """No supervisor listens."""
+    """The default supervisor notification: there is no supervisor."""
     return False
 
 
@@ -179,8 +178,8 @@ class Server:
         self.acceptor: Acceptor = Acceptor(self.engine, self.loop, config, log)
         self.cron.is_over_output_limit = self.acceptor.output_limits.check_pending
         self.listening: Listening = Listening(config, self.loop, log, self.acceptor.accept_connection)
-        self.info_fields: ProcessInfo | None = None  # since it listens
-        self.launch: Launch | None = None  # of a server that is a process of its own
+        self.info_fields: ProcessInfo | None = None  # set by listen()
+        self.launch: Launch | None = None  # set if the server has its own process
         self.notify_supervisor: Callable[[str], bool] = nobody
         self.when_closed: list[Callable[[], None]] = []
         self.cron.tasks.append(self.persistence.on_cron)
@@ -194,7 +193,7 @@ class Server:
         self.cron.tasks.append(self.replication.on_cron)
         self.cluster: ClusterNode | None = None
         if in_cluster:
-            from gossamer.server.cluster import node  # which others need not load
+            from gossamer.server.cluster import node  # imported only in cluster mode
 
             self.cluster = node.ClusterNode(self.engine, self.loop, config, log, self.replication.link)
         self.shutdown: Shutdown = Shutdown(self.engine, config, self.persistence, self.replication.role)
@@ -236,7 +235,7 @@ class Server:
     # -- memory -------------------------------------------------------------------------------------------
 
     def free_memory(self) -> bool:
-        """Evict until `maxmemory` is met; False where it cannot be. A replica leaves that to its primary."""
+        """Evict until `maxmemory` is met; False if that is impossible. A replica leaves that to its primary."""
         engine = self.engine
         if engine.is_replica and (self.config.settings.replica_ignore_maxmemory or engine.reply_hold.is_on):
             return True
@@ -255,13 +254,13 @@ class Server:
         return within
 
     def call_soon(self, call: Callable[[], int]) -> None:
-        """Let the loop run `call` in a moment, and again after the ms that it returns."""
+        """Schedule `call` to run shortly, and again after the ms that it returns."""
         self.loop.add_timer(1, call)
 
     # -- life ---------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Begin the cron and the loading; both go on whenever the loop turns."""
+        """Start cron and loading; the event loop drives both."""
         self.cron.start(self.loop.add_timer)
         if self.persistence.loading is not None:
             self.loop.add_timer(0, self.load_piece)
@@ -273,7 +272,7 @@ class Server:
         self.close()
 
     def load_piece(self) -> int:
-        """Load a piece of the data set. A bug ends the server: half a data set must not be served."""
+        """Load a piece of the data set. An exception stops the server: a partial data set must not be served."""
         try:
             return self.persistence.step()
         except ServerEnds:
@@ -283,7 +282,7 @@ class Server:
             raise LoadingFailed("The data set cannot be loaded because of a bug.") from bug
 
     def load(self, when_loaded: Callable[[], None]) -> None:
-        """Begin to load the data set; it goes on in run(). Raises LoadingFailed, as run() does."""
+        """Start loading the data set, which continues in run(). Raises LoadingFailed, as run() does."""
         if self.cluster is not None:
             self.replication.find_primary = self.cluster.primary_address
             self.replication.transfers.find_moves = self.cluster.moves
@@ -296,13 +295,14 @@ class Server:
             self.persistence.step()
 
     def shut_down(self, save: bool | None, now: bool, force: bool) -> bytes | None:
-        """Wait for replicas, save as asked and stop; the error where the save failed and the server goes on."""
+        """Wait for replicas, save if requested, and stop. If the save fails, return the error and keep running."""
         if self.loop.stopped:
-            return None  # asked for once more
+            return None  # already shutting down
         return self.shutdown.request_end(save, now, force)
 
     def shut_down_between_commands(self, save: bool | None, now: bool, force: bool) -> None:
-        """shut_down() as soon as no command runs; a slow script may come to its end. Until then it can be aborted."""
+        """Call shut_down() once no command is running, so that a slow script can finish. Until then it can be
+        aborted."""
         self.shutdown.is_scheduled = True
 
         def shut_down_then() -> int:
@@ -318,7 +318,7 @@ class Server:
 
     def end(self) -> None:
         """Close the listening sockets and the clients, and stop the loop."""
-        self.listening.close()  # first, so that no client connects again to this server
+        self.listening.close()  # first, so that no client reconnects
         for client in self.engine.clients.values():
             client.close_soon()  # later requests would be answered, and their writes lost
         if self.engine.scripts.running is not None:
@@ -327,7 +327,7 @@ class Server:
         self.stop()
 
     def restart(self, gracefully: bool, delay_ms: int) -> None:
-        """Start the process once more (DEBUG RESTART, CRASH-AND-RECOVER); returns only where that fails."""
+        """Restart the process (DEBUG RESTART, CRASH-AND-RECOVER); returns only on failure."""
         launch = self.launch
         problem = launch.problem() if launch is not None else "this server runs inside another program"
         if gracefully and not problem:
@@ -353,7 +353,7 @@ class Server:
         self.loop.stop()
 
     def close(self) -> None:
-        """Give every socket back."""
+        """Close every socket."""
         self.listening.close()
         for client in list(self.engine.clients.values()):
             client.transport.flush()

@@ -1,4 +1,4 @@
-"""The files of this machine (`Disk` in base/disk.py) and the thread that syncs and closes them."""
+"""The real file system (`Disk` in base/disk.py), and the background thread that syncs and closes files."""
 
 import errno
 import os
@@ -133,7 +133,8 @@ class SystemDisk(Disk):
 
 @final
 class SystemBackground(Background):
-    """One thread, started with its queue for the first task. A child process has no such thread: it submits nothing."""
+    """One thread, started with its queue on the first task. A child process lacks the thread and must submit
+    nothing."""
 
     def __init__(self) -> None:
         self.tasks: queue.SimpleQueue[BackgroundTask] | None = None

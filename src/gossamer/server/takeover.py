@@ -1,4 +1,4 @@
-"""How a server process takes over a directory of `gossamer.open()`, be it `gossamer serve` or an embedded one."""
+"""How a server process (`gossamer serve` or an embedded one) takes over a `gossamer.open()` directory."""
 
 import os
 from contextlib import suppress
@@ -15,11 +15,11 @@ from gossamer.server.server import Server
 
 
 class Ownership:
-    """Keeps the files of a store its owner's while root serves it."""
+    """Keeps the files owned by the directory's owner while root serves it."""
 
     def __init__(self, server: Server) -> None:
         self.server = server
-        self.manifest: object = None  # a new one means new files
+        self.manifest: object = None  # a new manifest means new files
 
     def on_cron(self, now_ms: i64) -> None:
         manifest = self.server.persistence.rewrites.manifest
@@ -33,7 +33,8 @@ class Ownership:
 
 
 def take_over(server: Server) -> None:
-    """Before loading; nothing in any other directory. Openers can connect afterwards. Raises LoadingFailed."""
+    """Call before loading; clients can connect afterwards. Does nothing in an ordinary directory. Raises
+    LoadingFailed."""
     directory = embedded_directory(server.config)
     if directory is None:
         return
@@ -48,7 +49,7 @@ def take_over(server: Server) -> None:
         raise LoadingFailed(f"Can't use {directory.path}, a directory of gossamer.open(): {problem}.")
 
     def listen() -> None:
-        # A relative path is always short enough, and stays this server's if the directory is moved.
+        # A relative path is always short enough, and stays valid if the directory is moved.
         path = os.path.relpath(directory.socket_path)
         try:  # its directory keeps other users out
             sock = listen_unix(path, 0o666, settings.tcp_backlog)
@@ -61,7 +62,7 @@ def take_over(server: Server) -> None:
             server.when_closed.append(ownership.restore)
             os.chmod(path, 0o600)
         server.listening.add(sock, False)
-        server.listening.unix_path = server.listening.unix_path or path  # removed at the end
+        server.listening.unix_path = server.listening.unix_path or path  # removed at shutdown
         directory.starting.release()
 
     server.persistence.when_loaded.append(listen)

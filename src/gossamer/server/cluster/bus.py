@@ -1,12 +1,11 @@
-"""The cluster's bus as sockets: a listening port, one connection for each link, bytes to messages and back.
+"""The cluster bus: a listening port, one connection per link, and conversion between bytes and messages.
 
-Owns the sockets and the cutting of the stream into packets. The machine (cluster/machine.py) decides what a
-message means.
+Owns the sockets and packet framing. The state machine (cluster/machine.py) interprets the messages.
 
-Invariants: bytes that are no packets close the link; a packet that makes no sense is dropped, and the link stays.
-A peer can make this node keep one packet of the length that it declared, and a packet is read only when all
-of it is here. While a command runs (a long script, which lets the loop turn), PINGs are answered, but nothing
-is decided: the machine hears of packets and lost links when the command is over, in order.
+Invariants: a framing error closes the link; a malformed packet is dropped, and the link stays open. A peer can make
+this node buffer one packet of the declared length, and a packet is decoded only when complete. While a command runs
+(a long script that runs the event loop), PINGs are answered but nothing is decided: packets and lost links reach
+the state machine afterwards, in order.
 """
 
 from __future__ import annotations
@@ -39,17 +38,17 @@ from gossamer.server.loop import Loop
 from gossamer.server.network.outgoing import OutgoingConnection
 
 BAD_PACKETS_LOGGED: Final = 1000
-LINK_BYTES: Final = 1500  # of the objects of one link
+LINK_BYTES: Final = 1500  # object overhead per link
 
 
 @final
 class PacketReader:
-    """Bytes as they arrive, cut into packets."""
+    """Splits a byte stream into packets."""
 
     def __init__(self) -> None:
         self.pieces: list[bytes] = []
         self.held: i64 = 0
-        self.needed: i64 = 0  # the length of the packet that is arriving, once it is known
+        self.needed: i64 = 0  # length of the incomplete packet, once known
 
     def feed(self, data: bytes) -> list[bytes]:
         """The packets that are complete now. Raises BadStream."""
@@ -77,7 +76,7 @@ class PacketReader:
 
 @final
 class Bus:
-    """The links of one node that have a socket, and the machine that gets their packets."""
+    """A node's connected links, and the state machine that receives their packets."""
 
     def __init__(self, engine: Engine, loop: Loop, log: Log, machine: Cluster, router: Router) -> None:
         self.engine: Engine = engine
@@ -87,19 +86,19 @@ class Bus:
         self.router: Router = router
         self.connections: dict[Link, BusConnection] = {}
         self.bad_packets: i64 = 0
-        self.waiting: list[BusConnection] = []  # with what arrived while a command ran
+        self.waiting: list[BusConnection] = []  # connections with events deferred by a command
 
     def now_ms(self) -> i64:
         return self.engine.loop_state.now_us // 1000
 
     def wake(self) -> None:
-        """Do what a packet left to be done."""
+        """Run the follow-up work that packets have scheduled."""
         self.machine.settle(self.now_ms())
         if self.engine.blocking.slots_moved:
             self.engine.blocking.redirect()
 
     def deliver(self) -> int:
-        """The command is over: act on what was kept. (This is a timer, and timers run between commands.)"""
+        """Process the events deferred during a command. This is a timer, so it runs between commands."""
         while self.waiting:
             self.waiting.pop(0).deliver()
         return -1
@@ -118,9 +117,9 @@ class BusConnection(OutgoingHandler):
         self.bus: Bus = bus
         self.link: Link = link
         self.reader: PacketReader = PacketReader()
-        self.kept: list[Message] = []  # what arrived while a command ran
-        self.lost_because: str = ""  # why the link was lost after that, if it was
-        self.waits: bool = False  # for the end of the command
+        self.kept: list[Message] = []  # messages received while a command ran
+        self.lost_because: str = ""  # set if the link was lost after those
+        self.waits: bool = False  # deferred until the command ends
         self.connection: OutgoingConnection = OutgoingConnection(bus.loop, self)
 
     def on_connected(self) -> None:
@@ -169,7 +168,7 @@ class BusConnection(OutgoingHandler):
         bus.wake()
 
     def keep(self, messages: list[Message]) -> None:
-        """Answer PINGs, and keep the messages until the command is over."""
+        """Answer PINGs, and defer the messages until the command ends."""
         self.wait()
         self.kept += messages
         if self.link.node is not None and any([message.kind == PING for message in messages]):
@@ -201,11 +200,11 @@ class BusConnection(OutgoingHandler):
         bus.wake()
 
     def memory_bytes(self) -> i64:
-        """What the link keeps: unsent bytes and the packet that is arriving, and the objects around them."""
+        """The link's memory: unsent bytes, the incomplete packet, and object overhead."""
         return self.connection.unsent.size + self.reader.held + LINK_BYTES
 
     def send(self, message: Message) -> None:
-        """Send a packet, unless it would have to wait beyond `cluster-link-sendbuf-limit`."""
+        """Send a packet, unless buffering it would exceed `cluster-link-sendbuf-limit`."""
         packet = encode(message)
         limit: i64 = self.bus.machine.state.settings.link_limit_bytes
         unsent: i64 = self.connection.unsent.size
@@ -221,7 +220,7 @@ class BusConnection(OutgoingHandler):
 
 
 def address_of(sock: socket.socket | None, of_peer: bool) -> bytes:
-    """The IP address at one end of a connection, or nothing."""
+    """The IP address of one end of a connection, or empty."""
     if sock is None:
         return b""
     try:

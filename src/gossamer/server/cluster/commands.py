@@ -1,8 +1,7 @@
-"""CLUSTER, READONLY, READWRITE and ASKING as COMMAND describes them. Their code is loaded at the first call.
+"""Declarations of CLUSTER, READONLY, READWRITE and ASKING. Their code is imported on first use.
 
-Every server has these commands, but most servers only answer that Cluster is disabled: those need not keep
-its code in memory.
-Invariant: cluster/commands.py has a handler for each name that stands here.
+Every server has these commands, but most only reply that Cluster is disabled and need not load its code. Invariant:
+cluster/commands.py has a handler for each name declared here.
 """
 
 from typing import Final
@@ -12,7 +11,7 @@ from gossamer.engine.engine import Caller
 
 
 def handler(name: bytes) -> Handler:
-    """A handler that calls the one that cluster/commands.py has for that name."""
+    """A handler that delegates to the one of that name in cluster/commands.py."""
 
     def call(client: Caller, argv: list[bytes]) -> None:
         from gossamer.cluster.commands import HANDLERS

@@ -1,7 +1,6 @@
-"""nodes.conf as a file. cluster/nodes_file.py owns its text.
+"""The nodes.conf file. cluster/nodes_file.py owns its format.
 
-Invariants: the file is replaced as a whole, and is durable if that was asked for; no two servers use one
-file.
+Invariants: the file is replaced atomically, and is durable if requested; no two servers use the same file.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from gossamer.server.process.system import IS_POSIX, OPEN_FLAGS, lock_file
 
 @final
 class FileOfNodes:
-    """nodes.conf: locked as long as the server runs, replaced as a whole."""
+    """nodes.conf: locked while the server runs, and replaced atomically."""
 
     def __init__(self, host: Host, name: str) -> None:
         self.host: Host = host
@@ -34,7 +33,7 @@ class FileOfNodes:
         try:
             self.descriptor = os.open(self.name, os.O_WRONLY | os.O_CREAT | OPEN_FLAGS, 0o644)
             lock_file(self.descriptor)
-            with io.FileIO(self.name) as file:  # a test around the kit may have mocked open()
+            with io.FileIO(self.name) as file:  # the test kit's user may have mocked open()
                 text = file.read()
         except BlockingIOError:
             raise ConfigError(
@@ -46,7 +45,7 @@ class FileOfNodes:
         return read_file(text, now_ms)
 
     def write(self, text: bytes, durable: bool) -> None:
-        """Replace the content; `durable`: it is on the disk when this returns, else after sync(). Raises OSError."""
+        """Replace the content. With `durable` it is on disk on return, otherwise after sync(). Raises OSError."""
         temporary = f"{self.name}.tmp-{os.getpid()}"
         descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | OPEN_FLAGS, 0o644)
         try:
@@ -68,13 +67,13 @@ class FileOfNodes:
             os.close(descriptor)
             os.replace(temporary, self.name)
             descriptor = os.open(self.name, os.O_WRONLY | OPEN_FLAGS)
-        self.descriptor = descriptor  # the lock is on the file that has the name now
+        self.descriptor = descriptor  # the lock moves to the new file
         self.is_behind = not durable
         if durable:
             self.host.sync_directory(os.path.dirname(self.name) or ".")
 
     def sync(self) -> None:
-        """Make durable what write() did not."""
+        """Fsync a write that was not durable."""
         if self.is_behind:
             self.is_behind = False
             self.host.sync(self.descriptor)

@@ -1,6 +1,6 @@
-"""This server as a node of a cluster: the machine of cluster/, driven with sockets, clock, file and replication.
+"""Cluster mode: connects the state machine in cluster/ to sockets, the clock, nodes.conf and replication.
 
-Owns the wiring. Decides nothing: each call of the backend goes to the part that does it.
+Owns the wiring only: the backend delegates each call to the responsible subsystem.
 
 Invariant: nodes.conf is durable when save() returns.
 """
@@ -40,7 +40,7 @@ from gossamer.server.network.acceptor import TLS_DIRECTIVES
 from gossamer.server.network.connection import TlsError
 from gossamer.server.network.listener import Listener
 
-OPEN_SLOTS: Final = b"cluster-slot-states"  # fields of snapshots: this one Valkey knows as well
+OPEN_SLOTS: Final = b"cluster-slot-states"  # RDB aux fields; Valkey also knows this one
 IMPORTS: Final = b"cluster-slot-imports"
 MISSED_TICKS_MS: Final = 1000 // TICKS_A_SECOND
 PORT_MAX: Final = 65535
@@ -48,7 +48,7 @@ PORT_MAX: Final = 65535
 
 @final
 class SystemClusterBackend(ClusterBackend):
-    """Lets the parts of this server do what the machine asks for."""
+    """Carries out the state machine's requests through this server's subsystems."""
 
     def __init__(self, node: ClusterNode) -> None:
         self.node: ClusterNode = node
@@ -161,7 +161,7 @@ class SystemClusterBackend(ClusterBackend):
             self.node.engine.keyspace.modules.flushed(database.index)
             database.clear()
         if self.node.config.settings.appendonly:
-            self.node.engine.effects.add(0, [b"FLUSHALL"])  # else the AOF brings the keys back
+            self.node.engine.effects.add(0, [b"FLUSHALL"])  # otherwise the AOF would restore the keys
 
     def slots_changed(self, slots: list[int]) -> None:
         self.node.engine.blocking.slots_moved = True
@@ -210,7 +210,7 @@ class SystemClusterBackend(ClusterBackend):
 
 
 def endpoint_of(node: Node) -> bytes:
-    """Where a node listens, as replication names it."""
+    """A node's address in the form that replication uses."""
     return b"%b:%d" % (node.ip, node.port)
 
 
@@ -219,7 +219,7 @@ def has_keys(engine: Engine) -> bool:
 
 
 class ClusterNode:
-    """This server as a node of a cluster."""
+    """This server as a cluster node."""
 
     def __init__(
         self, engine: Engine, loop: Loop, config: Config, log: Log, replication: PrimaryLink
@@ -237,7 +237,7 @@ class ClusterNode:
         state = self.file.load(self.now_ms())
         self.is_new = state is None
         self.shown_us: i64 = 0  # when PINGs were last answered within a script
-        self.is_loaded = False  # the data set was loaded at the start
+        self.is_loaded = False  # the data set has been loaded at startup
         self.state: State = new_state(loop.host, self.now_ms()) if state is None else state
         self.machine = Cluster(self.state, SystemClusterBackend(self), log)
         self.router = Router(self.machine.core, engine)
@@ -270,7 +270,7 @@ class ClusterNode:
         apply_settings(self.config, self.router)
 
     def load_certificates(self) -> None:
-        """For new links of the bus. Raises ConfigError, and then the old certificates stay in use."""
+        """Load certificates for new bus links. On ConfigError the old ones stay in use."""
         if self.config.settings.tls_cluster:
             from gossamer.server.network import tls
 
@@ -284,7 +284,7 @@ class ClusterNode:
     # -- life ---------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Open the bus port and begin to tick. Raises ListenError and ConfigError."""
+        """Open the bus port and start the timer. Raises ListenError and ConfigError."""
         port = int(bus_port(self.config))
         if port > PORT_MAX:
             raise ConfigError(
@@ -319,14 +319,14 @@ class ClusterNode:
         return primary.ip, primary.port
 
     def moves(self) -> list[tuple[bytes, bytes]]:
-        """The moving slots, as fields of a snapshot for replicas."""
+        """The slots being migrated, as aux fields of a snapshot for replicas."""
         fields = [(OPEN_SLOTS, open_slots_text(self.state)), (IMPORTS, self.router.slot_jobs.imports_text())]
         return [field for field in fields if field[1]]
 
     def inherit_moves(self, fields: dict[bytes, bytes]) -> None:
-        """Take over the primary's moving slots, which its snapshot tells."""
+        """Adopt the primary's slot migration state from its snapshot."""
         if self.state.myself.is_replica():
-            self.machine.core.left_slots.clear()  # its keys may be new ones
+            self.machine.core.left_slots.clear()  # the snapshot may have brought new keys
             read_open_slots(self.state, fields.get(OPEN_SLOTS, b""))
             self.router.slot_jobs.read_imports(fields.get(IMPORTS, b""))
             self.machine.core.changed()
@@ -344,7 +344,7 @@ class ClusterNode:
             self.replication.replicas.safe_start.expected = frozenset(places)
 
     def keep_arriving(self, slots: list[int]) -> None:
-        """Write the slots that still arrive into a file beside nodes.conf. Raises OSError."""
+        """Record the slots being imported in a file next to nodes.conf. Raises OSError."""
         self.engine.effects.switch_feed(self.flush_watch, bool(slots))
         if not slots:
             os.unlink(self.arriving_file)
@@ -356,7 +356,7 @@ class ClusterNode:
         self.loop.host.sync_directory(os.path.dirname(self.arriving_file) or ".")
 
     def drop_half_arrived(self) -> None:
-        """Delete the keys of slots that were arriving when this server ended: their owner has newer ones."""
+        """Delete the keys of slots that were being imported when this server stopped: their owner has newer data."""
         try:
             with io.FileIO(self.arriving_file) as file:
                 words = file.read().split()
@@ -398,7 +398,7 @@ class ClusterNode:
 
     def tick(self) -> int:
         self.state.unix_offset_ms = self.engine.clock.steps_us // 1000
-        self.bus.deliver()  # else the answers that came while a script ran would be missed
+        self.bus.deliver()  # otherwise replies received during a script would be missed
         self.machine.tick(self.now_ms())
         self.router.slot_jobs.tick()
         self.stream_watch.switch(bool(self.machine.core.left_slots))
@@ -409,11 +409,11 @@ class ClusterNode:
         return MISSED_TICKS_MS
 
     def answer_cluster_pings(self, now_us: i64) -> None:
-        """Answer PINGs ten times a second while a script runs. Acting on packets waits until it is over."""
+        """Answer PINGs ten times a second while a script runs. Packets are processed after it ends."""
         if now_us - self.shown_us < MISSED_TICKS_MS * 1000:
             return
         self.shown_us = now_us
-        self.machine.core.now_ms = now_us // 1000  # it answers, so it did not stand still
+        self.machine.core.now_ms = now_us // 1000  # a node that answers does not count as stalled
         for connection in list(self.bus.connections.values()):
             if connection.link.is_open:
                 connection.connection.on_readable()
@@ -426,7 +426,7 @@ class ClusterNode:
             self.machine.core.unsaved = True
 
     def before_flush(self) -> None:
-        """Save what commands changed before their replies leave. If that fails, the next tick tries again."""
+        """Save changes made by commands before their replies are sent. If that fails, the next tick retries."""
         if self.export_links.exports and not self.engine.loop_state.runs_command():
             for export in list(self.export_links.exports):
                 export.settle()
@@ -435,7 +435,7 @@ class ClusterNode:
             self.bus.wake()
 
     def hand_over(self) -> bool:
-        """Before the server ends, ask a replica to take over; return whether one was asked."""
+        """Before shutting down, ask a replica to take over; return whether one was asked."""
         state = self.state
         return state.myself.votes() and state.is_ok and stepping_down.ask(self.machine.core, False)
 
@@ -483,7 +483,7 @@ class ClusterNode:
         connection.connection.begin(sock, transport)
 
     def add_info_fields(self, info_fields: InfoFields) -> None:
-        """The fields of INFO about the cluster."""
+        """Add the cluster's INFO fields."""
         connections = self.bus.connections
         jobs = self.router.slot_jobs
         sources = [job.client for job in jobs.jobs if job.client is not None]
@@ -504,7 +504,7 @@ class ClusterNode:
     # -- pub/sub ------------------------------------------------------------------------------------------
 
     def leave_channels(self, slots: list[int]) -> None:
-        """End the subscriptions to channels whose slots are served elsewhere now."""
+        """Unsubscribe from shard channels whose slots moved to another node."""
         self.engine.pubsub.leave_slots(frozenset(slots))
 
     # -- nodes.conf ---------------------------------------------------------------------------------------
@@ -516,7 +516,7 @@ class ClusterNode:
 
 @final
 class FlushWatch(WriteFeed):
-    """While slots arrive, notes when the data set is emptied."""
+    """Detects a flush of the data set during a slot import."""
 
     def __init__(self, node: ClusterNode) -> None:
         self.node: ClusterNode = node

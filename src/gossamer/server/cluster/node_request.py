@@ -17,7 +17,7 @@ REPLY_MAX_BYTES: Final = 4096
 
 
 def connect_to(connection: OutgoingConnection, config: Config, node: Node) -> None:
-    """Begin to connect. Raises OSError and TlsError."""
+    """Start connecting. Raises OSError and TlsError."""
     context: object | None = None
     port = node.plain_port or node.port
     if config.settings.tls_replication:

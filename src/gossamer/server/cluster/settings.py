@@ -63,7 +63,7 @@ def apply_settings(config: Config, router: Router) -> None:
 
 
 def announce(config: Config, state: State) -> None:
-    """Set what this node tells others of itself."""
+    """Set the address details that this node announces to others."""
     myself = state.myself
     plain: i64 = config.settings.cluster_announce_port or config.settings.port
     encrypted: i64 = config.settings.cluster_announce_tls_port or config.settings.tls_port

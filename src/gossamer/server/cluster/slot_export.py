@@ -1,15 +1,15 @@
-"""Sends slots to another node while clients go on writing to them: the connection of an atomic migration's source.
+"""The source side of an atomic slot migration: sends slots to another node while clients keep writing to them.
 
-Owns which keys were sent. cluster/migration/jobs.py decides what the migration does next.
+Tracks which keys were sent. cluster/migration/jobs.py decides the migration's next step.
 
-Keys are sent one by one, slot after slot, between commands. No process is forked, and no more keys are read
-than the other side takes. If a client writes to a key that was sent, the command is sent as well. If the key
-is still to come, nothing more is needed. If a command touches keys of both kinds, all its keys are sent
-again, as they are at the end of the loop's iteration. Linked keys, such as those of a compaction rule, are always
-sent together, since a write to one can change the others. A link may be gone by the end of the iteration, so after
-a command that was not sent, every key that the iteration has written without naming it is sent again too.
+Keys are sent one by one, slot by slot, between commands. Nothing forks, and keys are read only as fast as the
+target accepts them. A write to a key that was already sent is forwarded; a write to a key not yet sent needs
+nothing. If a command touches both kinds, all its keys are resent at the end of the event loop iteration. Linked
+keys, such as those of a compaction rule, are always sent together, because a write to one can change the others. A
+link may be gone by the end of the iteration, so after a command that was not forwarded, every key that the
+iteration wrote without naming it is resent too.
 
-Invariant: at the end of each iteration the target, once it has read everything, has every sent key as it is here.
+Invariant: at the end of each iteration, the data sent so far gives the target an exact copy of every sent key.
 """
 
 from __future__ import annotations
@@ -42,11 +42,11 @@ from gossamer.server.loop import Loop
 from gossamer.server.network.connection import TlsError
 from gossamer.server.network.outgoing import OutgoingConnection
 
-ITERATION_US: Final = 1000  # of the loop, for sending keys
-AHEAD_BYTES: Final = 1 << 20  # no more is prepared until the other side has read some
+ITERATION_US: Final = 1000  # time per iteration for sending keys
+AHEAD_BYTES: Final = 1 << 20  # pause while this much is unsent
 WAIT_MS: Final = 2
 LINE_MAX_BYTES: Final = 64 * 1024
-DUMP_VERSION: Final = 11  # the last one that both Redis and Valkey read
+DUMP_VERSION: Final = 11  # the latest that both Redis and Valkey read
 BETWEEN_DATABASES: Final = frozenset((b"move", b"copy"))
 FLUSHING: Final = frozenset((b"flushall", b"flushdb", b"swapdb"))
 
@@ -83,7 +83,7 @@ class SystemExportLinks(ExportLinks):
 
 @final
 class SystemExportLink(ExportLink):
-    """One export, as the migration sees it."""
+    """The migration's handle on one export."""
 
     def __init__(self, export: SlotExport) -> None:
         self.export: SlotExport = export
@@ -105,7 +105,7 @@ class SystemExportLink(ExportLink):
 
 @final
 class ExportFeed(WriteFeed):
-    """Hears every write."""
+    """Receives every write."""
 
     def __init__(self, export: SlotExport) -> None:
         self.export: SlotExport = export
@@ -127,16 +127,16 @@ class SlotExport(OutgoingHandler):
         self.connection: OutgoingConnection = OutgoingConnection(links.loop, self)
         self.received: bytes = b""
         self.answers_due: i64 = 1
-        self.parser: RequestParser | None = None  # for the target's requests, once it has agreed
+        self.parser: RequestParser | None = None  # for the target's requests, after the handshake
         self.feed: ExportFeed | None = None
         self.out: BytesWriter = BytesWriter()
         self.database: int = 0  # the one selected on the connection
-        self.coming: list[int] = []  # slots that were not begun, the next one last
+        self.coming: list[int] = []  # slots not started yet, the next one last
         self.not_begun: set[int] = set()
-        self.pending: dict[Place, None] = {}  # keys of the present slot that are still to be sent
-        self.changed: dict[Place, None] = {}  # keys to be sent again, as they are then
+        self.pending: dict[Place, None] = {}  # unsent keys of the current slot
+        self.changed: dict[Place, None] = {}  # keys to resend with their latest value
         self.unnamed: set[Place] = set()  # keys that this iteration has written without naming them
-        self.has_left_out: bool = False  # a command of this iteration
+        self.has_left_out: bool = False  # a command of this iteration was not forwarded
 
     # -- the connection -----------------------------------------------------------------------------------
 
@@ -148,7 +148,7 @@ class SlotExport(OutgoingHandler):
             self.links.loop.add_timer(0, lambda: self.give_up(reason))
 
     def give_up(self, reason: str) -> int:
-        """Called by a timer of the loop, since the job must be set up before it can fail."""
+        """Runs as a timer, because the job must be set up before it can fail."""
         self.on_lost(reason)
         return -1
 
@@ -193,7 +193,8 @@ class SlotExport(OutgoingHandler):
         jobs.on_established(self.job)
 
     def on_lost(self, reason: str) -> None:
-        if not self.links.router.slot_jobs.is_granted(self.job):  # after that the bus tells the outcome
+        # After that, the outcome arrives over the bus.
+        if not self.links.router.slot_jobs.is_granted(self.job):
             text = f"Connection lost to target ({reason}). Check CLUSTER GETSLOTMIGRATIONS on the target node for "
             self.links.router.slot_jobs.fail(self.job, text.encode() + b"more information.")
 
@@ -229,7 +230,8 @@ class SlotExport(OutgoingHandler):
         self.links.loop.add_timer(0, self.step)
 
     def step(self) -> int:
-        """A timer of the loop. The loop survives a bug; the migration must not, since a key would be missing."""
+        """Timer callback. An exception must fail the migration, because a key would be missing; the loop itself
+        survives it."""
         try:
             return self.send_some_keys()
         except Exception:
@@ -237,7 +239,7 @@ class SlotExport(OutgoingHandler):
             raise
 
     def send_some_keys(self) -> int:
-        """Returns the ms until the next ones, or -1 after the last."""
+        """Send a batch of keys; returns the ms until the next, or -1 after the last."""
         if self.feed is None:
             return -1
         if self.connection.unsent.size > AHEAD_BYTES or self.links.engine.loop_state.runs_command():
@@ -246,13 +248,13 @@ class SlotExport(OutgoingHandler):
         until_us: i64 = clock.now_us() + ITERATION_US
         while clock.now_us() < until_us:
             if self.pending:
-                place = self.pending.popitem()[0]  # to find the first one takes longer each time
+                place = self.pending.popitem()[0]  # popping the first item gets slower each time
                 self.send_group(place, False)
             elif self.coming:
                 self.begin_slot(self.coming.pop())
             else:
                 self.settle()
-                self.select(0)  # where a Gossamer target goes at SNAPSHOT-EOF
+                self.select(0)  # a Gossamer target selects it at SNAPSHOT-EOF
                 self.links.router.slot_jobs.on_keys_sent(self.job)
                 return -1
         self.flush()
@@ -277,7 +279,7 @@ class SlotExport(OutgoingHandler):
                 linked += self.send_key((index, key), True)
 
     def send_key(self, place: Place, may_be_there: bool) -> list[bytes]:
-        """Send a key as it is now; it replaces what the target has of it. Returns the keys that it links to."""
+        """Send a key's current value, replacing the target's. Returns the keys that it links to."""
         index, key = place
         database = self.links.engine.keyspace.databases[index]
         self.select(index)
@@ -294,7 +296,8 @@ class SlotExport(OutgoingHandler):
         return value.linked_keys() if isinstance(value, ModuleValue) else []
 
     def send_value(self, key: bytes, value: bytes | Value) -> None:
-        """A stream with pending entries goes whole if it can: XCLAIM drops those of deleted messages."""
+        """Send a stream with pending entries as one payload if possible: XCLAIM would drop those of deleted
+        messages."""
         if (
             isinstance(value, Stream)
             and any([group.pending.count > 0 for group in value.groups.values()])
@@ -314,7 +317,7 @@ class SlotExport(OutgoingHandler):
     # -- writes -------------------------------------------------------------------------------------------
 
     def on_write(self, index: int, argv: list[bytes]) -> None:
-        """A command has changed something."""
+        """Forward a write, or mark its keys for resending."""
         engine = self.links.engine
         command = engine.commands.find(argv)
         name = argv[0].lower()
@@ -329,7 +332,7 @@ class SlotExport(OutgoingHandler):
         indices = range(len(engine.keyspace.databases)) if name in BETWEEN_DATABASES else [index]
         places = [(i, key) for i in indices for key in keys]
         is_mixed: bool = name in BETWEEN_DATABASES
-        if name == b"sort":  # BY and GET read keys that it does not name: send what it stored
+        if name == b"sort":  # BY and GET read undeclared keys: send the stored result instead
             places = places[-1:]
             is_mixed = True
         for place in places:
@@ -353,7 +356,7 @@ class SlotExport(OutgoingHandler):
         return -1
 
     def settle(self) -> None:
-        """At the end of the loop's iteration, send changed keys again, and everything that still waits."""
+        """At the end of the event loop iteration, resend changed keys and flush the output."""
         if self.has_left_out:
             for place in self.unnamed:
                 if self.is_begun(place[1]) and place not in self.pending:

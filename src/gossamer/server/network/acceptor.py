@@ -1,7 +1,7 @@
-"""How accepted connections become clients, and the limits by which they stay.
+"""Turns accepted connections into clients, and applies the connection limits.
 
-Owns: maxclients, protected mode, TLS of accepted connections, keepalive, the limits of unread replies.
-Must not know: commands and data; a Sentinel uses it as well.
+Owns: maxclients, protected mode, TLS of accepted connections, keepalive, output buffer limits. Must not know:
+commands and data; a Sentinel uses it as well.
 """
 
 import socket
@@ -21,7 +21,7 @@ from gossamer.server.network.output_limits import OutputLimits
 from gossamer.server.process.system import UNIX_FAMILY
 
 DESCRIPTORS_RESERVED: Final = 32
-KEEPALIVE_MAX_S: Final = 32767  # Linux takes no longer time
+KEEPALIVE_MAX_S: Final = 32767  # the largest value that Linux accepts
 TLS_DIRECTIVES: Final = (
     "tls-port", "tls-cert-file", "tls-key-file", "tls-key-file-pass", "tls-dh-params-file", "tls-ca-cert-file",
     "tls-ca-cert-dir", "tls-auth-clients", "tls-cluster", "tls-replication", "tls-protocols", "tls-ciphers",
@@ -110,7 +110,7 @@ class Acceptor:
         self.tcp_keepalive_s = self.config.settings.tcp_keepalive
 
     def raise_descriptor_limit(self) -> None:
-        """Make room for maxclients descriptors, or lower maxclients to what the system grants."""
+        """Raise the open file limit for maxclients, or lower maxclients to what the system allows."""
         granted = (
             self.loop.host.grant_descriptors(int(self.maxclients) + DESCRIPTORS_RESERVED)
             - DESCRIPTORS_RESERVED
@@ -125,7 +125,7 @@ class Acceptor:
     # -- sockets ------------------------------------------------------------------------------------------
 
     def accept_connection(self, sock: socket.socket, peer: bytes, local: bytes, over_tls: bool) -> None:
-        """Make a client of an accepted socket, or refuse it."""
+        """Create a client for an accepted socket, or reject it."""
         statistics = self.engine.statistics
         is_unix = sock.family == UNIX_FAMILY
         if i64(len(self.engine.clients)) >= self.maxclients:
@@ -170,7 +170,7 @@ class Acceptor:
             )
 
     def new_transport(self) -> Transport:
-        """TLS for a new connection, by the current settings."""
+        """A TLS transport for a new connection, with the current settings."""
         from gossamer.server.network import tls
 
         if self.tls_context is None:
@@ -178,9 +178,9 @@ class Acceptor:
         return tls.new_transport(self.tls_context)
 
     def apply_tls(self) -> None:
-        """The certificates or their settings changed: build the context again, at once if anything needs TLS.
+        """The certificates or their settings changed: rebuild the context, immediately if anything uses TLS.
 
-        Where that fails the old context stays in use.
+        If that fails the old context stays in use.
         """
         if not wants_tls(self.config):
             self.tls_context = None
@@ -194,7 +194,7 @@ class Acceptor:
 
 
 def refuse(sock: socket.socket, message: bytes) -> None:
-    """Send the reason, as far as the kernel takes it at once, and close."""
+    """Send the reason, as far as possible without blocking, and close."""
     try:
         sock.setblocking(False)
         sock.send(message)
@@ -208,7 +208,7 @@ def is_loopback(peer: bytes) -> bool:
 
 
 def tune(sock: socket.socket, keepalive_s: int) -> None:
-    """Send small replies without delay, and set keepalive unless it is 0. A socket may refuse either."""
+    """Set TCP_NODELAY, and keepalive unless it is 0. Either may fail."""
     try:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if keepalive_s:
@@ -227,5 +227,5 @@ def set_keepalive(sock: socket.socket, interval_s: int) -> None:
 
 
 def wants_tls(config: Config) -> bool:
-    """Whether a part of the configuration cannot work without certificates."""
+    """Whether the configuration requires certificates."""
     return config.settings.tls_port != 0 or config.settings.tls_replication or config.settings.tls_cluster

@@ -16,7 +16,7 @@ TICK_MS: Final = 1000
 
 @final
 class CertificateReload:
-    """Watches the files. Ones that cannot be loaded leave the old certificate in use and are tried again."""
+    """Watches the files. If they cannot be loaded, the old certificate stays in use and loading is retried."""
 
     def __init__(self, config: Config, loop: Loop, log: Log) -> None:
         self.config: Config = config

@@ -1,7 +1,7 @@
 """Serial numbers and expiry dates of the configured certificates, for INFO tls.
 
-The ssl module decodes only the certificates of peers and authorities, so the two fields are read from the DER
-encoding (RFC 5280, section 4.1).
+The ssl module decodes only the certificates of peers and CAs, so the two fields are read from the DER encoding (RFC
+5280, section 4.1).
 """
 
 import base64
@@ -39,7 +39,7 @@ def expiry_and_serial(der: bytes) -> tuple[int, bytes]:
 
 
 def certificates_in(path: bytes) -> list[tuple[int, bytes]]:
-    """Those of a PEM file, or of all files in a directory, which may hold other things too."""
+    """The certificates in a PEM file, or in all files of a directory, which may also contain other files."""
     try:
         if os.path.isdir(path):
             paths = [os.path.join(path, name) for name in os.listdir(path)]
@@ -48,11 +48,11 @@ def certificates_in(path: bytes) -> list[tuple[int, bytes]]:
             blocks = re.findall(rb"-----BEGIN CERTIFICATE-----([^-]+)", file.read())
         return [expiry_and_serial(base64.b64decode(block)) for block in blocks]
     except (OSError, ValueError, IndexError):
-        return []  # OpenSSL has accepted what it needs; INFO says `none`
+        return []  # OpenSSL has accepted what it needs; INFO shows `none`
 
 
 def configured_certificates(config: Config) -> dict[bytes, tuple[int, bytes]]:
-    """Expiry (Unix seconds) and serial by role; of the authorities, the one that expires first."""
+    """Expiry (Unix seconds) and serial by role; of the CAs, the one that expires first."""
     found = {
         b"server": certificates_in(config.text("tls-cert-file")),
         b"client": certificates_in(config.text("tls-client-cert-file")),

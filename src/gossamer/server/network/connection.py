@@ -1,9 +1,9 @@
 """One connection: bytes in, requests to the engine, replies out.
 
-Owns the socket, the request parser and what could not be sent yet. Replies gather in the client's writer and
-leave once per loop iteration, for all connections together, after what must be durable is durable.
+Owns the socket, the request parser and unsent output. Replies accumulate in the client's writer and are sent once
+per event loop iteration, for all connections together, after writes have been made durable.
 
-Invariants: `unsent` holds nothing unless the kernel refused bytes, and then the poller watches for WRITE; a closed
+Invariants: `unsent` is empty unless the socket buffer was full, and then the poller watches for WRITE; a closed
 connection never touches its socket again.
 """
 
@@ -37,21 +37,22 @@ from gossamer.server.network.send_queue import SendQueue
 
 
 class TlsError(GossamerError):
-    """The peer broke the TLS protocol or was refused; or TLS settings cannot be used."""
+    """The peer violated the TLS protocol or was rejected, or the TLS settings are unusable."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Transport:
-    """Turns plaintext into ciphertext and back; tls.py has the real one, so that only TLS imports ssl."""
+    """Converts between plaintext and ciphertext. The implementation is separate, so that ssl is imported only for
+    TLS."""
 
     ended: bool
 
     def start(self) -> bytes:
-        """The first bytes of the side that connects."""
+        """The first handshake bytes of the connecting side."""
         raise NotImplementedError
 
     def is_established(self) -> bool:
-        """Whether the handshake is over."""
+        """Whether the handshake is complete."""
         raise NotImplementedError
 
     def peer_names(self, field: bytes) -> list[bytes]:
@@ -59,7 +60,7 @@ class Transport:
         raise NotImplementedError
 
     def receive(self, ciphertext: bytes) -> bytes:
-        """Plaintext of what arrived; raises TlsError."""
+        """Decrypt received bytes; raises TlsError."""
         raise NotImplementedError
 
     def send(self, plaintext: bytes) -> bytes:
@@ -71,25 +72,25 @@ class Transport:
         raise NotImplementedError
 
     def close(self) -> bytes:
-        """The bytes that say goodbye."""
+        """The close_notify alert to send."""
         raise NotImplementedError
 
 
 READ_BYTES: Final = 65536
-READ_MAX_BYTES: Final = 1 << 20  # of an argument that is longer than a read
+READ_MAX_BYTES: Final = 1 << 20  # read size for an argument longer than one read
 READS_PER_ITERATION: Final = 4
-LONE_MAX_BYTES: Final = 4096  # a longer request runs while its bytes are in the processor's cache
-FREE_REPLY_BYTES: Final = 16384  # never too much at once: the real servers keep it within the client
+LONE_MAX_BYTES: Final = 4096  # a longer request runs while it is still in the CPU cache
+FREE_REPLY_BYTES: Final = 16384  # exempt from output limits, like Redis's static reply buffer
 
 
 def is_closed(connection: "Connection") -> bool:
-    """Whether it was closed; a question of its own, as is_blocked() is."""
+    """Whether the connection is closed. A function for the same reason as is_blocked()."""
     return connection.closed
 
 
 @final
 class ConnectionTransport(ClientTransport):
-    """The engine's way to a connection."""
+    """The ClientTransport of a socket connection."""
 
     def __init__(self, connection: "Connection") -> None:
         self.connection: Connection = connection
@@ -139,11 +140,12 @@ class Connection(ClientEndpoint):
         self.engine: Engine = engine
         self.socket: socket.socket = sock
         self.descriptor: int = sock.fileno()
-        self.direct: i64 = self.descriptor if type(sock) is socket.socket else -1  # the test kit has its own
+        # -1 for the test kit's sockets.
+        self.direct: i64 = self.descriptor if type(sock) is socket.socket else -1
         self.has_sendmsg: bool = self.direct >= 0 and hasattr(sock, "sendmsg")
         self.parser: RequestParser = RequestParser(engine.limits)
         self.unsent: SendQueue = SendQueue()
-        self.gathered: list[bytes] = []  # replies with long strings, which come before those in the writer
+        self.gathered: list[bytes] = []  # replies with long strings, sent before the writer's
         self.gathered_bytes: i64 = 0
         self.tls: Transport | None = None
         self.closed: bool = False
@@ -157,7 +159,7 @@ class Connection(ClientEndpoint):
             self.run_input()
 
     def run_input(self) -> None:
-        """Run what was read, and fetch the rest of a long argument while its beginning is in the processor's cache."""
+        """Run the requests read, and read the rest of a long argument while its start is still in the CPU cache."""
         self.resume()
         reads: i64 = 1
         while self.parser.missing > 0 and self.read_was_full and reads < READS_PER_ITERATION:
@@ -171,9 +173,9 @@ class Connection(ClientEndpoint):
         return self.read_on(True)
 
     def read_on(self, is_first: bool) -> bool:
-        """The end of the input closes the connection only at an iteration's first read: no reply of this iteration
-        waits then."""
-        if is_closed(self):  # by on_writable() of the same event; the descriptor may be another's by now
+        """Read more input. EOF closes the connection immediately only on an iteration's first read, when no reply
+        is pending."""
+        if is_closed(self):  # by on_writable() for the same event; the descriptor may have been reused
             return False
         asked: i64 = max(i64(READ_BYTES), min(self.parser.missing, i64(READ_MAX_BYTES)))
         try:
@@ -263,7 +265,7 @@ class Connection(ClientEndpoint):
                         self.drop_over_limit()
                         break
                     if i64(len(reply.out)) > EARLY_FLUSH_BYTES:
-                        # no reply leaves before what it promises is durable
+                        # Make writes durable before their replies are sent.
                         engine.backends.hooks.before_flush()
                         self.flush()
                     if is_closed(self):
@@ -281,10 +283,11 @@ class Connection(ClientEndpoint):
             engine.loop_state.pending.append(client)
 
     def close_over_input_limit(self, argument_bytes: i64) -> bool:
-        """Close a client that has sent too much at once (client-query-buffer-limit); returns whether it did.
+        """Close a client that exceeds client-query-buffer-limit; returns whether it did.
 
-        The queue of MULTI counts. Arguments that were complete before do not: MSET may bring more than the limit.
-        `argument_bytes`: of a long one that was under way, with what has come now, which may have completed it.
+        The MULTI queue counts. Arguments that are already complete do not, so MSET may exceed the limit.
+        `argument_bytes`: the size so far of the long argument being received, which the last read may have
+        completed.
         """
         waiting: i64 = max(self.parser.buffered_bytes() - self.parser.argv_bytes, argument_bytes)
         if waiting + self.client.queued_bytes <= self.engine.limits.client_query_buffer_limit_bytes:
@@ -295,12 +298,12 @@ class Connection(ClientEndpoint):
         return True
 
     def resume(self) -> None:
-        """Go on after a block or a pause."""
+        """Resume processing after a block or a pause."""
         if not self.closed:
             self.process_input()
 
     def flush(self) -> None:
-        """Send what the client's writer holds."""
+        """Send the contents of the client's writer."""
         if self.closed:
             return
         client = self.client
@@ -344,7 +347,8 @@ class Connection(ClientEndpoint):
             self.close()
 
     def hold_output(self, size: i64) -> None:
-        """Give the `size` bytes of output to the engine, until what they reveal is committed."""
+        """Hand `size` bytes of output to the engine, which holds them until the writes that they reveal are
+        committed."""
         client = self.client
         pieces = [*self.gathered, client.reply.out.getvalue()]
         if self.gathered_bytes != 0:
@@ -367,7 +371,7 @@ class Connection(ClientEndpoint):
             client.mark_pending()  # the next flush closes it, or counts its memory again
 
     def may_buffer(self, length: int) -> bool:
-        """The writer's limit: whether its buffer may grow to this length. If not, the client is dropped."""
+        """The writer's limit callback: whether its buffer may grow to `length`. If not, the client is dropped."""
         client = self.client
         is_over = self.is_over_output_limit(length)
         if client.reply_mode != REPLY_ON and self.engine.loop_state.served() is client:
@@ -380,9 +384,9 @@ class Connection(ClientEndpoint):
         return not client.is_dropped
 
     def is_over_output_limit(self, writer_bytes: i64) -> bool:
-        """Whether the waiting replies are too many, with so many bytes in the writer.
+        """Whether the pending replies exceed the limit, with `writer_bytes` in the writer.
 
-        Replies to a client that has not logged in count only once the kernel refuses them.
+        Replies to an unauthenticated client count only once the socket buffer is full.
         """
         pending: i64 = writer_bytes + self.gathered_bytes
         if pending <= FREE_REPLY_BYTES or self.client.flags & CLIENT_NEEDS_AUTH:
@@ -404,7 +408,7 @@ class Connection(ClientEndpoint):
         self.close()
 
     def drop_over_limit(self) -> None:
-        """Give up the replies that the client has not read; the next flush() closes the connection."""
+        """Discard the client's pending replies; the next flush() closes the connection."""
         if self.client.is_dropped:
             return
         self.engine.statistics.output_buffer_limit_disconnections += 1
@@ -415,7 +419,7 @@ class Connection(ClientEndpoint):
         self.engine.client_memory.forget(self.client)
 
     def send(self, data: bytes) -> None:
-        """Give bytes to the kernel, or keep what it does not take."""
+        """Write to the socket, and queue whatever it does not accept."""
         self.keep_rest(data, self.send_now(data))
 
     def gather(self) -> None:
@@ -435,7 +439,7 @@ class Connection(ClientEndpoint):
             sent = max(sent - len(piece), i64(0))
 
     def send_now(self, data: bytes | BytesWriter | list[bytes]) -> i64:
-        """How many bytes the kernel took; none while older ones wait."""
+        """Write to the socket and return the bytes accepted; 0 while older data is queued."""
         if self.unsent.size > 0 or self.closed:
             return 0
         sent: i64 = 0
@@ -483,7 +487,7 @@ class Connection(ClientEndpoint):
             self.close()
 
     def receive_tls(self, tls: Transport, data: bytes) -> bytes:
-        """The plaintext of what arrived; the bytes that the handshake needs are sent."""
+        """Decrypt received bytes, and send any handshake output."""
         was_established = tls.is_established()
         try:
             plaintext = tls.receive(data)
@@ -507,26 +511,26 @@ class Connection(ClientEndpoint):
         self.close()
 
     def close(self) -> None:
-        """Close the socket and forget the client."""
+        """Close the socket and free the client."""
         if self.closed:
             return
         if self.tls is not None and self.unsent.size == 0:
             try:
                 self.socket.send(self.tls.close())
             except OSError:
-                pass  # the peer is gone, or its window is full: nobody needs the goodbye then
+                pass  # the peer is gone or not reading, so close_notify does not matter
         self.closed = True
         self.loop.remove(self.descriptor)
         self.engine.free_client(self.client)
         self.unsent.clear()
         self.client.reply.set_limit(None)
         self.client.reply.start_discarding()
-        self.client.transport = ClientTransport()  # no cycle may stay: the collector is off
+        self.client.transport = ClientTransport()  # break the cycle: the garbage collector is off
         self.socket.close()
 
 
 def adopt(loop: Loop, sock: socket.socket, address: bytes, local_address: bytes) -> Connection:
-    """Make a client of an accepted socket."""
+    """Create a client for an accepted socket."""
     sock.setblocking(False)
     client = loop.engine.new_client()
     client.address = address

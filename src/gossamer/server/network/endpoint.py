@@ -1,4 +1,4 @@
-"""What the loop calls when a descriptor is ready."""
+"""The event loop's callbacks for ready descriptors."""
 
 from gossamer.engine.client import Client
 
@@ -10,10 +10,10 @@ class Endpoint:
         raise NotImplementedError
 
     def on_writable(self) -> None:
-        """The kernel takes bytes again."""
+        """The descriptor is writable again."""
 
     def on_bug(self) -> None:
-        """One of the calls above has met a bug: close what belongs to one peer alone."""
+        """A callback above raised an unexpected exception: close the endpoint if it serves a single peer."""
 
 
 class ClientEndpoint(Endpoint):
@@ -23,7 +23,7 @@ class ClientEndpoint(Endpoint):
         self.client: Client = client
 
     def read_input(self) -> bool:
-        """Take what the socket has; returns whether run_input() has to follow."""
+        """Read from the socket; returns whether run_input() must follow."""
         raise NotImplementedError
 
     def lone_request(self) -> list[bytes] | None:

@@ -12,7 +12,7 @@ from gossamer.server.network.endpoint import Endpoint
 from gossamer.server.process.system import UNIX_FAMILY
 
 ACCEPTS_PER_ITERATION: Final = 1000
-EVERYWHERE: Final = {"0.0.0.0": "*", "::": "-::*"}  # as the directive bind spells them
+EVERYWHERE: Final = {"0.0.0.0": "*", "::": "-::*"}  # as written in the `bind` directive
 
 
 class ListenError(GossamerError):
@@ -42,7 +42,7 @@ class Listener(Endpoint):
             except ConnectionError:
                 continue  # this peer is gone already
             except OSError:
-                return  # descriptors ran out: the next iteration tries again
+                return  # out of descriptors: the next iteration retries
             family = accepted.family
             try:
                 local = accepted.getsockname()
@@ -90,7 +90,7 @@ def printable_address(family: int, address: object, local: object) -> bytes:
 
 
 def listen_tcp(host: str, port: int, backlog: int, ipv6: bool) -> socket.socket:
-    """A listening TCP socket that does not block."""
+    """A non-blocking TCP listening socket."""
     sock = socket.socket(socket.AF_INET6 if ipv6 else socket.AF_INET, socket.SOCK_STREAM)
     try:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -108,7 +108,7 @@ def listen_tcp(host: str, port: int, backlog: int, ipv6: bool) -> socket.socket:
 def listen_addresses(binds: list[str], port: int, backlog: int) -> list[socket.socket]:
     """One socket per address of `bind`; an address with a leading '-' may be missing on this machine.
 
-    Raises ListenError with Redis's words if an address that must be there cannot be bound.
+    Raises ListenError with Redis's message if a required address cannot be bound.
     """
     sockets: list[socket.socket] = []
     for given in binds:
@@ -136,7 +136,7 @@ def listen_addresses(binds: list[str], port: int, backlog: int) -> list[socket.s
 
 
 def listen_unix(path: str, permissions: int, backlog: int) -> socket.socket:
-    """A listening unix socket; a socket file that is left over is removed first."""
+    """A listening unix socket; a stale socket file is removed first."""
     try:
         if stat.S_ISSOCK(os.stat(path).st_mode):
             os.unlink(path)
@@ -156,7 +156,7 @@ def listen_unix(path: str, permissions: int, backlog: int) -> socket.socket:
 
 
 def set_group(path: str, group: str) -> None:
-    """`unixsocketgroup`: give the socket's file to a group; raises ListenError."""
+    """`unixsocketgroup`: set the socket file's group; raises ListenError."""
     import shutil
 
     try:

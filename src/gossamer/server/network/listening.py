@@ -1,8 +1,8 @@
 """The listening sockets: those that `bind`, `port`, `tls-port` and `unixsocket` ask for, now and after CONFIG SET.
 
-Owns: the listeners, and how CONFIG SET moves them.
-Must not know: clients; an accepted socket goes to `accept_connection`.
-Invariant: after a refused change the server listens on the old addresses again (Config applies the old values).
+Owns: the listeners, and how CONFIG SET moves them. Must not know: clients; an accepted socket goes to
+`accept_connection`. Invariant: after a failed change the server listens on the old addresses again (Config applies
+the old values).
 """
 
 import os
@@ -16,11 +16,11 @@ from gossamer.server.loop import Loop
 from gossamer.server.network.listener import Listener, ListenError, listen_unix, set_group
 
 Welcome = Callable[[socket.socket, bytes, bytes, bool], None]
-Place = tuple[str, int, bool]  # address as `bind` spells it, port, whether over TLS
+Place = tuple[str, int, bool]  # address as written in `bind`, port, whether TLS
 
 
 class Listening:
-    """All listening sockets of a server; `listeners` keeps its identity."""
+    """All listening sockets of a server; `listeners` is updated in place."""
 
     def __init__(self, config: Config, loop: Loop, log: Log, accept_connection: Welcome) -> None:
         self.config = config
@@ -46,7 +46,7 @@ class Listening:
         config.on_change("tls-port", self.apply_port)
 
     def close(self) -> None:
-        """Give every socket back, and the unix socket's file."""
+        """Close every socket, and remove the unix socket's file."""
         for listener in self.listeners:
             self.loop.remove(listener.descriptor)
             listener.close()
@@ -59,7 +59,7 @@ class Listening:
                 return
 
     def wanted(self) -> list[Place]:
-        """Every TCP place that the configuration names, as often as it does."""
+        """Every configured TCP address, including duplicates."""
         places: list[Place] = []
         for name, over_tls in (("port", False), ("tls-port", True)):
             port = self.config.number(name)
@@ -80,7 +80,7 @@ class Listening:
             if place in self.places and place not in seen:
                 seen.add(place)
                 continue
-            # An address that is named twice is opened twice, and refused by the system as in Redis.
+            # As in Redis, a duplicate address is bound twice, which the system rejects.
             sockets = self.loop.host.listen([address], port, self.config.settings.tcp_backlog)
             seen.add(place)
             self.places.setdefault(place, []).extend([self.add(sock, over_tls) for sock in sockets])

@@ -1,4 +1,4 @@
-"""Connections for MIGRATE: one per target, kept for those that follow.
+"""Connections for MIGRATE: one per target, cached for later calls.
 
 Owns the sockets and how long they are kept. `engine/commands/migrate.py` sends and reads on them.
 
@@ -59,7 +59,7 @@ class SocketTarget(MigrationTarget):
         return line.removesuffix(b"\r")
 
     def receive(self, until: float) -> None:
-        """What has arrived, or arrives next."""
+        """Receive the available data, waiting if there is none."""
         left = until - time.monotonic()
         if left <= 0:
             raise TargetLost(True)
@@ -81,7 +81,7 @@ def seconds(timeout_ms: i64) -> float:
 
 @final
 class SocketTargets(MigrationTargets):
-    """The connections that are kept, by host and port."""
+    """The cached connections, by host and port."""
 
     def __init__(self, config: Config, rng: Random64) -> None:
         self.config: Config = config
@@ -103,7 +103,7 @@ class SocketTargets(MigrationTargets):
         return target
 
     def open(self, host: bytes, port: bytes, timeout_s: float) -> socket.socket:
-        """A connected socket; raises OSError, and TlsError where the settings of TLS are wrong."""
+        """A connected socket; raises OSError, and TlsError if the TLS settings are invalid."""
         until = time.monotonic() + timeout_s
         service = b"%d" % leading_integer(port)
         text = host.partition(b"\0")[0]
@@ -155,7 +155,7 @@ class SocketTargets(MigrationTargets):
 
 
 def connect(sock: socket.socket, address: Any, timeout_s: float) -> None:
-    """Connect, or raise OSError. As on the real servers, one that refuses is found out by the first write."""
+    """Connect, or raise OSError. As in Redis, a refused connection is detected only by the first write."""
     sock.setblocking(False)
     error = sock.connect_ex(address)
     if error == errno.EINPROGRESS:

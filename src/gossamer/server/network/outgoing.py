@@ -1,10 +1,10 @@
 """Connections that this process opens: to a primary, to other nodes, to the servers that a Sentinel watches.
 
-Owns the socket, the handshake of TLS and what could not be sent yet. Must not know what is said: an OutgoingHandler
-hears of the connection, of the bytes and of the loss.
+Owns the socket, the TLS handshake and unsent output. Must not know the protocol: an OutgoingHandler is notified of
+the connection, of received bytes and of its loss.
 
-Invariants: after `connect()` the handler hears `on_connected` at most once and before any data, and `on_lost` at most
-once and nothing after it; after `close()` it hears nothing. While a name is resolved, the server waits, as in Redis.
+Invariants: after `connect()`, `on_connected` is called at most once and before any data, and `on_lost` at most once
+and last; after `close()` no callback is called. Name resolution blocks the server, as in Redis.
 """
 
 import os
@@ -26,7 +26,7 @@ OUTGOING_READ_BYTES: Final = 64 * 1024
 
 @final
 class OutgoingConnection(Endpoint):
-    """One attempt to reach one address; for the next attempt take another."""
+    """One connection attempt to one address; create a new object to retry."""
 
     def __init__(self, loop: Loop, handler: OutgoingHandler) -> None:
         self.loop: Loop = loop
@@ -41,9 +41,9 @@ class OutgoingConnection(Endpoint):
         self.held: bool = False
 
     def connect(self, host: bytes, port: int, tls_context: object | None = None, source: bytes = b"") -> None:
-        """Begin to connect. Raises OSError where that fails at once.
+        """Start connecting. Raises OSError on immediate failure.
 
-        `source` is the address to come from; where that is not possible, the system chooses one, as in Redis.
+        `source` is the local address to bind; if that fails, the system chooses one, as in Redis.
         """
         sock = self.loop.host.reach(host, port, source)
         transport: Transport | None = None
@@ -64,14 +64,14 @@ class OutgoingConnection(Endpoint):
             self.unsent.put(transport.start(), 0)
 
     def local_host(self) -> bytes:
-        """The address that the other side sees, or nothing."""
+        """The local address, as the peer sees it, or empty."""
         try:
             return os.fsencode(self.socket.getsockname()[0]) if self.socket is not None else b""
         except OSError:
             return b""
 
     def peer(self) -> bytes:
-        """host:port of the other side as CLIENT LIST writes it, or nothing."""
+        """The peer's host:port in CLIENT LIST format, or empty."""
         return name_of(self.socket, True)
 
     def local(self) -> bytes:
@@ -79,7 +79,7 @@ class OutgoingConnection(Endpoint):
         return name_of(self.socket, False)
 
     def is_closed(self) -> bool:
-        """Lost or given up; the loop may call once more in the iteration in which that happens."""
+        """Whether it was lost or closed. The event loop may still call once more in the same iteration."""
         return self.socket is None
 
     # -- the loop's calls ---------------------------------------------------------------------------------
@@ -99,7 +99,7 @@ class OutgoingConnection(Endpoint):
             self.watch_write(False)
 
     def complete_connect(self) -> bool:
-        """The kernel has made the connection, or given up."""
+        """The non-blocking connect has succeeded or failed."""
         sock = self.socket
         assert sock is not None
         error_number = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
@@ -149,7 +149,7 @@ class OutgoingConnection(Endpoint):
     # -- sending ------------------------------------------------------------------------------------------
 
     def send(self, data: bytes) -> None:
-        """Give bytes to the kernel, now or as soon as it takes them."""
+        """Send bytes now, or as soon as the socket is writable."""
         self.put(self.tls.send(data) if self.tls is not None else data)
 
     def put(self, data: bytes) -> None:
@@ -162,7 +162,7 @@ class OutgoingConnection(Endpoint):
             except (BlockingIOError, InterruptedError):
                 sent = 0
             except OSError:
-                sent = len(data)  # reading says what happened
+                sent = len(data)  # the next read reports the error
             if sent == len(data):
                 return
         self.unsent.put(data, sent)
@@ -175,7 +175,7 @@ class OutgoingConnection(Endpoint):
                 self.loop.poller.set(self.descriptor, READ | WRITE if on else READ, True)
 
     def hold(self, on: bool) -> None:
-        """Read and send nothing for now, or go on."""
+        """Suspend or resume reading and writing."""
         if on == self.held or self.socket is None:
             return
         self.held = on
@@ -198,7 +198,7 @@ class OutgoingConnection(Endpoint):
         self.lose("a bug of this server")
 
     def close(self) -> None:
-        """Give the connection up; the handler hears no more."""
+        """Close the connection without notifying the handler."""
         self.handler = None
         sock = self.socket
         if sock is not None:
@@ -210,7 +210,7 @@ class OutgoingConnection(Endpoint):
 
 
 def name_of(sock: socket.socket | None, of_peer: bool) -> bytes:
-    """An end of a socket, as CLIENT LIST writes addresses."""
+    """The address of one end of a socket, in CLIENT LIST format."""
     if sock is None:
         return b""
     try:

@@ -7,22 +7,22 @@ from mypy_extensions import i64
 from gossamer.config.config import MOST, NORMAL, PUBSUB, Config
 from gossamer.engine.client import CLIENT_NEEDS_AUTH, CLIENT_PUBSUB, Client, LoopState
 
-UNAUTHENTICATED_OUTPUT_BYTES: Final = 17 * 1024  # unread, as the real servers since 2025
+UNAUTHENTICATED_OUTPUT_BYTES: Final = 17 * 1024  # as in Redis and Valkey since 2025
 
 
 @final
 class OutputLimits:
-    """The limits of one server, for each class of clients. replication/replication.py applies that of replicas."""
+    """One server's limits by client class. replication/replication.py enforces the limit for replicas."""
 
     def __init__(self, loop_state: LoopState, config: Config) -> None:
         self.loop_state: LoopState = loop_state
         self.config: Config = config
         self.by_class: list[
             tuple[int, int, int]
-        ] = []  # hard, soft, and the seconds that the soft one may be exceeded
+        ] = []  # hard limit, soft limit, soft limit seconds
 
     def follow(self) -> None:
-        """Take the limits from the configuration."""
+        """Read the limits from the configuration."""
         self.by_class = [self.config.output_buffer_limit(i) for i in range(3)]
 
     def smallest_bytes(self) -> int:
@@ -32,9 +32,9 @@ class OutputLimits:
         )
 
     def check_pending(self, client: Client, pending_bytes: i64) -> bool:
-        """Note how many bytes a client has not read; True if it must be closed for that.
+        """Check a client's pending output against its limits; True if it must be closed.
 
-        A client that must log in and has not gets no more than UNAUTHENTICATED_OUTPUT_BYTES.
+        An unauthenticated client is limited to UNAUTHENTICATED_OUTPUT_BYTES.
         """
         if client.is_replica:
             return False  # replication/replication.py applies the limit of replicas

@@ -8,12 +8,12 @@ from mypy_extensions import mypyc_attr
 
 READ: Final = 1  # the values of EPOLLIN and EPOLLOUT
 WRITE: Final = 4
-EVENTS_MAX: Final = 256  # of one iteration
+EVENTS_MAX: Final = 256  # per iteration
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Poller:
-    """Which descriptors are ready: (descriptor, mask) pairs, where anything that is not WRITE alone means read."""
+    """Reports ready descriptors as (descriptor, mask) pairs. Any mask other than WRITE alone means readable."""
 
     def set(self, descriptor: int, mask: int, known: bool) -> None:
         """Watch a descriptor for READ, WRITE or both; `known` when it is watched already."""
@@ -33,7 +33,7 @@ class EpollPoller(Poller):
     """Linux."""
 
     def __init__(self) -> None:
-        self.epoll = vars(select)["epoll"]()  # by name: the class is compiled on other systems too
+        self.epoll = vars(select)["epoll"]()  # looked up by name: the class is also compiled on other systems
         self.watched: int = 0
 
     def set(self, descriptor: int, mask: int, known: bool) -> None:
@@ -48,7 +48,7 @@ class EpollPoller(Poller):
         self.watched -= 1
 
     def poll(self, timeout_s: float) -> list[tuple[int, int]]:
-        # CPython allocates room for so many events at each call, and a small block costs less.
+        # CPython allocates the event array on each call, and a small one is cheaper.
         ready: list[tuple[int, int]] = self.epoll.poll(timeout_s, min(self.watched + 1, EVENTS_MAX))
         return ready
 

@@ -1,9 +1,9 @@
-"""What a socket has to send and the kernel does not take yet.
+"""The queue of bytes that a socket could not send yet.
 
-Owns the order of the bytes and how they are handed over: a long piece is never copied for the sake of its rest, short
-ones leave together. Must not know: whose socket it is, and what follows when it is gone.
+Owns the order of the bytes and how they are written: the remainder of a long piece is never copied, and short
+pieces are sent together. Must not know: whose socket it is, or what happens when it fails.
 
-Invariant: `size` is the number of bytes that wait; `offset` of the first piece's bytes have left already.
+Invariant: `size` is the number of queued bytes; the first `offset` bytes of the first piece are already sent.
 """
 
 from collections import deque
@@ -15,7 +15,7 @@ from mypy_extensions import i64
 SHORT_BYTES: Final = 1 << 14
 JOINED_BYTES: Final = 1 << 16
 PIECES_MAX: Final = 1024  # IOV_MAX
-ITERATION_BYTES: Final = 1 << 20  # for one connection, before the loop looks after the others
+ITERATION_BYTES: Final = 1 << 20  # per connection, before the loop serves the others
 
 
 @final
@@ -28,7 +28,7 @@ class SendQueue:
         self.size: i64 = 0
 
     def put(self, data: bytes, sent: i64) -> None:
-        """Keep the rest of a piece of which `sent` bytes have left; more than 0 only if nothing else waits."""
+        """Queue a piece of which `sent` bytes were already sent; `sent` may be non-zero only if the queue is empty."""
         left: i64 = i64(len(data)) - sent
         if left > 0:
             self.pieces.append(data)
@@ -37,8 +37,7 @@ class SendQueue:
                 self.offset = sent
 
     def write(self, send: Callable[[bytes | memoryview], int]) -> bool:
-        """Give bytes to a socket's `send` for one iteration of the loop; False where it takes no more. Raises
-        OSError."""
+        """Write one iteration's share through `send`; False if the socket accepts no more. Raises OSError."""
         until: i64 = self.size - ITERATION_BYTES
         while self.size > 0 and self.size > until:
             data = self.pieces[0]
@@ -76,7 +75,7 @@ class SendQueue:
                 self.offset -= len(self.pieces.popleft())
 
     def join_short(self) -> bytes:
-        """Make one piece of the short ones in front."""
+        """Join the short pieces at the front of the queue."""
         together: list[bytes] = []
         size: i64 = 0
         while self.pieces and size < JOINED_BYTES:

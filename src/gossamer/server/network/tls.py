@@ -18,7 +18,7 @@ _VERIFY: Final = {b"no": ssl.CERT_NONE, b"yes": ssl.CERT_REQUIRED, b"optional": 
 
 
 def server_context(config: Config) -> ssl.SSLContext:
-    """For connections that are accepted; raises TlsError with the line for the log."""
+    """The context for accepted connections; raises TlsError with the message to log."""
     context = base_context(config, ssl.PROTOCOL_TLS_SERVER)
     verify = config.settings.tls_auth_clients
     context.verify_mode = _VERIFY[verify]
@@ -41,7 +41,7 @@ def server_context(config: Config) -> ssl.SSLContext:
 
 
 def client_context(config: Config) -> ssl.SSLContext:
-    """For connections to primaries and cluster nodes: their certificates are checked by authority, not by host name."""
+    """The context for connections to primaries and cluster nodes. Certificates are verified by CA, not by host name."""
     context = base_context(config, ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
@@ -73,7 +73,7 @@ def base_context(config: Config, protocol: "ssl._SSLMethod") -> ssl.SSLContext:
 
 
 def set_protocols(context: ssl.SSLContext, wanted: list[bytes]) -> None:
-    """The versions from the lowest to the highest that is named, without those between that are not."""
+    """Enable exactly the named protocol versions."""
     known = [name for name, _, _ in _PROTOCOLS]
     if any(name not in known for name in wanted):
         raise TlsError(
@@ -89,7 +89,7 @@ def set_protocols(context: ssl.SSLContext, wanted: list[bytes]) -> None:
 
 
 def set_ciphersuites(context: ssl.SSLContext, suites: str) -> None:
-    """The suites of TLS 1.3; raises TlsError where Python cannot set them, as the directive must not be ignored."""
+    """Set the TLS 1.3 cipher suites. Raises TlsError if Python cannot, because the directive must not be ignored."""
     setter = getattr(context, "set_ciphersuites", None)
     if setter is None:
         raise TlsError("Failed to configure ciphersuites: this version of Python cannot set tls-ciphersuites")
@@ -104,7 +104,7 @@ def load_certificate(context: ssl.SSLContext, config: Config, cert: str, key: st
     for name in (cert, key):
         if not config.text(name):
             raise TlsError(f"No {name} configured!")
-    # Without a passphrase the answer is an empty one, lest OpenSSL asks on the terminal.
+    # Without a passphrase, supply an empty one so that OpenSSL does not prompt on the terminal.
     secret = config.text(password)
     cert_path = path_text(config.text(cert))
     try:
@@ -114,7 +114,7 @@ def load_certificate(context: ssl.SSLContext, config: Config, cert: str, key: st
 
 
 def load_authorities(context: ssl.SSLContext, config: Config) -> None:
-    """Load the authorities whose certificates are trusted; none without a directive."""
+    """Load the trusted CA certificates, if any are configured."""
     file = path_text(config.settings.tls_ca_cert_file) or None
     directory = path_text(config.settings.tls_ca_cert_dir) or None
     if file is None and directory is None:
@@ -139,12 +139,12 @@ def path_text(path: bytes) -> str:
 
 
 def new_transport(context: object) -> TlsTransport:
-    """TLS for an accepted connection under a context that server_context() made."""
+    """A TLS transport for an accepted connection, with a context from server_context()."""
     assert isinstance(context, ssl.SSLContext)
     return TlsTransport(context)
 
 
 def new_outgoing_transport(context: object) -> TlsTransport:
-    """TLS for a connection that this side opens, under a context that client_context() made."""
+    """A TLS transport for an outgoing connection, with a context from client_context()."""
     assert isinstance(context, ssl.SSLContext)
     return TlsTransport(context, False)

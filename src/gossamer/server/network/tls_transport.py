@@ -5,8 +5,8 @@ Owns: the handshake's progress. Must not know: sockets. The event loop moves the
     plaintext = transport.receive(what arrived)     then send transport.output()
     send transport.send(reply)
 
-Invariants: plaintext given before the handshake is over is kept and encrypted when it is; after a TlsError
-the output may hold an alert that is worth sending before the connection is closed.
+Invariants: plaintext sent during the handshake is buffered and encrypted once it completes; after a TlsError the
+output may hold an alert that should be sent before closing the connection.
 """
 
 import ssl
@@ -22,14 +22,14 @@ READ_CHUNK_BYTES: Final = 64 * 1024
 
 @final
 class TlsTransport(Transport):
-    """One connection's TLS state. `established`: the handshake is over; `ended`: the peer sends no more."""
+    """One connection's TLS state. `established`: the handshake is complete; `ended`: the peer sends no more."""
 
     def __init__(self, context: ssl.SSLContext, server_side: bool = True) -> None:
         super().__init__()
         self.arriving: ssl.MemoryBIO = ssl.MemoryBIO()
         leaving = ssl.MemoryBIO()
         self.object: ssl.SSLObject = context.wrap_bio(self.arriving, leaving, server_side=server_side)
-        # SSLObject.read() and write() only pass the call on, in Python, to the object that ssl keeps in _sslobj.
+        # Bypass SSLObject.read() and write(), which are only Python wrappers around _sslobj.
         session: Any = getattr(self.object, "_sslobj", self.object)
         self.decrypted: Callable[[int], bytes] = session.read
         self.put_plaintext: Callable[[bytes | memoryview], int] = session.write
@@ -48,15 +48,15 @@ class TlsTransport(Transport):
         return self.established
 
     def receive(self, ciphertext: bytes) -> bytes:
-        """The plaintext in what arrived (empty while the handshake goes on); then call output().
+        """Decrypt received bytes (empty during the handshake); call output() afterwards.
 
-        Raises TlsError if the peer breaks the protocol or is refused.
+        Raises TlsError if the peer violates the protocol or is rejected.
         """
         self.put_ciphertext(ciphertext)
         if not self.established and not self.continue_handshake():
             return b""
         pieces: list[bytes] = []
-        size: i64 = min(max(len(ciphertext), 256), READ_CHUNK_BYTES)  # so much is allocated for each read
+        size: i64 = min(max(len(ciphertext), 256), READ_CHUNK_BYTES)  # allocated for each read
         try:
             while True:
                 piece = self.decrypted(size)
@@ -75,7 +75,7 @@ class TlsTransport(Transport):
         return pieces[0] if len(pieces) == 1 else b"".join(pieces)
 
     def continue_handshake(self) -> bool:
-        """Go on with the handshake as far as the bytes reach; True when it is over."""
+        """Advance the handshake with the bytes received; True when it is complete."""
         try:
             self.object.do_handshake()
         except ssl.SSLWantReadError:
@@ -89,7 +89,7 @@ class TlsTransport(Transport):
         return True
 
     def send(self, plaintext: bytes) -> bytes:
-        """The ciphertext to send for it, with whatever else is to be sent."""
+        """Encrypt, and return the ciphertext together with any other pending output."""
         if not self.established:
             self.waiting.append(plaintext)
         elif not self.closed:
@@ -106,17 +106,17 @@ class TlsTransport(Transport):
         return self.take_ciphertext()
 
     def close(self) -> bytes:
-        """The bytes that say goodbye; the connection may be closed once they are sent."""
+        """The close_notify alert; the connection may be closed once it is sent."""
         if self.established and not self.closed:
             self.closed = True
             try:
                 self.object.unwrap()
             except ssl.SSLError:
-                pass  # the peer has not said goodbye yet, and need not
+                pass  # the peer's close_notify is not required
         return self.output()
 
     def peer_certificate(self) -> bytes | None:
-        """The peer's certificate in DER, if it showed one."""
+        """The peer's certificate in DER, if it presented one."""
         return self.object.getpeercert(True)
 
     def peer_names(self, field: bytes) -> list[bytes]:
@@ -135,7 +135,7 @@ class TlsTransport(Transport):
 
 
 def reason_of(error: ssl.SSLError) -> str:
-    """OpenSSL's reason in few words."""
+    """A short form of OpenSSL's error reason."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"certificate verify failed: {error.verify_message}"
     return (error.reason or str(error)).lower().replace("_", " ")

@@ -16,15 +16,15 @@ from gossamer.keyspace.defrag import Defragmenter
 from gossamer.server.process.system import resident_bytes
 
 WORTHWHILE_BYTES: Final = 2 << 20
-PAUSE_FACTOR: Final = 50  # trimming takes at most this fraction of the server's time
+PAUSE_FACTOR: Final = 50  # trimming takes at most 1/50 of the server's time
 PAUSE_MAX_US: Final = 5_000_000
-SLICE_MAX_US: Final = 3000  # of defragmentation
-IDLE_MS: Final = 100  # between two looks at resident memory
+SLICE_MAX_US: Final = 3000  # longest defragmentation slice
+IDLE_MS: Final = 100  # between checks of resident memory
 EVICTING_LOOK_US: Final = 2000  # the same while keys are being evicted
-EVICTING_US: Final = 1_000_000  # for so long after an eviction the server counts as full
-FULL_FACTOR: Final = 3  # and defragments so much faster
-FULL_MOVED_SHARE: Final = 20  # in passes that move this fraction of its data, which they hold twice
-FULL_ATTEMPTS: Final = 4  # of which so many in a row must gain little: writes meanwhile can hide a gain
+EVICTING_US: Final = 1_000_000  # the server counts as full for this long after an eviction
+FULL_FACTOR: Final = 3  # a full server defragments this many times faster
+FULL_MOVED_SHARE: Final = 20  # and moves 1/20 of its data per pass, which is then held twice
+FULL_ATTEMPTS: Final = 4  # poor passes in a row before it stops: concurrent writes can hide a gain
 
 
 def is_worthwhile(gain: i64, used: i64) -> bool:
@@ -46,7 +46,7 @@ def find_trim() -> Callable[[int], object]:
 
 
 def empty_free_lists() -> None:
-    """Free the lists and floats that CPython keeps for reuse: each can hold an arena of 1 MiB back."""
+    """Clear CPython's free lists of lists and floats: each object can pin a 1 MiB arena."""
     gc.freeze()  # so that the collection walks nothing
     gc.collect()
 
@@ -55,23 +55,23 @@ def empty_free_lists() -> None:
 class Allocator:
     """Trims the heap when `used_memory` has fallen or resident memory has outgrown it, and on MEMORY PURGE.
 
-    The excess is resident memory minus `used_memory`. Where trimming does not bring it down, defragmentation follows.
+    The excess is resident memory minus `used_memory`. If trimming does not reduce it, defragmentation follows.
     """
 
     def __init__(self, memory: MemoryAccount, settings: Settings) -> None:
         self.memory: MemoryAccount = memory
         self.settings: Settings = settings
         self.trim: Callable[[int], object] | None = None
-        self.highest_bytes: i64 = 0  # of `used_memory`, since everything freed was last returned
+        self.highest_bytes: i64 = 0  # peak `used_memory` since the last trim
         self.next_us: i64 = 0
         self.owns_process: bool = False  # an embedded server leaves the garbage collector alone
         self.defragmenter: Defragmenter = Defragmenter(memory.engine.keyspace)
-        self.least_excess: i64 = 0  # since a pass last gained little
+        self.least_excess: i64 = 0  # lowest since the last pass that gained little
         self.trimmed_excess: i64 = 0  # after the last trim
-        self.next_attempt_us: i64 = 0  # to reduce the excess, unless keys are being evicted
+        self.next_attempt_us: i64 = 0  # next attempt to reduce the excess, unless evicting
         self.pass_excess: i64 = 0  # when the running pass began
         self.pass_used: i64 = 0  # `used_memory` then; 0 once it has fallen far below
-        self.pass_us: i64 = 0  # that it has taken
+        self.pass_us: i64 = 0  # duration of the running pass
         self.poor_passes: i64 = 0  # in a row
         self.slice_ended_us: i64 = 0
         self.looked_us: i64 = 0  # when watch() last ended
@@ -79,7 +79,7 @@ class Allocator:
         self.evicted_us: i64 = -EVICTING_US  # when an eviction was last seen
 
     def own_process(self, add_timer: Callable[[i64, Callable[[], int]], None]) -> None:
-        """The server is alone in its process, so resident memory is its own to watch."""
+        """The server has the process to itself: start monitoring resident memory."""
         self.owns_process = True
         self.least_excess = self.excess()
         add_timer(IDLE_MS, self.watch)
@@ -95,14 +95,15 @@ class Allocator:
             self.return_pages()
 
     def after_evictions(self) -> None:
-        """Each iteration of the loop: values that do not fit the holes of evicted ones can outrun the timer."""
+        """Called every iteration, because values that do not fit the holes of evicted ones can outpace the timer."""
         engine = self.memory.engine
         if self.owns_process and engine.state.evicted_keys != self.seen_evictions:
             if engine.loop_state.now_us >= self.looked_us + EVICTING_LOOK_US:
                 self.watch()
 
     def watch(self) -> int:
-        """A timer: returns the ms until the next iteration. Moving blocks would copy the pages that a child shares."""
+        """Timer callback; returns the ms until the next run. Idle while a child runs: moving blocks would copy
+        shared pages."""
         engine = self.memory.engine
         if engine.state.has_child or engine.debug.cron_paused:
             return IDLE_MS
@@ -125,7 +126,7 @@ class Allocator:
             self.defragment(now_us, is_full)
             return
         self.least_excess = min(self.least_excess, excess)
-        if used < self.pass_used * 3 // 4:  # what the last pass found no longer holds
+        if used < self.pass_used * 3 // 4:  # the last pass's result is obsolete
             self.pass_used = self.next_attempt_us = 0
         if is_worthwhile(excess - self.least_excess, used) and (is_full or now_us >= self.next_attempt_us):
             self.return_pages()
@@ -140,7 +141,7 @@ class Allocator:
                 self.defragment(self.slice_ended_us, is_full)
 
     def defragment(self, started_us: i64, is_full: bool) -> None:
-        """One slice, in proportion to the time since the last."""
+        """Run one defragmentation slice, proportional to the time since the last."""
         clock = self.memory.engine.clock
         state = self.memory.engine.state
         share: i64 = min(self.settings.active_defrag_cycle_max * (FULL_FACTOR if is_full else 1), 99)
@@ -158,7 +159,8 @@ class Allocator:
             self.end_pass(is_full)
 
     def end_pass(self, is_full: bool) -> None:
-        """What passes cannot reduce is accepted. Another follows if this one gained much or the data shrank."""
+        """Finish a pass. Another follows if this one gained much or the data shrank; otherwise the excess is
+        accepted."""
         self.next_attempt_us = self.slice_ended_us
         used: i64 = self.memory.used_bytes()
         if is_worthwhile(4 * max(self.pass_excess - self.trimmed_excess, self.pass_used - used), used):
@@ -171,7 +173,7 @@ class Allocator:
             self.next_attempt_us += PAUSE_FACTOR * self.pass_us
 
     def purge(self) -> None:
-        """Free what waits to be freed, and return it now."""
+        """Complete all lazy freeing, and return free memory to the system now."""
         while self.memory.engine.state.lazyfree.free_step():
             pass
         self.return_pages()

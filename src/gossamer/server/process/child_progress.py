@@ -1,7 +1,7 @@
 """Progress of the child that writes the data set: INFO's `current_save_keys_*`, `current_fork_perc`, `current_cow_*`.
 
-Owns a little memory that parent and child share. The child writes what it has done, and once a second how much memory
-it shares with nobody any more; the parent reads that when somebody asks.
+Owns a small block of memory shared by parent and child. The child writes its progress, and once a second its
+copy-on-write size; the parent reads them on demand.
 """
 
 import mmap
@@ -16,27 +16,27 @@ from gossamer.server.process.children import unshared_bytes
 
 FIELDS: Final = struct.Struct(
     "<4q"
-)  # keys written; copied bytes, the most of them so far, when they were counted
+)  # keys written; copy-on-write bytes, their peak, and when they were measured
 COUNTED_EACH_US: Final = 1_000_000
 
 
 @final
 class ChildProgress:
-    """Of one child at a time, whatever it writes."""
+    """Tracks one child at a time, of any kind."""
 
     def __init__(self, clock: Clock) -> None:
         self.clock: Clock = clock
         self.shared: mmap.mmap = mmap.mmap(-1, FIELDS.size)
         self.runs: bool = False
-        self.keys: i64 = 0  # that there were when the child began
+        self.keys: i64 = 0  # total when the child started
 
     def begin(self, keys: i64) -> None:
-        """A child is about to begin with so many keys."""
+        """A child is about to start writing `keys` keys."""
         FIELDS.pack_into(self.shared, 0, 0, 0, 0, int(self.clock.now_us()))
         self.keys = keys
 
     def record_written(self, keys: i64) -> None:
-        """In the child: so many keys are written."""
+        """In the child: report the number of keys written."""
         _, copied, peak, counted_us = FIELDS.unpack_from(self.shared)
         now_us = int(self.clock.now_us())
         if now_us - counted_us >= COUNTED_EACH_US:

@@ -24,14 +24,14 @@ PR_SET_PDEATHSIG: Final = 1  # prctl(2)
 class SystemProcesses(Processes):
     """Children by fork(), one at a time. A child runs its job and nothing else: no cleanup, no handler of the parent.
 
-    Before it ends it says through a pipe how much memory it shares with nobody.
+    Before exiting, it reports its copy-on-write size through a pipe.
     """
 
     def __init__(self, oom_score: OomScore | None = None) -> None:
         self.oom_score: OomScore | None = oom_score
-        self.title: ProcessTitle | None = None  # of a server that is a process of its own
+        self.title: ProcessTitle | None = None  # set if the server has its own process
         self.pipe: int = -1  # from the child
-        self.copied: i64 = 0  # by the child that ended last
+        self.copied: i64 = 0  # copy-on-write bytes of the last child
 
     def own_id(self) -> i64:
         return os.getpid()
@@ -77,7 +77,7 @@ class SystemProcesses(Processes):
         return CALLED_OFF if code == -signal.SIGUSR1 else code
 
     def read_copied_bytes(self) -> None:
-        """Read how much memory the child that has ended had copied."""
+        """Read the copy-on-write size that the exited child reported."""
         self.copied = 0
         try:
             said = os.read(self.pipe, 32)
@@ -105,10 +105,10 @@ class SystemProcesses(Processes):
 
 
 def end_with(parent_id: int) -> None:
-    """Let this process end when its parent does, where the system can do that."""
+    """Have this process killed when its parent exits, if the system supports that."""
     if sys.platform == "linux":
         try:
-            import ctypes  # in the child: the server itself has no use for it
+            import ctypes  # imported only in the child
 
             ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, int(signal.SIGKILL))
         except (ImportError, AttributeError):
@@ -133,7 +133,7 @@ def close_sockets(kept: int = -1) -> None:
 
 
 def unshared_bytes() -> int:
-    """The memory of this process that it shares with no other and has changed; 0 where the system does not tell."""
+    """This process's private dirty memory; 0 if the system does not report it."""
     try:
         with open("/proc/self/smaps_rollup", "rb") as file:
             lines = file.read().splitlines()

@@ -1,8 +1,8 @@
-"""What the log holds after a crash: signal, what ran, both stacks, version and mode. And a watchdog for long stalls.
+"""The crash report (signal, running command, both stacks, version and mode), and a watchdog for long stalls.
 
-A fatal signal meets two handlers. Python's faulthandler comes first: it is C, takes nothing for granted and writes the
-stack of Python functions. Then ours tells the rest, in Python, on a stack of its own, as far as the process still can;
-the system's handling (a core file, the status that the parent sees) ends the process.
+A fatal signal runs two handlers. Python's faulthandler comes first: it is C, assumes nothing about the process's
+state, and writes the Python stack. Ours then logs the rest as far as it can, in Python, on an alternate stack.
+Finally the default action ends the process, with its core file and exit status.
 """
 
 import contextlib
@@ -22,7 +22,7 @@ from gossamer.server.log import Log
 FATAL: Final = (signal.SIGSEGV, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGABRT)
 FRAMES_MAX: Final = 100
 STACK_BYTES: Final = 1 << 20
-REPORT_MAX_S: Final = 10  # then the system ends the process
+REPORT_MAX_S: Final = 10  # after this, SIGALRM ends the process
 REOPEN_MS: Final = 1000  # a log may be rotated
 
 HANDLER: Final = ctypes.CFUNCTYPE(None, ctypes.c_int)
@@ -35,7 +35,7 @@ class SignalStack(ctypes.Structure):
 
 
 class CrashReport:
-    """Reports of one server process."""
+    """Crash and stall reports for one server process."""
 
     def __init__(self, engine: Engine, log: Log) -> None:
         self.engine = engine
@@ -68,12 +68,12 @@ class CrashReport:
             self.library.sigaltstack(ctypes.byref(SignalStack(place, 0, STACK_BYTES)), None)
 
     def reopen(self) -> None:
-        """Let C code write into the file that is the log now, by the descriptor that faulthandler holds."""
+        """Point faulthandler's descriptor at the current log file."""
         try:
             flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
             opened = os.open(self.log.path, flags, 0o644) if self.log.path else os.dup(1)
         except OSError:
-            return  # the log cannot be written now; what was open stays
+            return  # the log cannot be opened now; keep the old descriptor
         if self.descriptor < 0:
             self.descriptor = opened
         else:
@@ -81,9 +81,9 @@ class CrashReport:
             os.close(opened)
 
     def on_signal(self, number: int) -> None:
-        """The second handler: whatever fails here, the process ends by the signal."""
-        signal.alarm(REPORT_MAX_S)  # a crash within malloc may leave a lock that nobody will ever open
-        self.library.signal(number, None)  # and not Python's, which only the main thread may call
+        """The second handler. Whatever fails here, the signal still ends the process."""
+        signal.alarm(REPORT_MAX_S)  # a crash inside malloc may leave its lock held forever
+        self.library.signal(number, None)  # libc's signal(): Python's works only in the main thread
         self.log.warning(
             f"Gossamer {__version__} crashed by signal: {number} ({signal.Signals(number).name})"
         )
@@ -100,7 +100,7 @@ class CrashReport:
         os.kill(os.getpid(), number)
 
     def what_ran(self) -> list[str]:
-        """Version, mode, and the command and client that were served; never its arguments, which may be secret."""
+        """Version, mode, and the running command and client. Arguments are omitted: they may be secret."""
         engine = self.engine
         lines = [
             f"version={__version__}, mode={build.mode()}, compat={engine.limits.compat.name}, "
@@ -120,7 +120,7 @@ class CrashReport:
     # -- stalls -------------------------------------------------------------------------------------------
 
     def period_ms(self) -> int:
-        """watchdog-period, at least two turns of the cron; 0: off."""
+        """watchdog-period, at least two cron ticks; 0: off."""
         period = self.engine.config.settings.watchdog_period
         return max(period, 2000 // max(1, self.engine.config.settings.hz)) if period else 0
 
@@ -129,7 +129,7 @@ class CrashReport:
         self.watch()
 
     def watch(self) -> None:
-        """Write the stack if the next iteration of the cron does not come in time."""
+        """Dump the stack if the next cron tick is late."""
         faulthandler.cancel_dump_traceback_later()
         period = self.period_ms()
         if period and self.descriptor >= 0:

@@ -1,6 +1,6 @@
-"""Locks on files, which the system releases when their process ends, however it ends.
+"""File locks, which the system releases however their process ends.
 
-Invariants: two FileLocks exclude each other also within one process. A forked child does not keep its parent's
+Invariants: two FileLocks exclude each other even within one process. A forked child does not keep its parent's
 exclusive locks. A lock file is never removed: a second one of the same name could then be locked as well.
 """
 
@@ -13,7 +13,7 @@ from collections.abc import Callable
 from gossamer.server.process.system import IS_POSIX, OPEN_FLAGS
 
 POLL_S = 0.01
-WINDOWS_OFFSET = 1 << 30  # Windows lets nobody read locked bytes, so they lie far behind the end
+WINDOWS_OFFSET = 1 << 30  # Windows blocks reads of locked bytes, so lock far beyond the end
 
 
 class FileLock:
@@ -31,7 +31,7 @@ class FileLock:
             return True
         try:
             descriptor = os.open(self.path, os.O_RDWR | os.O_CREAT | OPEN_FLAGS, 0o644)
-        except PermissionError:  # another user's file can be locked all the same
+        except PermissionError:  # another user's file can still be locked
             descriptor = os.open(self.path, os.O_RDONLY | os.O_CREAT | OPEN_FLAGS, 0o644)
         closer = weakref.finalize(self, os.close, descriptor)
         closer.atexit = False
@@ -52,7 +52,7 @@ class FileLock:
         return poll(self.try_acquire, timeout_s)
 
     def release(self) -> None:
-        """Give the lock up. A shared lock lasts until forked children have given it up too."""
+        """Release the lock. A shared lock lasts until forked children have released it too."""
         if self.closer is not None and not self.shared:
             flock(self.descriptor, "LOCK_UN")  # a child that is just starting has a copy of the descriptor
         self.close()
@@ -88,7 +88,7 @@ def is_free(path: str, shared: bool = False) -> bool:
 
 
 def poll(condition: Callable[[], bool], timeout_s: float) -> bool:
-    """Wait until the condition holds; False after the timeout. It sleeps, so that greenlets go on meanwhile."""
+    """Wait until the condition holds; False after the timeout. It sleeps, so that other greenlets can run."""
     while not condition():
         if timeout_s <= 0:
             return False

@@ -8,7 +8,7 @@ PR_SET_THP_DISABLE: Final = 41  # prctl(2); children inherit it
 
 
 def avoid_huge_pages(log: EventLog, may_disable: bool, setting_path: str) -> None:
-    """Where the kernel uses huge pages for all memory, turn them off for this process, or warn."""
+    """If the kernel uses huge pages for all memory, disable them for this process, or warn."""
     try:
         with open(setting_path, encoding="ascii") as file:
             if "[always]" not in file.read():

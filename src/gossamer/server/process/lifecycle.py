@@ -1,4 +1,4 @@
-"""The life of a process that serves, be it a server or a Sentinel: pid file, signals, crash report, end, exit status.
+"""The lifecycle of a server or Sentinel process: pid file, signals, crash report, shutdown, exit status.
 
 Must not know: what is served.
 """
@@ -16,7 +16,7 @@ from gossamer.server.process.process import Signals, remove_file, write_pid_file
 
 @final
 class Lifecycle:
-    """`name` is what the log calls the process; `on_stop` gets the name of a signal that asks it to end."""
+    """`name` is the process's name in the log; `on_stop` is called with the name of a shutdown signal."""
 
     def __init__(
         self, name: str, engine: Engine, loop: Loop, cron: Cron, log: Log, on_stop: Callable[[str], None]
@@ -35,9 +35,9 @@ class Lifecycle:
         loop.add(self.signals.descriptor, self.signals)
 
     def run(self, serve: Callable[[], None], explain: Callable[[Exception], str]) -> int:
-        """Serve until told to stop; the exit status.
+        """Serve until stopped, and return the exit status.
 
-        `explain` says why serving has failed; it returns nothing where that was a bug, whose traceback is logged.
+        `explain` returns the reason for an expected failure, or empty for a bug, whose traceback is logged.
         """
         status = 0
         last_line = f"{self.name} is now ready to exit, bye bye..."
@@ -58,7 +58,7 @@ class Lifecycle:
         return status
 
     def log_bug(self) -> None:
-        """Log the exception that is being handled, and what ran."""
+        """Log the current exception and the running command."""
         import traceback
 
         self.log.warning(f"{self.name} ends because of a bug:")

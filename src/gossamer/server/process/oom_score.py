@@ -1,7 +1,6 @@
-"""oom-score-adj: which process the kernel ends first when memory runs out.
+"""oom-score-adj: which process the kernel kills first when memory runs out.
 
-Owns: the score of this process and of its background children, by their role, and the score that the process
-had before, which `no` brings back.
+Owns: the score of this process and its background children by role, and the original score, which `no` restores.
 Must not know: why a role changes; `apply` is called after each change.
 """
 
@@ -22,7 +21,7 @@ FAILED: Final = "Failed to set current oom_score_adj. Check server logs."
 
 @final
 class OomScore:
-    """Keeps the score as the configuration has it. Where it says `no`, the file is left alone."""
+    """Applies the configured score. With `no`, the file is left alone."""
 
     def __init__(self, config: Config, log: Log, path: str = OWN_SCORE) -> None:
         self.config: Config = config
@@ -32,23 +31,23 @@ class OomScore:
         self.base: int = 0  # the score before it was first adjusted
 
     def start(self) -> None:
-        """Take the configured score; a kernel that refuses it does not keep the server from starting."""
+        """Apply the configured score; the server starts even if the kernel rejects it."""
         self.write_for(self.role())
 
     def apply(self) -> None:
-        """The directives or the role changed. Raises ConfigError where the kernel refuses."""
+        """The directives or the role changed. Raises ConfigError if the kernel rejects the score."""
         if not self.write_for(self.role()):
             raise ConfigError(FAILED)
 
     def apply_in_child(self) -> None:
-        """This process is a background child."""
+        """Apply the score for a background child."""
         self.write_for(BACKGROUND_CHILD)
 
     def role(self) -> int:
         return PRIMARY if self.config.primary() is None else REPLICA
 
     def write_for(self, role: int) -> bool:
-        """Write the score of a role; False, with a line in the log, where that failed."""
+        """Write a role's score; on failure, log it and return False."""
         mode = self.config.settings.oom_score_adj
         if mode == b"no" and not self.adjusted:
             return True

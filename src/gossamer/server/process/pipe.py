@@ -1,4 +1,4 @@
-"""A pipe of the system between a child process and the server."""
+"""An OS pipe from a child process to the server."""
 
 import os
 from collections.abc import Callable
@@ -10,7 +10,7 @@ from gossamer.server.network.endpoint import Endpoint
 
 @final
 class PipeEnd(Endpoint):
-    """The server's end in the loop."""
+    """The server's end, registered with the event loop."""
 
     def __init__(self, call: Callable[[], None]) -> None:
         self.call: Callable[[], None] = call
@@ -21,7 +21,7 @@ class PipeEnd(Endpoint):
 
 @final
 class SystemPipe(ChildPipe):
-    """Two descriptors; each process closes the one that is the other's."""
+    """Two descriptors; each process closes the one that it does not use."""
 
     def __init__(self, add: Callable[[int, Endpoint], None], remove: Callable[[int], None]) -> None:
         self.add: Callable[[int, Endpoint], None] = add
@@ -38,7 +38,8 @@ class SystemPipe(ChildPipe):
             self.reader = -1
         view = memoryview(data)
         while view:
-            written = os.write(self.writer, view)  # in the brackets below, compiled code would call it twice
+            # A separate statement: inside the slice, mypyc would call it twice.
+            written = os.write(self.writer, view)
             view = view[written:]
 
     def begin_reading(self) -> None:

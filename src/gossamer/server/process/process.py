@@ -1,7 +1,6 @@
 """The server as a process: daemon, pid file, supervisor, signals.
 
-Owns: what a process does to itself, and what it tells its supervisor.
-Must not know: what the server does with a request to stop.
+Owns: process setup and supervisor notifications. Must not know: how the server handles a request to stop.
 """
 
 import contextlib
@@ -18,7 +17,7 @@ DEFAULT_PID_FILE = b"/var/run/gossamer.pid"
 
 
 class Launch:
-    """How this process was started, to start it once more (DEBUG RESTART); made before anybody changes directory."""
+    """How this process was started, for DEBUG RESTART. Must be created before any change of directory."""
 
     def __init__(self) -> None:
         self.executable = sys.executable
@@ -26,20 +25,20 @@ class Launch:
         self.directory = os.getcwd()
 
     def problem(self) -> str:
-        """Why it cannot be started again, or nothing."""
+        """Why it cannot be restarted, or empty."""
         if os.access(self.executable, os.X_OK) and os.path.isdir(self.directory):
             return ""
         return f"no permission to run {self.executable} in {self.directory}"
 
     def again(self) -> None:
-        """Put a fresh start in the place of this process; sockets and files are closed by that. Raises OSError."""
+        """Re-exec this process, which closes its sockets and files. Raises OSError."""
         os.chdir(self.directory)
         restore_signals()
         os.execv(self.executable, self.words)
 
 
 def daemonize() -> None:
-    """Go on in a child of its own session. The parent relays its standard error, and ends at release_parent()."""
+    """Continue in a child with its own session. The parent relays its standard error, and exits at release_parent()."""
     sys.stdout.flush()
     reading, writing = os.pipe()
     if os.fork() != 0:
@@ -59,7 +58,7 @@ def daemonize() -> None:
 
 
 def release_parent() -> None:
-    """A daemonized server listens: the command that started it may return."""
+    """The daemonized server is listening: let the command that started it return."""
     with contextlib.suppress(OSError):  # the parent was interrupted
         os.write(2, b"\0")
     silence((2,))
@@ -74,7 +73,7 @@ def silence(descriptors: tuple[int, ...]) -> None:
 
 
 def write_pid_file(path: bytes) -> str:
-    """Write it if possible, as Redis does; returns what went wrong, or nothing."""
+    """Write the pid file on a best-effort basis, as Redis does; returns the error, or empty."""
     try:
         with open(path, "w", encoding="ascii") as file:
             file.write(f"{os.getpid()}\n")
@@ -84,7 +83,7 @@ def write_pid_file(path: bytes) -> str:
 
 
 def remove_file(path: bytes) -> None:
-    """Remove a file that may be gone or out of reach."""
+    """Remove a file, ignoring errors."""
     try:
         os.unlink(path)
     except OSError:
@@ -92,10 +91,10 @@ def remove_file(path: bytes) -> None:
 
 
 def grant_descriptors(wanted: int) -> int:
-    """Let this process open so many files, or as many as the system grants; answers how many."""
+    """Raise the open file limit to `wanted`, or as far as the system allows; returns the result."""
     try:
         import resource
-    except ImportError:  # Windows grants what it has
+    except ImportError:  # Windows has no such limit to raise
         return wanted
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft >= wanted or soft == resource.RLIM_INFINITY:
@@ -111,7 +110,7 @@ def grant_descriptors(wanted: int) -> int:
 
 
 def supervisor_of(mode: bytes) -> str:
-    """Who supervises this process, by `supervised`: "upstart", "systemd" or "" for nobody."""
+    """The supervisor according to `supervised`: "upstart", "systemd", or "" for none."""
     if mode == b"auto":
         if os.environ.get("UPSTART_JOB"):
             return "upstart"
@@ -124,7 +123,8 @@ def supervisor_of(mode: bytes) -> str:
 
 
 def notify_supervisor(supervisor: str, message: str) -> bool:
-    """Tell systemd (`READY=1`, `STATUS=...`), or stop until upstart goes on; False where nobody listens."""
+    """Notify systemd (`READY=1`, `STATUS=...`), or signal readiness to upstart by SIGSTOP; False if there is no
+    supervisor."""
     if supervisor == "upstart":
         if "READY=1" in message:
             os.environ.pop("UPSTART_JOB", None)
@@ -144,10 +144,10 @@ def notify_supervisor(supervisor: str, message: str) -> bool:
 
 
 class Signals(Endpoint):
-    """SIGTERM and SIGINT as events of the loop, so that they never cut into a command.
+    """Delivers SIGTERM and SIGINT as event loop events, so that they never interrupt a command.
 
-    Python's own handlers do not run while compiled code does; the bytes that the interpreter writes into a
-    pipe for every signal arrive in any case. After a request to stop, a SIGINT ends the process at once.
+    Python's handlers do not run during compiled code, but the interpreter always writes to the wakeup pipe. After a
+    request to stop, a SIGINT ends the process immediately.
     """
 
     def __init__(self, on_stop: Callable[[str], None]) -> None:
@@ -170,7 +170,7 @@ class Signals(Endpoint):
                 self.on_stop(signal.Signals(number).name)
 
     def remove_on_interrupt(self, path: str) -> None:
-        """The last save is about to write this file: a SIGINT that ends the process at once removes it first."""
+        """The final save is about to write this file: remove it if a SIGINT ends the process."""
 
         def remove_and_end(number: int, frame: object) -> None:
             remove_file(os.fsencode(path))
@@ -181,7 +181,7 @@ class Signals(Endpoint):
             signal.signal(signal.SIGINT, remove_and_end)
 
     def stop_failed(self) -> None:
-        """The server goes on: a SIGINT is a polite request again."""
+        """The shutdown failed: SIGINT requests a graceful shutdown again."""
         signal.signal(signal.SIGINT, ignore)
 
     def close(self) -> None:
@@ -198,11 +198,11 @@ def run_signal_handlers() -> None:
 
 
 def ignore(number: int, frame: object) -> None:
-    """The byte in the pipe says it all."""
+    """Do nothing: the signal is delivered through the wakeup pipe."""
 
 
 def restore_signals() -> None:
-    """The system's handling again: for a SIGINT at the end, and in a child that is to die when it is told to."""
+    """Restore default signal handling: for a SIGINT during shutdown, and so that signals can kill a child."""
     signal.set_wakeup_fd(-1)
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, signal.SIG_DFL)

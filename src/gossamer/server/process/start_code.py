@@ -1,7 +1,7 @@
-"""Program code that only the start needed, given back to the system.
+"""Releases the memory pages of code that only startup needed.
 
-Importing all modules runs through most of the program once, and that code stays resident: a quarter of the memory of an
-idle server. The system reads it from the files again, page by page, when it is needed.
+Importing all modules touches most of the program once, and that code stays resident: a quarter of an idle server's
+memory. The system pages it back in from the files when needed.
 """
 
 import ctypes
@@ -12,7 +12,7 @@ MADV_DONTNEED: Final = 4
 
 
 def release_start_code() -> None:
-    """To be called when everything is ready. Where the system has no such call, nothing happens."""
+    """Call once startup is complete. Does nothing on systems without this madvise call."""
     if sys.platform != "linux":
         return
     try:

@@ -1,6 +1,6 @@
-"""The differences between systems, in this one place: Linux, other POSIX systems, and Windows for the test kit.
+"""All platform differences: Linux, other POSIX systems, and Windows for the test kit.
 
-A value that a system does not tell is 0.
+A value that a system does not report is 0.
 """
 
 import errno
@@ -10,16 +10,16 @@ import socket
 import sys
 from typing import Final
 
-# For every file that is opened: no child inherits it, and Windows changes no line end.
+# Flags for every opened file: not inherited by children, and no newline translation on Windows.
 OPEN_FLAGS: Final[int] = getattr(os, "O_CLOEXEC", 0) | getattr(os, "O_BINARY", 0)
 
-IS_POSIX: Final[bool] = hasattr(os, "fork")  # Windows has no fork, and renames or removes no open file
+IS_POSIX: Final[bool] = hasattr(os, "fork")  # Windows has no fork, and cannot rename or remove an open file
 PAGE_BYTES: Final[int] = os.sysconf("SC_PAGE_SIZE") if hasattr(os, "sysconf") else 0
-UNIX_FAMILY: Final[int] = getattr(socket, "AF_UNIX", -1)  # -1: no socket is of that kind
+UNIX_FAMILY: Final[int] = getattr(socket, "AF_UNIX", -1)  # -1: no unix sockets
 
 
 def system_name() -> str:
-    """Name, release and machine, as INFO's `os` has them."""
+    """Name, release and machine, for INFO's `os` field."""
     if hasattr(os, "uname"):
         system = os.uname()
         return f"{system.sysname} {system.release} {system.machine}"
@@ -29,7 +29,7 @@ def system_name() -> str:
 def resident_bytes() -> int:
     """Resident memory of this process; on systems without /proc the highest so far."""
     try:
-        with io.FileIO("/proc/self/statm") as file:  # not open(), which a test around the kit may have mocked
+        with io.FileIO("/proc/self/statm") as file:  # not open(), which the test kit's user may have mocked
             return int(file.read(256).split()[1]) * PAGE_BYTES
     except OSError:
         pass
@@ -49,7 +49,7 @@ def system_memory_bytes() -> int:
 
 
 def processor_times() -> tuple[float, float, float, float]:
-    """Seconds that this process and its children took: own system and user, children's system and user."""
+    """CPU seconds: this process's system and user time, then its children's."""
     try:
         import resource
     except ImportError:
@@ -84,7 +84,7 @@ def sync_file(descriptor: int) -> None:
 
 
 def lock_file(descriptor: int) -> None:
-    """Keep other processes off this file until it is closed; raises BlockingIOError where one has it."""
+    """Lock this file against other processes until it is closed; raises BlockingIOError if it is already locked."""
     try:
         import fcntl
     except ImportError:

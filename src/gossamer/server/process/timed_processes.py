@@ -1,4 +1,4 @@
-"""Child processes, with the time that each fork took and how far each child is: for INFO and the latency monitor."""
+"""Measures fork time and child progress, for INFO and the latency monitor."""
 
 import os
 import signal

@@ -1,8 +1,8 @@
 """What `ps` and `top` show of this process (set-proc-title, proc-title-template).
 
-The system shows the memory in which the command line was handed over, so the title is written there; a longer one
-goes on into the environment behind it, whose variables are moved away first. Where any of that cannot be done (another
-system than Linux, a sealed /proc), the title stays as it was.
+The system displays the memory that holds the command line, so the title is written there. A longer title extends
+into the environment after it, whose variables are moved first. If any of that is impossible (not Linux, or a
+restricted /proc), the title stays unchanged.
 """
 
 import ctypes
@@ -13,15 +13,15 @@ from typing import Final
 from gossamer.config.config import Config
 
 PR_SET_NAME: Final = 15
-NAME_MAX_BYTES: Final = 15  # of a thread's name, which `top` and `ps -e` show
+NAME_MAX_BYTES: Final = 15  # limit of a thread's name, which `top` and `ps -e` show
 ARGUMENTS_AT: Final = (
-    48  # in /proc/self/stat, counted from 1: where the arguments begin and end, then the environment
+    48  # 1-based field of /proc/self/stat: start and end of the arguments, then of the environment
 )
 DEFAULT_NAME: Final = b"gossamer"
 
 
 def program_name() -> bytes:
-    """What the process was started by; a link named `redis-server` with its directory, as the real one."""
+    """The name that started the process. As in Redis, a link named `redis-server` is shown with its directory."""
     path = os.fsencode(sys.argv[0])
     name = os.path.basename(path)
     if name.startswith(DEFAULT_NAME):
@@ -30,7 +30,7 @@ def program_name() -> bytes:
 
 
 def expanded(config: Config, title: bytes) -> bytes:
-    """proc-title-template with its variables; blanks at both ends are cut."""
+    """proc-title-template with its variables expanded and surrounding spaces removed."""
     addresses = config.addresses()
     port = config.settings.port or config.settings.tls_port
     socket_path = config.settings.unixsocket
@@ -66,12 +66,12 @@ class ProcessTitle:
         self.size: int = 0
 
     def begin(self) -> None:
-        """Find the place, and show the title now and whenever its template changes."""
+        """Locate the command line's memory, and set the title now and whenever its template changes."""
         if not self.config.settings.set_proc_title:
             return
         try:
             with open("/proc/self/stat", "rb") as file:
-                # Behind the name, which is in brackets and may hold anything.
+                # Skip the name, which is in parentheses and may contain anything.
                 fields = [b"", b"", *file.read().rpartition(b")")[2].split()]
             first, last, environment, end = (
                 int(word) for word in fields[ARGUMENTS_AT - 1 : ARGUMENTS_AT + 3]
@@ -82,7 +82,7 @@ class ProcessTitle:
             return
         if environment == last:
             for name, value in os.environ.items():
-                os.environ[name] = value  # the C library keeps a copy of its own from here on
+                os.environ[name] = value  # makes the C library copy the variable
             last = end
         self.start = first
         self.size = last - first
@@ -93,7 +93,7 @@ class ProcessTitle:
         self.write(self.name)
 
     def show_child(self, what: bytes) -> None:
-        """A child says what it does."""
+        """Set a child's title to its job."""
         self.write(DEFAULT_NAME + b"-" + what)
 
     def write(self, name: bytes) -> None:

@@ -1,6 +1,6 @@
-"""What a Sentinel's machine asks of the world, done with sockets, files, processes and the system's names.
+"""Implements the Sentinel state machine's backend with real sockets, files, processes and DNS.
 
-Owns nothing of its own: each call goes to the part that does it.
+Owns no state: each call is delegated to the responsible subsystem.
 """
 
 import os

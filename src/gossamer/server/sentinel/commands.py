@@ -1,7 +1,7 @@
-"""The commands of a Sentinel: its own, and the commands of a server that it has as well.
+"""A Sentinel's commands: its own, and those that it shares with a data server.
 
-Owns which commands there are (those that `COMMAND LIST` of a real Sentinel shows), and INFO's choice of
-sections. The machine's own commands are in sentinel/commands.py.
+Owns the list of commands (those in a real Sentinel's `COMMAND LIST`) and INFO's sections. The state machine's
+commands are in sentinel/commands.py.
 """
 
 from collections.abc import Callable
@@ -30,7 +30,7 @@ CLIENT_SUBCOMMANDS: Final = frozenset(
         b"reply", b"setinfo", b"setname", b"tracking", b"trackinginfo", b"unblock", b"unpause",
     )
 )  # fmt: skip
-# Further names of subcommands in Valkey 8.
+# Subcommand aliases in Valkey 8.
 PRIMARY_NAMES: Final = {
     b"primary": b"master",
     b"primaries": b"masters",
@@ -41,7 +41,7 @@ PRIMARY_NAMES: Final = {
 
 @final
 class MachineHandler:
-    """A handler of the machine as a command of the engine."""
+    """Adapts a state machine handler to an engine command."""
 
     def __init__(
         self, machine: Sentinel, now_ms: Callable[[], int], handler: machine_commands.Handler

@@ -1,10 +1,10 @@
-"""A Sentinel's connections to what it watches: bytes to the machine's replies, its commands to bytes.
+"""A Sentinel's connections to the instances that it monitors: encodes commands and decodes replies.
 
-Owns sockets, TLS, the matching of replies with what was asked. Must not know what they mean.
+Owns sockets, TLS, and matching replies to requests. Must not know what they mean.
 
-Invariants: replies on a commands connection meet their requests in order; after a connection was closed, by
-either side, nothing more is heard of it. Memory is bounded: a connection with a reply above REPLY_MAX_BYTES
-is closed, and one with more than UNSENT_MAX_BYTES unsent takes no more commands.
+Invariants: replies on a command connection match their requests in order; no callback follows once a connection is
+closed by either side. Memory is bounded: a connection with a reply above REPLY_MAX_BYTES is closed, and one with
+more than UNSENT_MAX_BYTES unsent accepts no more commands.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ from gossamer.server.loop import Loop
 from gossamer.server.network.connection import TlsError
 from gossamer.server.network.outgoing import OutgoingConnection
 
-REPLY_MAX_BYTES: Final = 32 * 1024 * 1024  # an INFO of a primary with thousands of replicas is shorter
+REPLY_MAX_BYTES: Final = 32 * 1024 * 1024  # enough for the INFO of a primary with thousands of replicas
 UNSENT_MAX_BYTES: Final = 1024 * 1024
 
 
 @final
 class SentinelConnection(OutgoingHandler):
-    """One socket, the handle of one Connection of the machine."""
+    """The socket behind one of the state machine's Connections."""
 
     def __init__(self, links: SentinelLinks, connection: Connection) -> None:
         self.links: SentinelLinks = links
@@ -60,7 +60,7 @@ class SentinelConnection(OutgoingHandler):
                 return
             try:
                 self.handle_reply(value)
-            except Exception as bug:  # our bug: it costs one connection, not the Sentinel
+            except Exception as bug:  # a bug closes one connection, not the Sentinel
                 self.links.log.bug("what follows a reply", bug)
                 self.lose("the reply could not be taken")
 
@@ -86,7 +86,7 @@ class SentinelConnection(OutgoingHandler):
         machine.on_lost(self.connection, reason, links.now_ms())
 
     def lose(self, reason: str) -> None:
-        """Close the connection from this side, and tell the machine."""
+        """Close the connection from this side, and notify the state machine."""
         self.outgoing.close()
         self.on_lost(reason)
 
@@ -98,7 +98,7 @@ class SentinelConnection(OutgoingHandler):
 
 
 class SentinelLinks:
-    """All connections of a Sentinel. `machine` is set before the first of them."""
+    """All of a Sentinel's connections. `machine` must be set before the first is opened."""
 
     def __init__(self, loop: Loop, config: Config, log: Log, now_ms: Callable[[], int]) -> None:
         self.loop: Loop = loop
@@ -109,7 +109,7 @@ class SentinelLinks:
         self.connections: set[SentinelConnection] = set()
 
     def open(self, connection: Connection) -> None:
-        """Begin to connect; raises OSError if that fails at once."""
+        """Start connecting; raises OSError on immediate failure."""
         made = SentinelConnection(self, connection)
         address = connection.instance.address
         made.outgoing.connect(address.ip, address.port, self.tls_context(), self.source())
@@ -117,7 +117,7 @@ class SentinelLinks:
         self.connections.add(made)
 
     def tls_context(self) -> object | None:
-        """TLS by the present settings, if `tls-replication` asks for it."""
+        """A TLS context with the current settings, if `tls-replication` is on."""
         if not self.config.settings.tls_replication:
             return None
         from gossamer.server.network import tls

@@ -1,6 +1,6 @@
 """`gossamer sentinel`: from a command line to a running Sentinel, and its exit status.
 
-Owns: the order of a start and of an end. Must not know: how any part works.
+Owns: the order of startup and shutdown. Must not know: how any subsystem works.
 """
 
 import os
@@ -40,7 +40,7 @@ docs/sentinel.md tells how to set one up."""
 
 
 def run(argv: list[str], compat: Compat = REDIS_72) -> int:
-    """Run a Sentinel until it is told to stop; return the exit status."""
+    """Run a Sentinel until it is stopped; return the exit status."""
     first = argv[0] if argv else ""
     if first in ("-v", "--version"):
         print(f"Gossamer sentinel v={__version__} mode={build.mode()}")
@@ -64,7 +64,7 @@ def run(argv: list[str], compat: Compat = REDIS_72) -> int:
 
 
 def file_problem(config: Config) -> str:
-    """Why the state cannot be kept, or nothing."""
+    """Why the state cannot be saved to the configuration file, or empty."""
     path = os.fsdecode(config.config_file)
     if not path:
         return "Sentinel needs config file on disk to save state. Exiting..."
@@ -75,7 +75,7 @@ def file_problem(config: Config) -> str:
         except OSError as error:
             reason = error.strerror or str(error)
         if reason:
-            # The directory counts too: the file is replaced as a whole.
+            # The directory must be writable too, because the file is replaced by a rename.
             return f"Sentinel config file {path} is not writable: {place}: {reason}. Exiting..."
     return ""
 
@@ -115,7 +115,7 @@ def watch(config: Config, lines: SentinelConfig, log: Log, supervisor: str) -> i
 
 
 def why_state_is_lost(error: Exception) -> str:
-    """The reason why the state cannot be kept in its file; nothing for any other error."""
+    """Why the state could not be saved; empty for any other error."""
     return (
         f"Sentinel can't keep its state, it ends: {error.strerror or error}"
         if isinstance(error, OSError)

@@ -1,12 +1,10 @@
-"""Host names for a Sentinel: threads resolve them, so that it need not wait for a name server that is gone.
+"""Host name resolution for a Sentinel, in threads, so that an unreachable DNS server does not block it.
 
-When machines fail, name servers may fail too. A Sentinel that waits for them stands still (TILT) just when it
-is needed.
+DNS may fail along with the machines. A Sentinel blocked on DNS would enter TILT mode just when it is needed.
 
-Owns: the cache, and when the system is asked again.
-Invariants: the first request for a name waits for the answer. A later request gets the last answer at once,
-and if that is older than FRESH_S, another look-up begins. A look-up that fails does not remove an address
-that was found before, but the answer that there is no such name does. At most NAMES_MAX names are kept.
+Owns: the cache and its refresh. Invariants: the first request for a name waits for the result. Later requests get
+the cached result immediately, and start a refresh if it is older than FRESH_S. A failed look-up keeps the cached
+address, but "no such name" removes it. At most NAMES_MAX names are cached.
 """
 
 import socket
@@ -51,7 +49,7 @@ class Names:
         self.known: dict[str, Name] = {}
 
     def resolve(self, name: str) -> str:
-        """The address of a name, or nothing."""
+        """The address of a name, or empty."""
         entry = self.known.get(name)
         if entry is None:
             if len(self.known) >= NAMES_MAX:
@@ -63,7 +61,7 @@ class Names:
         return entry.address
 
     def look_again(self, name: str, entry: Name, wait_limit_s: float | None) -> None:
-        """Let a thread look a name up, unless one does already; wait `wait_limit_s` for it (None: no limit)."""
+        """Start a look-up thread unless one is running, and wait up to `wait_limit_s` for it (None: no limit)."""
         thread = entry.thread
         if thread is None or not thread.is_alive():
             entry.asked_s = self.clock_s()

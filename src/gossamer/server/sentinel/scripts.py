@@ -1,13 +1,13 @@
 """The scripts of a Sentinel: notification-script and client-reconfig-script.
 
-Owns the queue, the child processes, repetition and time limits (Redis: "High availability with Sentinel", scripts).
+Owns the queue, the child processes, retries and time limits (Redis: "High availability with Sentinel", scripts).
 Must not know why a script runs.
 
-    exit 0: done        exit 1, or killed by a signal: once more later, 10 times at most, each time after twice the wait
-    any other exit: an error, not repeated              longer than 60 s: killed, repeated
+    exit 0: done        exit 1, or killed by a signal: retried, at most 10 times, doubling the delay each time
+    any other exit: an error, not retried               longer than 60 s: killed and retried
 
-Invariants: at most QUEUE_MAX jobs, of which RUNNING_MAX run; nothing here waits for a child. When the queue
-is full, the oldest job that does not run is dropped.
+Invariants: at most QUEUE_MAX jobs, of which RUNNING_MAX run; nothing here waits for a child. When the queue is
+full, the oldest waiting job is dropped.
 """
 
 import subprocess
@@ -47,7 +47,7 @@ class SentinelScripts:
                     return
 
     def step(self) -> None:
-        """Start what is due, take the results of what has ended, kill what takes too long."""
+        """Start due jobs, reap finished ones, and kill those that have timed out."""
         if not self.jobs:
             return
         now_ms = self.now_ms()
@@ -74,13 +74,13 @@ class SentinelScripts:
         self.announce(LOG_DEBUG, b"+script-child", b"%d" % child.pid)
 
     def look_after(self, job: ScriptJob, now_ms: int) -> None:
-        """Collect a running job that has ended, or end one that has run too long."""
+        """Reap a job that has exited, or kill it if it has timed out."""
         child = self.children[job.pid]
         status = child.poll()
         if status is None:
             if now_ms - job.started_ms > self.timings.script_max_runtime:
                 self.announce(LOG_WARNING, b"-script-timeout", b"%s %d" % (job.argv[0], job.pid))
-                job.started_ms = now_ms  # tell once, and give the system time to end it
+                job.started_ms = now_ms  # report it once, and allow time for the kill
                 child.kill()
             return
         del self.children[job.pid]
@@ -92,7 +92,7 @@ class SentinelScripts:
         self.finish(job, by_signal, exit_code)
 
     def finish(self, job: ScriptJob, by_signal: int, exit_code: int) -> None:
-        """Repeat a job if its exit status asks for that; drop any other."""
+        """Retry a job if its exit status asks for that; otherwise drop it."""
         if (by_signal or exit_code == EXIT_REPEAT) and job.attempts < ATTEMPTS_MAX:
             delay_ms = self.timings.script_retry_delay * (1 << (job.attempts - 1))
             job.not_before_ms = self.now_ms() + delay_ms

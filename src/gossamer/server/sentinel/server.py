@@ -1,9 +1,10 @@
-"""A Sentinel as a server: configuration, engine, loop, sockets, the machine, its links and scripts, wired together.
+"""The Sentinel server: wires together configuration, engine, event loop, sockets, state machine, links and scripts.
 
-Owns the wiring, the order of a start and of an end. Must not know what the machine decides, nor any data.
+Owns the wiring and the order of startup and shutdown. Must not know the state machine's decisions, or any data.
 
-Invariants: nothing a client or another Sentinel may rely on leaves before it is in the file (the machine saves inside
-the call that decides, replies leave at the end of the loop's iteration); scripts and links never keep the loop waiting.
+Invariants: nothing that a client or another Sentinel may rely on is sent before it is saved (the state machine
+saves within the call that decides, and replies are sent at the end of the event loop iteration); scripts and links
+never block the loop.
 """
 
 from typing import Final, final
@@ -42,7 +43,7 @@ AFTER_BUG_MS: Final = 1000
 
 @final
 class SentinelLoopHooks(LoopHooks):
-    """The loop's backend to the Sentinel."""
+    """The event loop's callbacks into the Sentinel."""
 
     def __init__(self, server: "SentinelServer") -> None:
         self.server: SentinelServer = server
@@ -56,7 +57,7 @@ class SentinelLoopHooks(LoopHooks):
 
 @final
 class SentinelEngineHooks(EngineHooks):
-    """The engine's backend to the Sentinel."""
+    """The engine's callbacks into the Sentinel."""
 
     def __init__(self, server: "SentinelServer") -> None:
         self.server: SentinelServer = server
@@ -138,7 +139,7 @@ class SentinelServer:
         ]
 
     def start(self) -> None:
-        """Begin to watch, driven by the loop; raises OSError if the file cannot be written."""
+        """Start monitoring; raises OSError if the file cannot be written."""
         self.engine.begin_iteration()
         self.machine.start(self.now_ms())
         self.loop.add_timer(1, self.cron.tick)
@@ -150,17 +151,17 @@ class SentinelServer:
         self.close()
 
     def tick(self) -> int:
-        """A tick of the machine and of its scripts; returns the ms until the next."""
+        """Tick the state machine and the scripts; returns the ms until the next tick."""
         try:
             next_ms = self.machine.tick(self.now_ms())
             self.scripts.step()
-        except Exception as bug:  # our bug: what was promised is in the file, so going on breaks no promise
+        except Exception as bug:  # safe to continue: everything promised has been saved
             self.log.bug("the Sentinel's tick", bug)
             return AFTER_BUG_MS
         return next_ms
 
     def shut_down(self) -> None:
-        """Take no more clients and end with this iteration of the loop."""
+        """Stop accepting clients, and exit at the end of this event loop iteration."""
         if self.loop.stopped:
             return
         self.log.warning("User requested shutdown...")
@@ -170,7 +171,7 @@ class SentinelServer:
         self.loop.stop()
 
     def close(self) -> None:
-        """Close every socket. Scripts that are running go on by themselves."""
+        """Close every socket. Running scripts are left to finish."""
         self.listening.close()
         if self.machine.has_unsaved_changes:
             self.machine.save()
